@@ -151,7 +151,7 @@ class MemorySnapshot(_MemoryReader):
 class MemoryKV(_MemoryReader):
     """An in-memory store for tests and the simulator. Setting `fail_next_write` makes all further writes fail."""
 
-    __slots__ = ("_changing", "_durable", "_failed", "_unsynced", "fail_next_write")
+    __slots__ = ("_changing", "_durable", "_failed", "_snapshot", "_unsynced", "fail_next_write")
 
     def __init__(self, values: dict[bytes, bytes] | None = None) -> None:
         start = dict(values or {})
@@ -161,6 +161,8 @@ class MemoryKV(_MemoryReader):
         self._failed = False
         self._changing = Lock()
         """Makes batches atomic with respect to snapshots in other threads."""
+        self._snapshot: MemorySnapshot | None = None
+        """The copy that all readers share until the next write."""
         self.fail_next_write = False
 
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
@@ -176,6 +178,7 @@ class MemoryKV(_MemoryReader):
             self._unsynced.clear()
 
     def _change(self, batch: Sequence[Write]) -> None:
+        self._snapshot = None
         for key, value in batch:
             if value is None:
                 if self._values.pop(key, None) is not None:
@@ -187,7 +190,9 @@ class MemoryKV(_MemoryReader):
 
     def snapshot(self) -> MemorySnapshot:
         with self._changing:
-            return MemorySnapshot(dict(self._values), list(self._keys))
+            if self._snapshot is None:
+                self._snapshot = MemorySnapshot(dict(self._values), list(self._keys))
+            return self._snapshot
 
     def size_bytes(self, prefix: bytes) -> int:
         """Return the exact size of the keys and values under `prefix`."""

@@ -82,6 +82,14 @@ def test_a_snapshot_stays_as_it_was(store: KeyValue) -> None:
     assert list(store.iterate(b"")) == [(b"a", b"changed"), (b"c", b"3")]
 
 
+def test_each_snapshot_shows_the_writes_before_it(store: KeyValue) -> None:
+    for value in (b"1", b"2", None):
+        store.write([(b"a", value)], sync=False)
+        for _ in range(2):
+            with store.snapshot() as snapshot:
+                assert snapshot.get(b"a") == value
+
+
 def test_another_thread_sees_all_of_a_batch_or_nothing() -> None:
     store = MemoryKV()
     batches = [[(bytes([number]), bytes([value])) for number in range(250)] for value in range(250)] * 8
