@@ -7,6 +7,7 @@ are deduplicated: a rule does not fire again while its alert is open, or for the
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from functools import cache
 from secrets import token_bytes
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
@@ -165,14 +166,17 @@ def rules_by_person(
     transaction: DatabaseTransaction, people: Collection[PatientRef]
 ) -> dict[PatientRef, list[tuple[str, Rule]]]:
     """Return the rules that apply to each of the patients, with their plan names."""
-    rows = transaction.execute(
-        tables.WATCHES.select().where(tables.WATCHES.c.patient.in_(list(people)))
-    ).all()
+    rows = transaction.execute(_select_watches(), {"people": list(people)}).all()
     rules = _rules_by_hash(transaction) if rows else {}
     found: dict[PatientRef, list[tuple[str, Rule]]] = {}
     for row in rows:
         found.setdefault(row.patient, []).extend(rules.get(row.plan, ()))
     return {person: sorted(own, key=lambda pair: pair[0]) for person, own in found.items()}
+
+
+@cache
+def _select_watches() -> sa.Executable:
+    return tables.WATCHES.select().where(tables.WATCHES.c.patient.in_(sa.bindparam("people", expanding=True)))
 
 
 def _plan_hash(transaction: DatabaseTransaction, name: str) -> bytes:

@@ -6,6 +6,7 @@ Every change is also appended to the gateway's log and anchored together with th
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from consilium.applications.devices.contract import MINUTE_MS
@@ -92,9 +93,7 @@ def bindings_by_device(
     transaction: DatabaseTransaction, devices: Collection[int]
 ) -> dict[int, list[Binding]]:
     """Return the assignments of each of the devices, oldest first."""
-    periods, holders = tables.ASSIGNMENTS, tables.HOLDERS
-    query = sa.select(periods, holders.c.patient, holders.c.details).outerjoin(holders, is_holder())
-    rows = transaction.execute(query.where(periods.c.device.in_(devices)).order_by(periods.c.since_ms)).all()
+    rows = transaction.execute(_select_bindings(), {"devices": list(devices)}).all()
     if len(rows) > 1:
         transaction.load_keys(list({row.patient for row in rows if row.patient}))
     found: dict[int, list[Binding]] = {device: [] for device in devices}
@@ -102,6 +101,15 @@ def bindings_by_device(
         who, sensitivity = transaction.unpack(row.details, Holder) if row.details else (ERASED, GENERAL)
         found[row.device].append(Binding(who, row.since_ms, row.until_ms, row.is_cleared, sensitivity))
     return found
+
+
+@cache
+def _select_bindings() -> sa.Executable:
+    periods, holders = tables.ASSIGNMENTS, tables.HOLDERS
+    query = sa.select(periods, holders.c.patient, holders.c.details).outerjoin(holders, is_holder())
+    return query.where(periods.c.device.in_(sa.bindparam("devices", expanding=True))).order_by(
+        periods.c.since_ms
+    )
 
 
 def is_holder() -> sa.ColumnElement[bool]:

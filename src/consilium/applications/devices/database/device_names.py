@@ -6,6 +6,7 @@ Names are encrypted, so each is indexed under the keyed hashes of the texts that
 from __future__ import annotations
 
 from collections.abc import Collection, Container, Iterable
+from functools import cache
 from typing import TYPE_CHECKING, Final
 
 from consilium.applications.devices.database.sql import sa, tables
@@ -32,12 +33,18 @@ NAMES_PER_QUERY: Final = 1_000
 def devices_named(transaction: DatabaseTransaction, names: Iterable[str]) -> dict[str, int]:
     """Return the device of each name that is registered."""
     by_hash = {_hash(transaction, name): name for name in names}
-    hashes, c = list(by_hash), tables.NAMES.c
+    hashes = list(by_hash)
     found: dict[str, int] = {}
     for start in range(0, len(hashes), NAMES_PER_QUERY):
-        query = sa.select(c.hash, c.device).where(c.hash.in_(hashes[start : start + NAMES_PER_QUERY]))
-        found |= {by_hash[row.hash]: row.device for row in transaction.execute(query)}
+        rows = transaction.execute(_select_names(), {"hashes": hashes[start : start + NAMES_PER_QUERY]})
+        found |= {by_hash[row.hash]: row.device for row in rows}
     return found
+
+
+@cache
+def _select_names() -> sa.Executable:
+    c = tables.NAMES.c
+    return sa.select(c.hash, c.device).where(c.hash.in_(sa.bindparam("hashes", expanding=True)))
 
 
 def device_of(transaction: DatabaseTransaction, names: Names) -> int | None:

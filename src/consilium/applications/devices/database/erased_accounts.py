@@ -7,6 +7,7 @@ store new readings in either case, even if it later loses its connection to the 
 from __future__ import annotations
 
 from collections.abc import Collection
+from functools import cache
 from typing import TYPE_CHECKING
 
 from consilium.applications.devices.database.assignments import ERASED, bindings_by_device, person_of
@@ -27,9 +28,15 @@ def unmarked_patients(transaction: DatabaseTransaction, senders: Collection[Name
 
 def erased_among(transaction: DatabaseTransaction, patients: Collection[bytes]) -> set[bytes]:
     """Return those of the patients who are marked as erased."""
-    c, by_reference = tables.PATIENTS.c, {person_of(transaction, who): who for who in patients}
-    marked = sa.select(c.patient).where(c.patient.in_(list(by_reference)), c.is_erased)
-    return {by_reference[one] for one in transaction.execute(marked).scalars()}
+    by_reference = {person_of(transaction, who): who for who in patients}
+    marked = transaction.execute(_select_erased(), {"people": list(by_reference)})
+    return {by_reference[reference] for reference in marked.scalars()}
+
+
+@cache
+def _select_erased() -> sa.Executable:
+    c = tables.PATIENTS.c
+    return sa.select(c.patient).where(c.patient.in_(sa.bindparam("people", expanding=True)), c.is_erased)
 
 
 def identities_of(transaction: DatabaseTransaction, people: Collection[PatientRef]) -> list[bytes]:

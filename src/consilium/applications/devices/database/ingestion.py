@@ -173,27 +173,21 @@ class _Batch:
         people = {one.person for own in bindings.values() for one in own} - {ERASED}
         self._people = {who: transaction.database.patient_ref(who) for who in people}
         erased = erased_among(transaction, people)
+        values = {"devices": list(devices)}
         self.devices = {
             row.id: _Device(
                 self,
                 row,
                 [one._replace(person=ERASED) if one.person in erased else one for one in bindings[row.id]],
             )
-            for row in transaction.execute(tables.DEVICES.select().where(tables.DEVICES.c.id.in_(devices)))
+            for row in transaction.execute(_select_devices(), values)
         }
         self._rules: dict[PatientRef, list[tuple[str, Rule]]] = rules_by_person(
             transaction, self._people.values()
         )
-        runs, known, c = tables.RUNS.c, tables.DEVICES.c, tables.READINGS.c
-        latest = tables.RUNS.select().where(
-            known.id.in_(devices), runs.device == known.id, runs.run == known.run
-        )
-        for row in transaction.execute(latest):
+        for row in transaction.execute(_select_latest_runs(), values):
             self.devices[row.device].runs[row.run] = _run_of(row)
-        rejected = sa.select(c.device, sa.func.count().label("total")).where(
-            c.device.in_(devices), c.code.is_not(None)
-        )
-        for row in transaction.execute(rejected.group_by(c.device)):
+        for row in transaction.execute(_count_rejected(), values):
             self.devices[row.device].rejected = row.total
 
     def receive(self, device: _Device, came: Reading | ClockNote, now_ms: int) -> Outcome | None:
@@ -404,3 +398,22 @@ def _select_at(*, rejected: bool) -> sa.Executable:
     c = tables.READINGS.c
     rows = tables.READINGS.select().where(_is_at()).order_by(c.nth)
     return rows.where(c.nth < 0).limit(REFUSED_ALIKE_MAX) if rejected else rows.where(c.nth >= 0)
+
+
+@cache
+def _select_devices() -> sa.Executable:
+    return tables.DEVICES.select().where(tables.DEVICES.c.id.in_(sa.bindparam("devices", expanding=True)))
+
+
+@cache
+def _select_latest_runs() -> sa.Executable:
+    runs, devices = tables.RUNS.c, tables.DEVICES.c
+    is_latest = sa.and_(runs.device == devices.id, runs.run == devices.run)
+    return tables.RUNS.select().where(devices.id.in_(sa.bindparam("devices", expanding=True)), is_latest)
+
+
+@cache
+def _count_rejected() -> sa.Executable:
+    c = tables.READINGS.c
+    counts = sa.select(c.device, sa.func.count().label("total")).group_by(c.device)
+    return counts.where(c.device.in_(sa.bindparam("devices", expanding=True)), c.code.is_not(None))

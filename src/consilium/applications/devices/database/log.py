@@ -6,6 +6,7 @@ nobody can test a guess against it.
 
 from __future__ import annotations
 
+from functools import cache
 from secrets import token_bytes
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -30,8 +31,7 @@ class LogWriter:
 
     def __init__(self, transaction: DatabaseTransaction, now_ms: int) -> None:
         self._transaction = transaction
-        entries = tables.ENTRIES
-        last = transaction.execute(entries.select().order_by(entries.c.number.desc()).limit(1)).first()
+        last = transaction.execute(_select_last_entry()).first()
         # Pruning and a restore remove entries, but a batch's numbers must never be used again.
         self._number: int = max(last.number if last else 0, last_batched(transaction))
         self._minute: int = max(now_ms // MINUTE_MS, last.minute if last else 0)
@@ -72,4 +72,14 @@ def content_row(
 
 def last_batched(transaction: DatabaseTransaction) -> int:
     """Return the number of the last entry that belongs to a batch."""
-    return transaction.execute(sa.select(sa.func.max(tables.BATCHES.c.last_entry))).scalar() or 0
+    return transaction.execute(_select_last_batched()).scalar() or 0
+
+
+@cache
+def _select_last_entry() -> sa.Executable:
+    return tables.ENTRIES.select().order_by(tables.ENTRIES.c.number.desc()).limit(1)
+
+
+@cache
+def _select_last_batched() -> sa.Executable:
+    return sa.select(sa.func.max(tables.BATCHES.c.last_entry))
