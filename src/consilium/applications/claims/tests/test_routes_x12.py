@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import io
 import re
 from datetime import timedelta
 from decimal import Decimal
 
 import pytest
 import pytest_asyncio
-from pyx12.params import params
-from pyx12.x12n_document import x12n_document
 
 from consilium import sdk
 from consilium.applications.claims.formats import x12
@@ -19,6 +16,7 @@ from consilium.applications.claims.tests import x12_messages as messages
 from consilium.applications.claims.tests.gateways import APP, ok, partners_on
 from consilium.applications.claims.tests.routes_fhir_fixtures import SUBMIT, claim as fhir_claim, item
 from consilium.applications.claims.tests.x12_messages import DAY, TODAY, Billed, Person, claims
+from consilium.applications.claims.tests.x12_validator import is_valid_for_pyx12
 from consilium.contracts.access.consent import Provision
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL
@@ -28,7 +26,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), py
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def partners():
-    async with LocalCluster(4) as cluster, partners_on(cluster) as found:
+    async with LocalCluster(2) as cluster, partners_on(cluster) as found:
         yield found
 
 
@@ -40,7 +38,7 @@ def bodies(reply):
         assert not list(interchange.problems()), text
         (transaction,) = interchange.accepted()
         if transaction.kind in ("837P", "837I", "835", "277CA", "999"):
-            assert x12n_document(params(), io.StringIO(text), None, None), text
+            assert is_valid_for_pyx12(text), text
         found[transaction.kind] = transaction.body
     return found
 

@@ -1,16 +1,14 @@
 """What we write is valid for pyx12, and reads back as the same content."""
 
-import io
 from decimal import Decimal
 
 import pytest
 from msgspec.structs import replace
-from pyx12.params import params
-from pyx12.x12n_document import x12n_document
 
 from consilium.applications.claims.formats import x12
 from consilium.applications.claims.tests import x12_samples as samples
 from consilium.applications.claims.tests.x12_samples import NOW, written
+from consilium.applications.claims.tests.x12_validator import is_valid_for_pyx12
 from consilium.ledger.api import Refused
 
 OUTCOMES = [
@@ -29,10 +27,6 @@ BODIES = [
     ("278", samples.review()),
     ("278", samples.review(x12.Decision(action="A1", number="AUTH-1"))),
 ]
-
-
-def is_valid_for_pyx12(text):
-    return x12n_document(params(), io.StringIO(text), None, None)
 
 
 def read_back(text):
