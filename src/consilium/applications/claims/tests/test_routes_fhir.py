@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), py
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def partners():
-    async with LocalCluster(4) as cluster, partners_on(cluster) as found:
+    async with LocalCluster(3) as cluster, partners_on(cluster) as found:
         yield found
 
 

@@ -64,7 +64,7 @@ class Ward:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def cluster():
-    async with LocalCluster(4) as started:
+    async with LocalCluster(1) as started:
         yield started
 
 

@@ -47,13 +47,13 @@ DRAFT, DISPENSE = "/fhir/MedicationRequest/$draft", "/fhir/MedicationDispense/$d
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def town(portal_is_built: None) -> AsyncIterator[Any]:
     async with (
-        LocalCluster(4) as cluster,
+        LocalCluster(3) as cluster,
         gateway_of(cluster, 0) as practice,
         gateway_of(cluster, 1) as pharmacy,
     ):
         ehr = await practice.service("prescription.prescribe", scope="system/*.cruds")
         counter = await pharmacy.service("prescription.dispense", scope="system/*.rs")
-        board, until_ms = cluster.session(3), cluster.session(3).clock_ms + 365 * DAY_MS
+        board, until_ms = cluster.session(2), cluster.session(2).clock_ms + 365 * DAY_MS
         await asyncio.gather(
             *(
                 client.accredit(board, who, task, until_ms)

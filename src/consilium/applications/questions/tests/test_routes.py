@@ -12,11 +12,11 @@ from consilium.client import RESEARCH, consent, encode_json
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Payload
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import gateway_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]
 
-SITE = 2
 VIEW = {
     "resourceType": "ViewDefinition",
     "name": "statuses",
@@ -27,12 +27,18 @@ NAMES = {"resource": "Patient", "select": [{"column": [{"name": "family", "path"
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
-async def hospital(_consilium_network):
-    return _consilium_network.session(SITE)
+async def cluster():
+    async with LocalCluster(1) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def hospital(cluster):
+    return cluster.session(0)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
-async def callers(_consilium_network, hospital):
+async def callers(cluster, hospital):
     """A data steward and a researcher of one institution, which has three consenting patients."""
     observation = json.dumps({"resourceType": "Observation", "id": "o", "status": "amended"}).encode()
     for _ in range(3):
@@ -40,10 +46,8 @@ async def callers(_consilium_network, hospital):
         await consent.grant(patient, hospital.identity, [RESEARCH], not_after_ms=consent.FOREVER)
         header = HeaderFields("Observation", "o", "application/fhir+json")
         await records.import_records(hospital, patient.identity, [Payload(observation, header)])
-    await _consilium_network.wait_level()
-    async with gateway_of(
-        _consilium_network, SITE, settings={"datasets": {"vouch_for_researchers": True}}
-    ) as gateway:
+    await cluster.wait_level()
+    async with gateway_of(cluster, 0, settings={"datasets": {"vouch_for_researchers": True}}) as gateway:
         steward = await gateway.service("questions.answer", "datasets.provide")
         yield steward, await gateway.service("questions.ask", "datasets.request")
 

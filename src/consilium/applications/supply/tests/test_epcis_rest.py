@@ -12,19 +12,20 @@ from consilium.applications.supply.formats import documents
 from consilium.applications.supply.tests import market, papers
 from consilium.applications.supply.tests.export_fixtures import valid_files
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import gateway_of
 from tests.conftest import test_data as test_data
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]
 
 EPCIS = "/apps/supply/epcis"
-MAKER, PRODUCT, ISSUER = "9521048", "9521048.012345", 3
+MAKER, PRODUCT, ISSUER = "9521048", "9521048.012345", 1
 PROCEED = {"GS1-Capture-Error-Behaviour": "proceed"}
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
-async def gateway(_consilium_network):
-    with _consilium_network.for_one_test() as cluster:
+async def gateway():
+    async with LocalCluster(2) as cluster:
         maker = cluster.session(0)
         await client.accredit(cluster.session(ISSUER), MAKER, maker.identity, maker.clock_ms + 400 * DAY_MS)
         await cluster.wait_level()

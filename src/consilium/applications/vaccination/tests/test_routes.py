@@ -130,13 +130,13 @@ class Patient:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def cluster(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[LocalCluster]:
-    async with LocalCluster(4, tmp_path_factory.mktemp("vaccination") / "town") as started:
+    async with LocalCluster(2, tmp_path_factory.mktemp("vaccination") / "town") as started:
         yield started
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def clinic(cluster: LocalCluster, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Clinic]:
-    office = cluster.session(3)
+    office = cluster.session(1)
     await client.permit(office, cluster.session(0).identity, CALLED, await office.tip_ms() + YEAR_MS)
     await cluster.wait_level()
     trusted = OTHER.write_trust_list(tmp_path_factory.mktemp("trust") / "list.json", "gone")
