@@ -9,7 +9,7 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
-from playwright.async_api import Locator, Page
+from playwright.async_api import Locator, Page, Worker
 
 from consilium import sdk
 from consilium.client.crypto.envelope import envelope_digest
@@ -159,11 +159,14 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(consilium_clus
         for page in pages:
             await section(page, "allergies.current").get_by_text("Penicillin").wait_for()
 
+        new_workers: list[Worker] = []
+        patient.page.on("worker", new_workers.append)
         await write_record(cluster, HOSPITAL, allergy("Latex"))
         begun = time.monotonic()
         for page in reversed(pages):
             await section(page, "allergies.current").get_by_text("Latex").wait_for()
         print(f"four open charts show a new record after {time.monotonic() - begun:.1f} s")
+        assert new_workers == []  # An update reuses the worker that loaded the chart.
         # One request opens the chart, and one reads the record. Each may be retried.
         # The guardian also looks up the name.
         for reader, most in ((lee, 4), (mother, 5)):

@@ -10,14 +10,19 @@ import { Session } from "../../client/session.js";
 import { Wallet } from "../../client/wallet.js";
 import { nodeAddress } from "./node.js";
 
+/** The workers that wait for another task. @type {WeakMap<AbortSignal, Worker>} */
+const idleWorkers = new WeakMap();
+
 /**
  * Have `workers/<name>.js` do something, and wait for its answer. `progress` hears what it says meanwhile.
- * @param {string} name @param {any} message @param {{progress?: (said: any) => void, signal?: AbortSignal}} [options]
+ * With `reuse`, a worker that has succeeded runs the next task with the same `signal`, and ends when that signal aborts.
+ * @param {string} name @param {any} message @param {{progress?: (said: any) => void, signal?: AbortSignal, reuse?: boolean}} [options]
  * @returns {Promise<any>}
  */
-export function task(name, message, { progress = () => {}, signal } = {}) {
+export function task(name, message, { progress = () => {}, signal, reuse = false } = {}) {
   const { promise, resolve, reject } = Promise.withResolvers();
-  const worker = started(name);
+  const worker = (reuse && idleWorkers.get(signal)) || started(name);
+  if (reuse) idleWorkers.delete(signal);
   worker.onmessage = ({ data }) => {
     if ("said" in data) progress(data.said);
     else if ("refused" in data) reject(new Refused(data.refused, data.detail));
@@ -26,9 +31,19 @@ export function task(name, message, { progress = () => {}, signal } = {}) {
   };
   // Without a message the worker itself did not come.
   worker.onerror = ({ message }) => reject(message ? new Error(message) : new Refused("rpc.unreachable", `workers/${name}.js`));
-  signal?.addEventListener("abort", () => reject(signal.reason));
+  signal?.addEventListener("abort", () => {
+    reject(signal.reason);
+    worker.terminate();
+  });
   worker.postMessage({ node: nodeAddress(), ...message });
-  return promise.finally(() => worker.terminate());
+  return promise.then((answer) => {
+    if (reuse && signal && !signal.aborted) idleWorkers.set(signal, worker);
+    else worker.terminate();
+    return answer;
+  }, (error) => {
+    worker.terminate();
+    throw error;
+  });
 }
 
 // The page that is one file has its workers within: no modules, which browsers do not start for a file on disk.

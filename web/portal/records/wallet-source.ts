@@ -56,7 +56,7 @@ class WalletSource extends ChartSource {
       }
       this.notify();
     };
-    await task("chart", request, { progress, signal });
+    await task("chart", request, { progress, signal, reuse: true }); // A new worker would compile libsodium for each update.
     this.failure = failure;
   }
 
