@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,7 +15,6 @@ from consilium.applications.visit import client as visits
 from consilium.client.operations.network import documents
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from consilium.testkit.shared_cluster import SharedCluster
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.charts import allergy, document, import_chart
 from tests.portal.visitor import Visitor
@@ -210,13 +207,6 @@ async def test_a_clinician_attests_a_death_and_the_patient_vetoes_it(
     assert (await sdk.death.status(ada, ada.identity)).stage == "living"
 
 
-@pytest.fixture
-def own_cluster(tmp_path: Path) -> Iterator[Any]:
-    """A network whose clock a test may advance."""
-    with SharedCluster(folder=tmp_path / "cluster") as network, network.for_one_test() as cluster:
-        yield cluster
-
-
 async def offer_visits(cluster: Any) -> None:
     clinic, board, doctor = cluster.session(1), cluster.session(3), Wallet.create("Dr Lee", "practitioner")
     await sdk.records.enrol(clinic, "practitioner", doctor)
@@ -255,9 +245,9 @@ async def book_for_the_patient(cluster: Any, guardian: Visitor) -> None:
 
 
 async def test_an_executor_reads_after_the_death_until_it_is_reversed(
-    own_cluster: Any, visitor: Visitor
+    consilium_cluster: Any, visitor: Visitor
 ) -> None:
-    cluster, page, ada = own_cluster, visitor.page, own_cluster.patient
+    cluster, page, ada = consilium_cluster, visitor.page, consilium_cluster.patient
     brother = await cluster.new_patient("Ben")
     await import_chart(cluster, allergy("Penicillin"), LETTER)
     await asyncio.gather(appoint(ada, brother), offer_visits(cluster))

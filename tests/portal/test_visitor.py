@@ -33,3 +33,13 @@ async def test_a_route_intercepts_the_next_request_of_a_busy_page(
         await page.keyboard.press("a")
         assert await page.evaluate("() => window.answer") == "intercepted"
         await page.unroute("**/?key")
+
+
+async def test_a_browser_that_saves_data_loads_only_the_pages_that_it_opens(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
+    is_loaded = "() => Boolean(customElements.get('cs-erase'))"
+    await visitor.log_in(consilium_cluster, consilium_cluster.patient.wallet, "wallet")
+    assert not await visitor.page.evaluate(is_loaded)
+    await visitor.turn_to("erase")
+    assert await visitor.page.evaluate(is_loaded)

@@ -67,12 +67,14 @@ class Visitor:
         context = await browser.new_context(locale="en-GB", viewport={"width": PHONE, "height": 844})
         other = Visitor(await context.new_page(), self._folder)
         other.complaints = self.complaints
+        await other.save_data()
         return other
 
     async def another_window(self) -> Visitor:
         """Of the same browser. What it complains of counts with the rest."""
         other = Visitor(await self.page.context.new_page(), self._folder)
         other.complaints = self.complaints
+        await other.save_data()
         return other
 
     async def save_data(self) -> None:
