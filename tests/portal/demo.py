@@ -40,6 +40,7 @@ class Demo:
         await self.wait_level()
         roles = (await asyncio.to_thread(describe, self.folder, self.network.state))["roles"]
         self.pages.add(visitor.page)
+        await visitor.save_data()
         await visitor.page.goto("about:blank")
         await visitor.page.goto(next(one["link"] for one in roles if one["name"] == role))
         await wait_for_login(visitor.page)
