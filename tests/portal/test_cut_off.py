@@ -24,6 +24,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 CODE_MINUTES: Final = 10
 GONE_S: Final = 30
+GC_PAUSE_S: Final = 1
 
 
 def forgive(visitor: Visitor, *statuses: int) -> None:
@@ -193,6 +194,7 @@ async def test_two_windows_have_two_patients(consilium_cluster: Any, visitor: Vi
         await windows[0].turn_to("patients")
         async with asyncio.timeout(GONE_S):
             while await first.evaluate("() => globalThis.left.deref() !== undefined"):
+                await asyncio.sleep(GC_PAUSE_S)
                 await first.request_gc()
         await windows[1].page.goto("about:blank")  # the chart there would miss the endpoint
 
