@@ -1,6 +1,6 @@
 // What waits for somebody who begins: patients that a colleague hands over, and notes that their last session cut off.
 //
-//   html`<cs-waiting .shift=${this.shift} @settled=${() => …}></cs-waiting>`
+//   html`<cs-handover-waiting .shift=${this.shift} @settled=${() => …}></cs-handover-waiting>`
 //
 // `settled` says that nothing more appears here, and moves what stands below.
 
@@ -42,4 +42,4 @@ class Waiting extends Part {
       ${this.notes.map(({ id, name }) => html`<p class="told"><a href="#/note/${id}">${t("note.waits", { name })}</a></p>`)}`;
   }
 }
-customElements.define("cs-waiting", Waiting);
+customElements.define("cs-handover-waiting", Waiting);

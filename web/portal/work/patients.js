@@ -51,7 +51,7 @@ class Patients extends Page {
   }
 
   view() {
-    return html`<cs-waiting .shift=${this.shift} @settled=${() => (this.isSettled = true)}></cs-waiting>
+    return html`<cs-handover-waiting .shift=${this.shift} @settled=${() => (this.isSettled = true)}></cs-handover-waiting>
       <form class="find" role="search" @submit=${(event) => this.#submitted(event)}>
         <label>${t("patients.number")}<input name="typed" autocomplete="off" autocapitalize="off" spellcheck="false" required maxlength="512"
           aria-describedby="find-hint" .value=${this.typed}></label>
