@@ -33,6 +33,8 @@ REMNANT_BYTES = 4_096
 BOXED_SECRET_BYTES = (16, 32)
 """The sizes of the secrets in the sealed boxes with which private data begins."""
 BOXES_MAX = 4
+FORM_BYTES_MAX = 128
+"""The length of the longest encoding of a word."""
 ENCRYPTED_RECORD = "encrypted record"
 """The canary for the ciphertext of her records, which a store's files could keep after it has deleted the rows."""
 VAULT_PREFIX = in_vault(b"")[1]
@@ -46,7 +48,9 @@ class Canaries:
 
     def word(self, name):
         """Return the unique word with this name."""
-        return self.words.setdefault(name, f"{STEM}{len(self.words):02}{name.replace(' ', '')}")
+        word = self.words.setdefault(name, f"{STEM}{len(self.words):02}{name.replace(' ', '')}")
+        assert max(map(len, forms_of(word).values())) <= FORM_BYTES_MAX
+        return word
 
     def secret(self, name, *forms):
         """Add a value that the product has chosen, such as a key, in the forms in which it could be stored."""
@@ -57,9 +61,11 @@ class Canaries:
 
     def found_in(self, raw):
         found = {name for name, forms in self.secrets.items() if any(form in raw for form in forms)}
-        if any(form in raw for form in forms_of(STEM).values()):
+        if excerpts := _around_stems(raw):
             words = self.words.items()
-            found |= {name for name, word in words if any(form in raw for form in forms_of(word).values())}
+            found |= {
+                name for name, word in words if any(form in excerpts for form in forms_of(word).values())
+            }
         return found
 
 
@@ -177,6 +183,14 @@ class Recovery:
             elif context.author == wallet.identity:
                 yield records.open_as_author(stored, context, wallet.point_secret).payload
                 self._canaries.secret(ENCRYPTED_RECORD, windows_of(stored)[-1])
+
+
+def _around_stems(raw):
+    """Return the parts of the bytes that can hold a word. Each form of a word contains a form of the stem."""
+    starts = {
+        max(0, at - FORM_BYTES_MAX) for form in set(forms_of(STEM).values()) for at in _offsets(raw, form)
+    }
+    return b"\n".join({raw[start : start + 2 * FORM_BYTES_MAX] for start in starts})
 
 
 def _private_data(secret, stored):

@@ -11,6 +11,7 @@ import pytest
 from consilium import sdk
 from consilium.appkit import plugins
 from consilium.applications.claims.database.tables import ClaimsTables
+from consilium.cli.demo.canaries import STEM, forms_of
 from consilium.client.crypto.envelope import Context
 from consilium.client.operations.charts import patient_data
 from consilium.client.operations.records.erasure_certificate import verify_certificate
@@ -21,7 +22,14 @@ from consilium.contracts.records.records import RECORDS
 from consilium.database import open_database
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.canary_scenarios import CLINIC, PAYER, SCENARIOS, WAYS_IN, Journey, demo_of
-from tests.cluster.canary_search import ENCRYPTED_RECORD, Canaries, Institution, Recovery, readable
+from tests.cluster.canary_search import (
+    ENCRYPTED_RECORD,
+    FORM_BYTES_MAX,
+    Canaries,
+    Institution,
+    Recovery,
+    readable,
+)
 from tests.cluster.founded_network import command
 from tests.cluster.own_records_fixtures import PASSPHRASE
 from tests.notification_servers import notification_servers
@@ -71,6 +79,14 @@ def test_the_search_finds_a_planted_canary(tmp_path, encode):
     file.write_bytes(encode(f"name={canaries.word('planted')}, and more"))
     institution = Institution("west", tmp_path, tmp_path / "backups", tmp_path / "key")
     assert readable([institution], canaries) == {"planted": {file}}
+
+
+@pytest.mark.parametrize("padding", [b"", bytes(1_000)], ids=["alone", "padded"])
+def test_the_search_finds_every_form_of_the_longest_word(padding):
+    canaries, name = Canaries(), "x" * (FORM_BYTES_MAX // 2 - len(STEM) - 2)
+    canaries.word("absent")
+    for form in forms_of(canaries.word(name)).values():
+        assert canaries.found_in(padding + form + padding) == {name}
 
 
 def test_every_application_that_stores_personal_data_has_a_scenario():
