@@ -13,9 +13,11 @@ from consilium.cli.context.nodes import target
 from consilium.cli.main import app
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.ports import Reservation
+from consilium.runtime.retry import Retry
 from consilium.testkit.cluster import processes
 
 WITHIN_S = 90.0
+STATUS_POLL = Retry(first_s=0.1, max_s=0.4)
 
 
 def run(*words):
@@ -29,17 +31,24 @@ async def command(*words):
     return await asyncio.to_thread(run, *words)
 
 
-async def wait_healthy(folder):
+async def wait_status(folder, condition):
+    """Return a node's status once it satisfies a condition. The node may restart in the meantime."""
     async with asyncio.timeout(WITHIN_S):
-        while True:
+        async for _ in STATUS_POLL.schedule():
             try:
                 status = await target(str(folder)).status()
-                if status["healthy"] and all(one["connected"] for one in status["validators"]):
-                    return
+                if condition(status):
+                    break
             except Refused as refusal:
                 if not refusal.code.startswith("rpc."):
                     raise
-            await asyncio.sleep(0.1)
+    return status
+
+
+async def wait_healthy(folder):
+    await wait_status(
+        folder, lambda status: status["healthy"] and all(peer["connected"] for peer in status["validators"])
+    )
 
 
 async def wait_visible(*folders):

@@ -9,7 +9,7 @@ from consilium.client.rpc import RpcClient
 from consilium.ledger.errors import Refused
 
 WAIT_S = 180.0
-POLL_S = 0.05
+POLL_S = 0.2
 
 
 async def until_base(client: RpcClient) -> dict[str, Any]:

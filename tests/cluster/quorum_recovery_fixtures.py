@@ -9,9 +9,8 @@ from typer.testing import CliRunner
 
 from consilium.cli.context.nodes import target
 from consilium.cli.main import app
-from consilium.ledger.errors import Refused
 from tests import preloaded
-from tests.cluster.founded_network import WITHIN_S
+from tests.cluster.founded_network import wait_status
 from tests.cluster.runbook_fixtures import blocks
 
 RECOVER, CONFIRM, DIVERGED = "Recover the network", "Confirm a recovery", "A node that missed a recovery"
@@ -59,20 +58,6 @@ class Operators:
 
     async def until(self, name, condition):
         return await wait_status(self.network.folders[name], condition)
-
-
-async def wait_status(folder, condition):
-    """Return a node's status once it satisfies a condition. The node may restart in the meantime."""
-    async with asyncio.timeout(WITHIN_S):
-        while True:
-            try:
-                status = await target(str(folder)).status()
-                if condition(status):
-                    return status
-            except Refused as refusal:
-                if not refusal.code.startswith("rpc."):
-                    raise
-            await asyncio.sleep(0.1)
 
 
 async def attempt(*words):

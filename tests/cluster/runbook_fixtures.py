@@ -11,6 +11,7 @@ import aiohttp
 import pytest
 
 from consilium.cli.identity.keys import NEW_VARIABLE
+from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from tests import preloaded
 from tests.architecture.rules import PROJECT
@@ -19,6 +20,8 @@ from tests.cluster.server_room import CLOCK_FILE
 PAGE = (PROJECT / "docs/guides/operators/runbook.md").read_text(encoding="utf-8")
 SECTIONS = dict(re.findall(r"^## (.+?)\n(.*?)(?=^## |\Z)", PAGE, re.DOTALL | re.MULTILINE))
 WAIT_S = 120.0
+COMMAND_POLL = Retry(first_s=0.5, max_s=2.0)
+"""The pause before a command is typed again. Without one, a wait would keep a core busy."""
 TYPED = {NEW_VARIABLE: "a sentence of several words"}
 """What is asked for at a terminal."""
 NAMES = ("west", "east", "north", "south")
@@ -73,8 +76,10 @@ class Operator:
         said = ""
         try:
             async with asyncio.timeout(WAIT_S):
-                while not as_shown(shown).search(said):
+                async for _ in COMMAND_POLL.schedule():
                     said = await self.type(command)
+                    if as_shown(shown).search(said):
+                        return
         except TimeoutError:
             pytest.fail(f"{command}: expected {shown}\n{said}")
 

@@ -32,6 +32,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
 CHANGED = 0
 WAIT_S = 60.0
+PAUSE_S = 1.0
+"""The pause between two writes at a node, and between two reads of the chart."""
 
 
 def with_certificate(cluster: LocalCluster) -> None:
@@ -67,7 +69,7 @@ class Readers:
                 self.times.append(time.monotonic())
             except (Refused, TimeoutError) as refusal:
                 self.refused.add(str(refusal))
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(PAUSE_S)
 
 
 async def test_a_nodes_keys_change_under_load(
@@ -85,7 +87,7 @@ async def test_a_nodes_keys_change_under_load(
         readers = Readers(lambda: read_chart(clinic, cluster.clients, "TREAT", ada.identity))
         reading = asyncio.create_task(readers.run())
         began_s = time.monotonic()
-        async with Load(cluster, [0, 1, 2, 3]) as load:
+        async with Load(cluster, [0, 1, 2, 3], PAUSE_S) as load:
             await load.more(10, WAIT_S)
 
             port = int(node.url().rpartition(":")[2])

@@ -20,7 +20,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from scripts import _portal
 from tests.architecture.rules import PROJECT
 from tests.cluster.deployed_network_fixtures import NAMES, import_chart, permit
-from tests.cluster.founded_network import WITHIN_S, command, founded, session_at, wait_healthy
+from tests.cluster.founded_network import WITHIN_S, command, founded, session_at, wait_healthy, wait_status
 from tests.cluster.newcomers import until_base
 from tests.cluster.quorum_recovery_fixtures import (
     CONFIRM,
@@ -29,7 +29,6 @@ from tests.cluster.quorum_recovery_fixtures import (
     Operators,
     attempt,
     gauge,
-    wait_status,
 )
 from tests.cluster.runbook_fixtures import SET_UP_BACKUPS, as_shown, blocks
 from tests.cluster.snapshots_fixtures import SETTINGS, held
@@ -200,7 +199,7 @@ async def test_a_network_of_the_first_release_recovers_after_all_nodes_are_resto
 
     def program(node):
         if is_upgraded:
-            return (sys.executable, "-m", "consilium", "node", "start")
+            return processes.PROGRAM
         forget_later_sections(node)
         return first
 

@@ -19,6 +19,7 @@ from consilium.storage.vault.disk import Vault
 from consilium.testkit.cluster.processes import LOG_FILE
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.runbook_fixtures import (
+    COMMAND_POLL,
     NAMES,
     SECTIONS,
     SET_UP_BACKUPS,
@@ -127,8 +128,9 @@ async def test_the_runbook_as_it_is_written(tmp_path: Path) -> None:
         found, _, _ = await operator.types("Wrong clock")
         assert "timedatectl set-ntp true" in found
         async with asyncio.timeout(WAIT_S):  # the disk may be called slow
-            while "clock.wrong" in await operator.type("consilium doctor node"):
-                pass
+            await COMMAND_POLL.poll(
+                lambda: operator.type("consilium doctor node"), lambda output: "clock.wrong" not in output
+            )
 
         stolen = {name: (operator.node / name).read_text("latin-1") for name in REPLACED}
         assert await backup_status(cluster, stolen["rpc.token"]) == 200
