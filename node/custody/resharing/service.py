@@ -50,6 +50,8 @@ from consilium.storage.shares import ShareVault
 from consilium.storage.vault.port import EnvelopeStore
 
 PAUSE_S: Final = 0.5
+IDLE_PAUSE_S: Final = 5.0
+"""The interval between rounds while nothing waits for repair and no block arrives."""
 SURVEY_S: Final = 0.25
 """The time that one round spends on the survey. A rest of the same length follows, so that consensus keeps its CPU."""
 EPOCHS_PER_ROUND_MAX: Final = 1_024
@@ -98,6 +100,7 @@ class Repair:
         is_lost: Callable[[bytes], bool],
         policy: RepairPolicy,
     ) -> None:
+        self._chain = chain
         self._is_lost = is_lost
         self._submitter = submitter
         self._is_current = is_current
@@ -126,9 +129,14 @@ class Repair:
 
     async def run(self) -> None:
         """Run until cancelled."""
+        idle_until_s = 0.0
 
         async def work() -> Pause | None:
-            return Pause(SURVEY_S) if self._is_current() and await self.round() else None
+            nonlocal idle_until_s
+            if not self._is_current() or (monotonic_s() < idle_until_s and self._is_idle()):
+                return None
+            idle_until_s = monotonic_s() + IDLE_PAUSE_S
+            return Pause(SURVEY_S) if await self.round() else None
 
         await periodically(PAUSE_S, work)
 
@@ -173,6 +181,11 @@ class Repair:
         if isinstance(request, StageRequest):
             return await asyncio.to_thread(self.holder.stage, sender, request)
         return await in_vault_thread(self._handover.serve, sender, request)
+
+    def _is_idle(self) -> bool:
+        """Return whether the last round left no work, and no block or suspect share has appeared since."""
+        has_work = self.report.pending or self.report.unused or self._suspects or self._survey.is_scanning
+        return not has_work and self.report.height == self._chain.tip.height
 
     def _has_waited(self, place: Place) -> bool:
         task = self._backlog.epochs.get(place)

@@ -1,0 +1,44 @@
+"""The repair task skips rounds while it is idle, and resumes as soon as there can be work."""
+
+import asyncio
+from unittest.mock import AsyncMock, MagicMock
+
+import pytest
+
+from consilium.node.custody.resharing import service
+from consilium.node.custody.resharing.report import RepairReport
+from consilium.node.custody.resharing.service import IDLE_PAUSE_S, PAUSE_S, Repair, RepairPolicy
+from consilium.testkit.virtual_time import VirtualTimeLoop
+
+IDLE = RepairReport(scanning=False, height=7)
+CHANGES = {
+    "block": lambda repair, chain, survey: setattr(chain.tip, "height", IDLE.height + 1),
+    "suspect share": lambda repair, chain, survey: repair.suspect(bytes(16), 0),
+    "scan": lambda repair, chain, survey: setattr(survey, "is_scanning", True),
+    "pending repair": lambda repair, chain, survey: setattr(repair, "report", IDLE._replace(pending=1)),
+    "unused epoch": lambda repair, chain, survey: setattr(repair, "report", IDLE._replace(unused=1)),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
+def test_an_idle_task_resumes_after_a_change(change, monkeypatch):
+    chain, survey = MagicMock(), MagicMock(is_scanning=False)
+    chain.tip.height = IDLE.height
+    monkeypatch.setattr(service, "Survey", lambda *_: survey)
+    unused = ("wallet", "shares", "vault", "peers", "validators", "submitter", "confirm", "cache", "is_lost")
+
+    async def scenario():
+        repair = Repair(
+            chain=chain, is_current=lambda: True, policy=RepairPolicy(), **dict.fromkeys(unused, MagicMock())
+        )
+        repair.report, repair.round = IDLE, AsyncMock(return_value=False)
+        task = asyncio.create_task(repair.run())
+        await asyncio.sleep(IDLE_PAUSE_S + PAUSE_S / 2)
+        assert repair.round.await_count == 2
+        change(repair, chain, survey)
+        await asyncio.sleep(PAUSE_S)
+        assert repair.round.await_count == 3
+        task.cancel()
+
+    with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
+        runner.run(scenario())
