@@ -13,7 +13,7 @@ from tests.cluster.governance_commands_fixtures import run
 pytestmark = pytest.mark.cluster
 
 WAIT_S = 30.0
-POLL_S = 0.05
+POLL_S = 0.2
 
 
 async def test_an_institution_is_admitted_and_suspended(tmp_path: Path) -> None:

@@ -12,6 +12,7 @@ from consilium import sdk
 from consilium.client.operations.network import rules
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
+from consilium.testkit.cluster.processes import PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
 from tests.plugin_packages import site  # noqa: F401
 
@@ -57,7 +58,7 @@ async def test_a_running_network_activates_it_by_vote(project, tmp_path, request
     path = ""
 
     def program(node):
-        return ("env", f"PYTHONPATH={path}", sys.executable, "-m", "consilium", "node", "start")
+        return ("env", f"PYTHONPATH={path}", *PROGRAM) if path else PROGRAM
 
     async with LocalCluster(3, program=program) as cluster:
 
