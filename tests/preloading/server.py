@@ -30,6 +30,7 @@ MODULES = (
     "node.app.process",
     "gateway.app.endpoint_process",
     "gateway.app.server",
+    "node.services.notifications.notifier",
     "appkit.contract_digests",
     "database.opening",
     "cli.context.nodes",
