@@ -135,9 +135,10 @@ AREAS: Final = {
             "--genesis FILE CARD` to update the address.",
         ),
         "peer.other_program": CatalogueEntry(
-            "A peer runs software with different protocol or contract versions from this node.",
-            "Install the same release on all nodes. Different releases work together until a new protocol "
-            "version is activated (docs/guides/operators/upgrading.md).",
+            "A peer's protocol version, contract versions or contract source code differ from this node's.",
+            "Different code is expected during a rolling upgrade, so continue it. It is a fault only if "
+            "`consilium --version` is the same on both nodes: then reinstall that release. Upgrade every "
+            "node before a version that it lacks is activated (docs/guides/operators/upgrading.md).",
         ),
         "peer.shut_out": CatalogueEntry(
             "A peer rejects connections from this node because it does not know this node's key.",

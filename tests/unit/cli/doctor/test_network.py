@@ -16,6 +16,7 @@ from consilium.cli.doctor.network import address, parts
 from consilium.cli.doctor.peer_probe import clock_offset_ms
 from consilium.config.loader import write_peers
 from consilium.config.sections import Peer
+from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.crypto import SigningKey
 from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.node.membership.invitations.joining_node import KEPT_FILE
@@ -127,6 +128,18 @@ def test_a_node_with_another_program(two: Two) -> None:
         (finding,) = two.sick.findings()
     assert finding.code == "peer.other_program"
     assert "node-1 has shared 1, this node has " in finding.detail
+
+
+def test_different_digests_are_explained_as_part_of_a_rolling_upgrade(two: Two) -> None:
+    peer_contracts = re.sub(r":\w+", ":00", contract_digests.about())
+    with two.answers(about=peer_contracts):
+        (finding,) = two.sick.findings()
+    assert finding.code == "peer.other_program"
+    assert finding.detail.count("different code for ") == len(peer_contracts.split())
+    assert "this node has" not in finding.detail
+    remedy = CATALOGUE[finding.code].remedy
+    assert "expected during a rolling upgrade" in remedy
+    assert "a fault only if `consilium --version` is the same on both nodes" in remedy
 
 
 def test_a_clock_that_is_wrong(two: Two) -> None:
