@@ -16,6 +16,7 @@ from consilium.cli.doctor.network import address, components
 from consilium.cli.doctor.peer_probe import clock_offset_ms
 from consilium.config.loader import write_peers
 from consilium.config.sections import Peer
+from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.crypto import SigningKey
 from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.node.membership.invitations.joining_node import KEPT_FILE
@@ -129,7 +130,19 @@ def test_doctor_reports_a_peer_with_other_contract_versions(two: Two) -> None:
     assert "node-1 has shared 1, this node has " in finding.detail
 
 
-def test_doctor_suggests_ntp_for_a_wrong_clock(two: Two) -> None:
+def test_different_digests_are_explained_as_part_of_a_rolling_upgrade(two: Two) -> None:
+    peer_contracts = re.sub(r":\w+", ":00", contract_digests.about())
+    with two.answers(about=peer_contracts):
+        (finding,) = two.sick.findings()
+    assert finding.code == "peer.other_program"
+    assert finding.detail.count("different code for ") == len(peer_contracts.split())
+    assert "this node has" not in finding.detail
+    remedy = CATALOGUE[finding.code].remedy
+    assert "expected during a rolling upgrade" in remedy
+    assert "a fault only if `consilium --version` is the same on both nodes" in remedy
+
+
+def test_a_clock_that_is_wrong(two: Two) -> None:
     used = two.sick.tool("timedatectl")
     two.sick.reads(user=0, clock_ms=lambda: wall_ms() + (0 if used.exists() else 60_000))
     with two.answers():

@@ -7,6 +7,7 @@ are deduplicated: a rule does not fire again while its alert is open, or for the
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from functools import cache
 from secrets import token_bytes
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
@@ -170,9 +171,7 @@ def rules_by_person(
     transaction: DatabaseTransaction, people: Collection[PatientRef]
 ) -> dict[PatientRef, list[tuple[str, Rule]]]:
     """Return the rules that apply to each of the patients, with their plan names."""
-    rows = transaction.execute(
-        tables.WATCHES.select().where(tables.WATCHES.c.patient.in_(list(people)))
-    ).all()
+    rows = transaction.execute(_select_watches(), {"people": list(people)}).all()
     rules = _rules_by_hash(transaction) if rows else {}
     rules_by_patient: dict[PatientRef, list[tuple[str, Rule]]] = {}
     for row in rows:
@@ -181,6 +180,11 @@ def rules_by_person(
         person: sorted(patient_rules, key=lambda pair: pair[0])
         for person, patient_rules in rules_by_patient.items()
     }
+
+
+@cache
+def _select_watches() -> sa.Executable:
+    return tables.WATCHES.select().where(tables.WATCHES.c.patient.in_(sa.bindparam("people", expanding=True)))
 
 
 def _plan_hash(transaction: DatabaseTransaction, name: str) -> bytes:

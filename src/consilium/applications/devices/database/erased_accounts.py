@@ -7,6 +7,7 @@ store new readings in either case, even if it later loses its connection to the 
 from __future__ import annotations
 
 from collections.abc import Collection
+from functools import cache
 from typing import TYPE_CHECKING
 
 from consilium.applications.devices.database.assignments import ERASED, bindings_by_device, person_of
@@ -29,12 +30,17 @@ def unmarked_patients(transaction: DatabaseTransaction, senders: Collection[Name
 
 def erased_among(transaction: DatabaseTransaction, patients: Collection[bytes]) -> set[bytes]:
     """Return those of the patients who are marked as erased."""
-    columns, ids_by_reference = (
-        tables.PATIENTS.c,
-        {person_of(transaction, patient_id): patient_id for patient_id in patients},
+    by_reference = {person_of(transaction, patient_id): patient_id for patient_id in patients}
+    marked = transaction.execute(_select_erased(), {"people": list(by_reference)})
+    return {by_reference[reference] for reference in marked.scalars()}
+
+
+@cache
+def _select_erased() -> sa.Executable:
+    columns = tables.PATIENTS.c
+    return sa.select(columns.patient).where(
+        columns.patient.in_(sa.bindparam("people", expanding=True)), columns.is_erased
     )
-    query = sa.select(columns.patient).where(columns.patient.in_(list(ids_by_reference)), columns.is_erased)
-    return {ids_by_reference[reference] for reference in transaction.execute(query).scalars()}
 
 
 def identities_of(transaction: DatabaseTransaction, people: Collection[PatientRef]) -> list[bytes]:

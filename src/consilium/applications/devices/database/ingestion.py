@@ -194,6 +194,7 @@ class _Batch:
         }
         self._people = {patient_id: transaction.database.patient_ref(patient_id) for patient_id in people}
         erased_patients = erased_among(transaction, people)
+        values = {"devices": list(devices)}
         self.devices = {
             row.id: _Device(
                 self,
@@ -203,21 +204,14 @@ class _Batch:
                     for binding in bindings[row.id]
                 ],
             )
-            for row in transaction.execute(tables.DEVICES.select().where(tables.DEVICES.c.id.in_(devices)))
+            for row in transaction.execute(_select_devices(), values)
         }
         self._rules: dict[PatientRef, list[tuple[str, Rule]]] = rules_by_person(
             transaction, self._people.values()
         )
-        runs, device_columns, columns = tables.RUNS.c, tables.DEVICES.c, tables.READINGS.c
-        latest_runs = tables.RUNS.select().where(
-            device_columns.id.in_(devices), runs.device == device_columns.id, runs.run == device_columns.run
-        )
-        for row in transaction.execute(latest_runs):
+        for row in transaction.execute(_select_latest_runs(), values):
             self.devices[row.device].runs[row.run] = _run_of(row)
-        rejected_query = sa.select(columns.device, sa.func.count().label("total")).where(
-            columns.device.in_(devices), columns.code.is_not(None)
-        )
-        for row in transaction.execute(rejected_query.group_by(columns.device)):
+        for row in transaction.execute(_count_rejected(), values):
             self.devices[row.device].rejected = row.total
 
     def receive(self, device: _Device, message: Reading | ClockNote, now_ms: int) -> Outcome | None:
@@ -443,7 +437,26 @@ def _is_at() -> sa.ColumnElement[bool]:
 @cache
 def _select_at(*, rejected: bool) -> sa.Executable:
     columns = tables.READINGS.c
-    query = tables.READINGS.select().where(_is_at()).order_by(columns.nth)
-    return (
-        query.where(columns.nth < 0).limit(REFUSED_ALIKE_MAX) if rejected else query.where(columns.nth >= 0)
+    rows = tables.READINGS.select().where(_is_at()).order_by(columns.nth)
+    return rows.where(columns.nth < 0).limit(REFUSED_ALIKE_MAX) if rejected else rows.where(columns.nth >= 0)
+
+
+@cache
+def _select_devices() -> sa.Executable:
+    return tables.DEVICES.select().where(tables.DEVICES.c.id.in_(sa.bindparam("devices", expanding=True)))
+
+
+@cache
+def _select_latest_runs() -> sa.Executable:
+    runs, devices = tables.RUNS.c, tables.DEVICES.c
+    is_latest = sa.and_(runs.device == devices.id, runs.run == devices.run)
+    return tables.RUNS.select().where(devices.id.in_(sa.bindparam("devices", expanding=True)), is_latest)
+
+
+@cache
+def _count_rejected() -> sa.Executable:
+    columns = tables.READINGS.c
+    counts = sa.select(columns.device, sa.func.count().label("total")).group_by(columns.device)
+    return counts.where(
+        columns.device.in_(sa.bindparam("devices", expanding=True)), columns.code.is_not(None)
     )
