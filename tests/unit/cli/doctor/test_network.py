@@ -142,7 +142,7 @@ def test_different_digests_are_explained_as_part_of_a_rolling_upgrade(two: Two) 
     assert "a fault only if `consilium --version` is the same on both nodes" in remedy
 
 
-def test_a_clock_that_is_wrong(two: Two) -> None:
+def test_doctor_suggests_ntp_for_a_wrong_clock(two: Two) -> None:
     used = two.sick.tool("timedatectl")
     two.sick.reads(user=0, clock_ms=lambda: wall_ms() + (0 if used.exists() else 60_000))
     with two.answers():
