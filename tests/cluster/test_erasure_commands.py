@@ -134,7 +134,7 @@ async def test_the_identity_mapping_is_destroyed_only_after_the_whole_patient_is
         def is_known() -> bool:
             config = node_config(folder)
             with open_database(config, open_wallet(config)) as database:
-                return IntakeJournal(database).duplicates(bytes.fromhex(ada)) is not None
+                return IntakeJournal(database).find_person(bytes.fromhex(ada)) is not None
 
         unlink = ("erasure", "unlink", *node, "--patient", ada, "--patients", str(patients))
         assert (await run(*unlink, status=1))["error"]["code"] == "erasure.mapping_needed"

@@ -82,7 +82,7 @@ def by_patient(files: Iterable[PlannedFile]) -> list[PatientFiles]:
     files_by_patient: dict[bytes | str, list[PlannedFile]] = {}
     for planned_file in files:
         files_by_patient.setdefault(
-            planned_file.owner.duplicates.identity or planned_file.owner.duplicates.person, []
+            planned_file.owner.patient.identity or planned_file.owner.patient.person, []
         ).append(planned_file)
     return list(files_by_patient.values())
 

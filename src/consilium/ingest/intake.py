@@ -118,7 +118,7 @@ class Accounts(Protocol):
         """Return the wallet for a patient key, creating it if necessary."""
         ...
 
-    def known(self, key: PatientKey) -> bytes | None:
+    def find_account(self, key: PatientKey) -> bytes | None:
         """Return the identity (16 bytes) of the patient's wallet, or None if it does not exist yet."""
         ...
 
@@ -194,7 +194,7 @@ class FolderAccounts:
             self._names[key] = path.name
             return wallet
 
-    def known(self, key: PatientKey) -> bytes | None:
+    def find_account(self, key: PatientKey) -> bytes | None:
         """Return the identity of the patient's wallet, or None if it does not exist."""
         return self.patient(key).identity if self.path(key).exists() else None
 
@@ -235,7 +235,7 @@ class SingleAccount:
         """Return the wallet, whatever the key."""
         return self._wallet_cache.at(self._path)
 
-    def known(self, key: PatientKey) -> bytes | None:
+    def find_account(self, key: PatientKey) -> bytes | None:
         """Return the wallet's identity."""
         return self.identity
 
@@ -250,7 +250,7 @@ class ExternalAccount:
     def __init__(self, identity: bytes) -> None:
         self.identity = identity
 
-    def known(self, key: PatientKey) -> bytes | None:
+    def find_account(self, key: PatientKey) -> bytes | None:
         """Return the identity that the operator specified."""
         return self.identity
 
@@ -380,7 +380,7 @@ class Intake:
         Raises:
             Refused: `records.enrolment_suspended` or `database.*`.
         """
-        keys = [owner.duplicates.person for owner in owners if not owner.duplicates.identity]
+        keys = [owner.patient.person for owner in owners if not owner.patient.identity]
         if keys and isinstance(self._accounts, ManagedAccounts):
             await asyncio.to_thread(self._journal.require_enrolment_open)
             await asyncio.to_thread(self._accounts.create_all, keys)
@@ -432,7 +432,7 @@ class Intake:
             nonlocal lacks_reason
             if wallet is not None:
                 return await self._prepare_account(
-                    wallet, file, owner.duplicates.person, is_queued=run is not None
+                    wallet, file, owner.patient.person, is_queued=run is not None
                 )
             await enrolment.require_custody(self._session, patient)
             await self._matcher.record_account_grouped(file, patient)
@@ -475,7 +475,7 @@ class Intake:
             if wallet is None or run is not None
             else await enrolment.unserved(self._session, imported, self._other_custodians),
             notes=notes + changes.notes + (() if linked_count else _unlinked_notes(changes)),
-            wallet=accounts.path(owner.duplicates.person)
+            wallet=accounts.path(owner.patient.person)
             if isinstance(accounts, FolderAccounts | ManagedAccounts)
             else None,
         )
@@ -490,13 +490,13 @@ class Intake:
 
     def _wallet(self, owner: MatchedPatient) -> Wallet | ExternalAccount:
         """Return a matched patient's wallet, or their account if it is external. A new patient gets a wallet."""
-        if not owner.duplicates.identity:
+        if not owner.patient.identity:
             self._journal.require_enrolment_open()
         accounts = self._accounts
         wallet_or_account = (
-            accounts if isinstance(accounts, ExternalAccount) else accounts.patient(owner.duplicates.person)
+            accounts if isinstance(accounts, ExternalAccount) else accounts.patient(owner.patient.person)
         )
-        self._journal.require_same_person(wallet_or_account.identity, owner.duplicates.person)
+        self._journal.require_same_person(wallet_or_account.identity, owner.patient.person)
         return wallet_or_account
 
     async def _account(
@@ -504,7 +504,7 @@ class Intake:
     ) -> tuple[bytes, Wallet | None]:
         """Return a matched patient's account, and their wallet if the ledger still accepts it."""
         if not isinstance(wallet_or_account, ExternalAccount):
-            return wallet_or_account.identity, None if owner.duplicates.identity and await self._is_claimed(
+            return wallet_or_account.identity, None if owner.patient.identity and await self._is_claimed(
                 wallet_or_account
             ) else wallet_or_account
         if (await self._session.identity_of(wallet_or_account.identity)).kind != identity.PATIENT:

@@ -116,7 +116,7 @@ class ImportClassifier:
         references = (
             link for sourced in sourced_resources for link in links_of(sourced.resource, self.table)
         )
-        classes_by_reference = self._earlier_classes.duplicates(
+        classes_by_reference = self._earlier_classes.by_reference(
             patient, references
         ) | self._run_classes_by_patient.get(patient, {})
         resources = [sourced.resource for sourced in sourced_resources]

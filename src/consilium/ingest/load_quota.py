@@ -63,7 +63,7 @@ async def estimate(session: Session, patients: Sequence[PatientFiles]) -> QuotaE
     for files in patients:
         sizes = [BUNDLE_BYTES + planned_file.resources * RECORD_BYTES for planned_file in files]
         needed_bytes += sum(sizes)
-        if not files[0].owner.duplicates.identity:
+        if not files[0].owner.patient.identity:
             needed_bytes += ENROLMENT_BYTES + limits.patient_bytes
             certain_bytes += ENROLMENT_BYTES + limits.patient_bytes + max(sizes)
     return QuotaEstimate(

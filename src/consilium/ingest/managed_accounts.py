@@ -102,7 +102,7 @@ class ManagedAccounts:
         if new_by_digits:
             self._store.add_all(list(new_by_digits.values()))
 
-    def known(self, key: PatientKey) -> bytes | None:
+    def find_account(self, key: PatientKey) -> bytes | None:
         """Return the account of the patient's wallet, or None if they have none."""
         if self._only_account is not None:
             return self._only_account

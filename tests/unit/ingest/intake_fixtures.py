@@ -35,7 +35,7 @@ class Account:
     def patient(self, key: PatientKey) -> Wallet:
         return self.wallet
 
-    def known(self, key: PatientKey) -> bytes | None:
+    def find_account(self, key: PatientKey) -> bytes | None:
         return self.wallet.identity
 
     def save(self, key: PatientKey, wallet: Wallet) -> None:

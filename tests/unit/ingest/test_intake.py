@@ -34,7 +34,7 @@ def test_a_patient_has_one_wallet(tmp_path: Path) -> None:
     accounts = intake.FolderAccounts(tmp_path, "a passphrase", LOCAL_COST)
     first = accounts.patient(KEY)
     assert accounts.patient(KEY).identity == first.identity
-    assert (accounts.known(KEY), accounts.known(OTHER)) == (first.identity, None)
+    assert (accounts.find_account(KEY), accounts.find_account(OTHER)) == (first.identity, None)
     second = accounts.patient(OTHER)
     assert second.identity != first.identity
     # Whoever has the account's id, as commands show it, finds the wallet.
@@ -48,7 +48,7 @@ def test_a_wallet_with_an_earlier_releases_file_name_is_found(tmp_path: Path) ->
     wallet = Wallet.create("patient", "patient")
     wallets.save(wallet, tmp_path / f"{KEY}.wallet", "a passphrase", LOCAL_COST)
     accounts = intake.FolderAccounts(tmp_path, "a passphrase", LOCAL_COST)
-    assert accounts.patient(KEY).identity == accounts.known(KEY) == wallet.identity
+    assert accounts.patient(KEY).identity == accounts.find_account(KEY) == wallet.identity
     assert len(list(tmp_path.iterdir())) == 1
 
 
@@ -67,7 +67,7 @@ def test_a_wallet_is_cached_until_its_file_changes(tmp_path: Path, monkeypatch: 
     )
     made = intake.FolderAccounts(tmp_path, "a passphrase", LOCAL_COST).patient(KEY)
     accounts = intake.FolderAccounts(tmp_path, "a passphrase", LOCAL_COST)
-    assert accounts.known(KEY) == accounts.patient(KEY).identity == made.identity
+    assert accounts.find_account(KEY) == accounts.patient(KEY).identity == made.identity
     assert len(opened) == 1
     changed = made.keeping(KeptCompartment(bytes(16), 0, make_compartment(1, 1)))
     wallets.save(changed, accounts.path(KEY), "a passphrase", LOCAL_COST, replace=True)
@@ -114,7 +114,7 @@ def test_a_single_account_returns_its_wallet_and_checks_the_passphrase(tmp_path:
     wallet = Wallet.create("Ada", "patient")
     wallets.save(wallet, path, "a passphrase", LOCAL_COST)
     account = intake.SingleAccount(path, "a passphrase")
-    assert account.identity == account.known(KEY) == account.patient(KEY).identity == wallet.identity
+    assert account.identity == account.find_account(KEY) == account.patient(KEY).identity == wallet.identity
     with pytest.raises(Refused, match=r"wallet\.wrong_passphrase"):
         intake.SingleAccount(path, "another passphrase")
 

@@ -111,10 +111,10 @@ def test_stored_categories_are_unreadable_without_the_institutions_wallet(tmp_pa
     journal = journal_at(tmp_path / "journal")
     mine, other = (Wallet.create(name, "institution") for name in ("mine", "other"))
     EarlierClasses(journal, mine).note(PETRA, {"Encounter/1": (0, 3, 6)})
-    assert EarlierClasses(journal, mine).duplicates(PETRA, ["Encounter/1", "Encounter/2"]) == {
+    assert EarlierClasses(journal, mine).by_reference(PETRA, ["Encounter/1", "Encounter/2"]) == {
         "Encounter/1": (3, 6)
     }
-    assert EarlierClasses(journal, other).duplicates(PETRA, ["Encounter/1"]) == {}
+    assert EarlierClasses(journal, other).by_reference(PETRA, ["Encounter/1"]) == {}
     assert plaintext_in(journal.database, [b"Encounter"]) == []
 
 

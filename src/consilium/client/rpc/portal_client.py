@@ -36,10 +36,10 @@ class PortalClient(RpcClient):
         self._clock_ms = clock_ms
         self._sends_token = False
 
-    async def _call(self, method: str, params: dict[str, Any], kind: type[_T], **options: Any) -> _T:
+    async def _call(self, method: str, params: dict[str, Any], result_type: type[_T], **options: Any) -> _T:
         call = super()._call
         return await self._call_authorised(
-            method, lambda token: call(method, params | token, kind, **options)
+            method, lambda token: call(method, params | token, result_type, **options)
         )
 
     async def _batch(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:

@@ -105,7 +105,7 @@ def _add_numbers(queue: ReviewQueue, item: Item, account: bytes) -> None:
         for identifier in side
         if record_number_keys([identifier], queue.systems)
     ]
-    if (known_patient := journal.duplicates(account)) is not None:
+    if (known_patient := journal.find_person(account)) is not None:
         journal.note_known(
             known_patient._replace(numbers=says_who({"identifier": identifiers}, None, queue.systems).all)
         )

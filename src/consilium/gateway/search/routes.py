@@ -195,7 +195,7 @@ class _Searcher:
             lambda provenance_type: provenance_type == resource_type or is_readable(provenance_type),
         )
         page = await asyncio.to_thread(
-            search, charts, query, after=resume_position, may=is_readable, provenances=provenances
+            search, charts, query, after=resume_position, may_read=is_readable, provenances=provenances
         )
         cursor = None if page.next_position is None else cursors.write(page.next_position, cursor_binding)
         if cursor is not None and (format_pairs := [pair for pair in query_pairs if pair[0] in IGNORED]):

@@ -28,7 +28,7 @@ class EarlierClasses:
         self._journal = journal
         self._root = institution.root
 
-    def duplicates(self, patient: bytes, references: Iterable[str]) -> dict[str, tuple[int, ...]]:
+    def by_reference(self, patient: bytes, references: Iterable[str]) -> dict[str, tuple[int, ...]]:
         """Return the sensitive categories of the given references, for those that have any."""
         stored_hashes = self._journal.marks(patient)
         if not stored_hashes:

@@ -139,10 +139,10 @@ class IntakeJournal:
 
     def person(self, identity: bytes) -> PatientKey | None:
         """Return an account's patient key, or None if the account is unknown."""
-        known_person = self.duplicates(identity)
+        known_person = self.find_person(identity)
         return None if known_person is None else known_person.person
 
-    def duplicates(self, identity: bytes) -> KnownPerson | None:
+    def find_person(self, identity: bytes) -> KnownPerson | None:
         """Return the patient behind an account, or None if the account is unknown."""
         with self.database.read() as transaction:
             packed_person = transaction.execute(_PERSON, {"of": self.database.patient_ref(identity)}).scalar()
@@ -185,7 +185,7 @@ class IntakeJournal:
         patient = self.database.patient_ref(known_person.identity)
         with self.database.write() as transaction:
             self._fence(transaction, patient)
-            if (stored_person := self.duplicates(known_person.identity)) is not None:
+            if (stored_person := self.find_person(known_person.identity)) is not None:
                 if stored_person.person != known_person.person:
                     raise _another_patient_error(known_person.identity)
                 numbers = {

@@ -54,7 +54,7 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
             )
             journal.note_known(known_person)
         for identity, *confirmation_fields in rows("confirmation", "ORDER BY at_ms, rowid"):
-            if (owner := journal.duplicates(identity)) is not None:
+            if (owner := journal.find_person(identity)) is not None:
                 journal.note_known(owner, Confirmation(*confirmation_fields))
         for identity, mark_rows in groupby(
             rows("class_mark", "ORDER BY identity"), lambda row: row["identity"]

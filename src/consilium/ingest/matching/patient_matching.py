@@ -63,7 +63,7 @@ class Document(Protocol):
 class Wallets(Protocol):
     """A lookup of the patient wallets that are available locally."""
 
-    def duplicates(self, key: PatientKey) -> bytes | None:
+    def find_account(self, key: PatientKey) -> bytes | None:
         """Return the identity of the wallet for a patient key, or None."""
         ...
 
@@ -91,7 +91,7 @@ class OperatorChoice:
 class MatchedPatient:
     """A file's matched patient, with warnings. `patient.identity` is empty until the account is created."""
 
-    duplicates: KnownPerson
+    patient: KnownPerson
     notes: tuple[str, ...] = ()
     confirmation: Confirmation | None = None
 
@@ -157,9 +157,9 @@ class PatientMatcher:
     def adopt(self, file: Document, owner: MatchedPatient) -> None:
         """Use a match that may come from another matcher of the same run, unless the file already has one."""
         if self._matches_by_file.setdefault(file.sha256, owner) is owner:
-            self._patients_by_key[owner.duplicates.person] = owner.duplicates
-            for key in owner.duplicates.keys:
-                self._main_keys_by_key.setdefault(key, {})[owner.duplicates.person] = None
+            self._patients_by_key[owner.patient.person] = owner.patient
+            for key in owner.patient.keys:
+                self._main_keys_by_key.setdefault(key, {})[owner.patient.person] = None
 
     def record_account(self, file: Document, identity: bytes) -> None:
         """Durably record the file's patient under their account, once that exists."""
@@ -175,12 +175,12 @@ class PatientMatcher:
 
     def _store(self, file: Document, owner: MatchedPatient, identity: bytes) -> None:
         # Details from later files of the run are stored when those files are imported.
-        patient = owner.duplicates._replace(identity=identity)
+        patient = owner.patient._replace(identity=identity)
         self._journal.note_known(patient, owner.confirmation, file.bundle.patient.raw)
 
     def _remember(self, file: Document, owner: MatchedPatient, identity: bytes) -> None:
-        patient = owner.duplicates._replace(identity=identity)
-        self._matches_by_file[file.sha256] = replace(owner, duplicates=patient, confirmation=None)
+        patient = owner.patient._replace(identity=identity)
+        self._matches_by_file[file.sha256] = replace(owner, patient=patient, confirmation=None)
         self._accounts_by_key[patient.person] = identity
         self._patients_by_key[patient.person] = self._patients_by_key[patient.person]._replace(
             identity=identity
@@ -447,7 +447,7 @@ class PatientMatcher:
         ]
 
     def _find_by_account(self, identity: bytes) -> KnownPerson | None:
-        stored_patient = self._journal.duplicates(identity)
+        stored_patient = self._journal.find_person(identity)
         if stored_patient is not None:
             return self._latest_details(stored_patient)
         return next(
@@ -464,7 +464,7 @@ class PatientMatcher:
 
     def _wallet_account(self, key: PatientKey) -> bytes | None:
         if key not in self._accounts_by_key:  # Cache the result, because opening a wallet is slow.
-            self._accounts_by_key[key] = self._wallets.duplicates(key)
+            self._accounts_by_key[key] = self._wallets.find_account(key)
         return self._accounts_by_key[key]
 
 

@@ -24,7 +24,7 @@ class Accounts:
         self._wallets = wallets
         self._journal = journal
 
-    def known(self, key: PatientKey) -> bytes | None:
+    def find_account(self, key: PatientKey) -> bytes | None:
         """Return the account for a patient key, including one whose wallet is held elsewhere, or None."""
         if (wallet := self._wallets.of_person(key)) is not None:
             return wallet.identity

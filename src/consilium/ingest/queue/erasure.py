@@ -73,7 +73,7 @@ def prepare_erasure(transaction: DatabaseTransaction, identity: bytes) -> None:
         database.keys.of_patient(patient) is not None
     ):  # Without the key, only unreadable copies of rows remain.
         journal = IntakeJournal(database, is_prepared=True)
-        known_patient, import_count = journal.duplicates(identity), journal.count_imports(identity)
+        known_patient, import_count = journal.find_person(identity), journal.count_imports(identity)
         has_wallet = ManagedWallets(database, is_prepared=True).of_account(identity) is not None
         if known_patient is not None or import_count or has_wallet:
             file_hash = (
@@ -97,7 +97,7 @@ def identifier_hashes(transaction: DatabaseTransaction, identity: bytes) -> list
     patient = database.patient_ref(identity)
     hashes = set(transaction.execute(sa.select(NAMES.c.mark).where(NAMES.c.patient == patient)).scalars())
     if database.keys.of_patient(patient) is not None:
-        known_patient = IntakeJournal(database, is_prepared=True).duplicates(identity)
+        known_patient = IntakeJournal(database, is_prepared=True).find_person(identity)
         hashes.update(
             map(QueueHasher.of(database).hash_patient_key, known_patient.keys if known_patient else ())
         )

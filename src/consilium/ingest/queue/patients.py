@@ -184,10 +184,10 @@ class PatientResolver:
             document(person),
         )
         owner = matcher.owner(patient_document)
-        number_hashes = map(self._hasher.hash_patient_key, owner.duplicates.keys)
-        if self._inbox.is_erased(owner.duplicates.identity, [*number_hashes, *reference_hashes]):
+        number_hashes = map(self._hasher.hash_patient_key, owner.patient.keys)
+        if self._inbox.is_erased(owner.patient.identity, [*number_hashes, *reference_hashes]):
             raise Refused("erasure.erased", "the patient")
-        identity = owner.duplicates.identity or self._accounts.admit(owner.duplicates.person)
+        identity = owner.patient.identity or self._accounts.admit(owner.patient.person)
         matcher.record_account(patient_document, identity)
         return identity
 
@@ -219,7 +219,7 @@ class _FixedAccountLookup:
     def __init__(self, identity: bytes) -> None:
         self._identity = identity
 
-    def known(self, key: object) -> bytes:
+    def find_account(self, key: object) -> bytes:
         """Return the fixed account."""
         return self._identity
 

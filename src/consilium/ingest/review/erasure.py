@@ -33,7 +33,7 @@ def erase_items(transaction: DatabaseTransaction, identity: bytes) -> None:
     database = transaction.database
     link_hashes = {account_mark(database, identity)}
     if database.keys.of_patient(database.patient_ref(identity)) is not None:
-        known_patient = IntakeJournal(database, is_prepared=True).duplicates(identity)
+        known_patient = IntakeJournal(database, is_prepared=True).find_person(identity)
         link_hashes.update(
             number_mark(database, key) for key in (known_patient.keys if known_patient else ())
         )

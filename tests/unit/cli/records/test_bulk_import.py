@@ -322,7 +322,7 @@ async def test_creating_wallets_in_bulk_does_not_replace_an_existing_wallet(hosp
     accounts, other = (ManagedAccounts(hospital.wallets, hospital.folder) for _ in range(2))
     existing = other.patient(keys[0]).identity
     accounts.create_all([*keys, keys[1]])
-    identities = [other.known(key) for key in keys]
+    identities = [other.find_account(key) for key in keys]
     assert identities[0] == existing
     assert [accounts.patient(key).identity for key in keys] == identities
     assert sorted(hospital.wallets.accounts()) == sorted(identities)

@@ -105,8 +105,8 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
     journal.note_recorded(ACCOUNT, BUNDLE, [recorded], {recorded.record: b"what was before it"})
     journal.place(ACCOUNT, {"https://ehr.example/Observation/7": 1})
     add_recorded(database, ACCOUNT, recorded.record, b'{"name": [{"family": "Northfield"}]}')
-    assert journal.duplicates(ACCOUNT) == KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD)
-    assert journal.known_by(BOB) == journal.known_by(ADA) == [journal.duplicates(ACCOUNT)]
+    assert journal.find_person(ACCOUNT) == KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD)
+    assert journal.known_by(BOB) == journal.known_by(ADA) == [journal.find_person(ACCOUNT)]
     assert (journal.confirmations(ACCOUNT), journal.marks(ACCOUNT)) == ([confirmed], {b"m" * 16})
 
     personal = [ADA.encode(), BOB.encode(), ACCOUNT, FILE, BUNDLE, b"what Ada signed", *recorded[:3]]
@@ -124,7 +124,7 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
 
     database.erase(ACCOUNT, plugins.schemas())
     assert rows_about(database, ACCOUNT) == set()
-    assert (journal.duplicates(ACCOUNT), journal.known_by(BOB), journal.imports(FILE)) == (None, [], [])
+    assert (journal.find_person(ACCOUNT), journal.known_by(BOB), journal.imports(FILE)) == (None, [], [])
     assert (journal.person(OTHER), journal.count_imports(OTHER)) == ("ef" * 32, 1)
     with pytest.raises(Refused, match=r"database\.erased"):
         journal.close(BUNDLE, b"signed during the erasure")
@@ -153,7 +153,7 @@ def test_the_journal_of_the_first_release_is_imported(database) -> None:
         old.execute("INSERT INTO import VALUES (?, ?, ?, 0)", (BUNDLE, FILE, ACCOUNT))
         old.execute("INSERT INTO closing VALUES (?, ?)", (BUNDLE, b"signed"))
     journal = IntakeJournal(database)
-    assert journal.known_by(ADA) == [journal.duplicates(ACCOUNT)] == [KnownPerson(ACCOUNT, ADA)]
+    assert journal.known_by(ADA) == [journal.find_person(ACCOUNT)] == [KnownPerson(ACCOUNT, ADA)]
     assert journal.imports(FILE) == [StartedImport(BUNDLE, ACCOUNT, is_done=False, closing=b"signed")]
     assert not path.exists()
     assert plaintext_in(database, [ADA.encode(), ACCOUNT, FILE]) == []

@@ -70,7 +70,7 @@ class Hospital:
         self.wallets: dict[PatientKey, bytes] = {}
         self.systems: tuple[str, ...] = ()
 
-    def known(self, key: PatientKey) -> bytes | None:
+    def find_account(self, key: PatientKey) -> bytes | None:
         return self.wallets.get(key)
 
     def take(
@@ -82,8 +82,8 @@ class Hospital:
         taken = []
         for file in files:
             owner = whose.owner(file)
-            new = hashlib.sha256(owner.duplicates.person.encode()).digest()[:16]
-            identity = self.wallets.setdefault(owner.duplicates.person, new)
+            new = hashlib.sha256(owner.patient.person.encode()).digest()[:16]
+            identity = self.wallets.setdefault(owner.patient.person, new)
             whose.record_account(file, identity)
             bundle = hashlib.sha256(file.sha256).digest()[:16]
             if not self.journal.imports(file.sha256):

@@ -219,7 +219,7 @@ async def test_the_categories_from_an_interrupted_run_are_available_to_later_run
         assert await chart(hospital, last, first) == (2, 2)
         patient = (await hospital.road.find(first.records[0])).patient
         earlier = EarlierClasses(IntakeJournal(hospital.database), hospital.care.north.wallet)
-        assert earlier.duplicates(patient, ["Observation/7"]) == {"Observation/7": (HIV,)}
+        assert earlier.by_reference(patient, ["Observation/7"]) == {"Observation/7": (HIV,)}
 
 
 def test_progress_cannot_be_saved_for_a_patient_without_pending_parts(database):

@@ -48,8 +48,8 @@ class Collection(Generic[_R]):
         self.hashed = hashed
         self.plain = tuple(plain_columns)
         self.decoder: msgspec.msgpack.Decoder[tuple[int, _R]] = msgspec.msgpack.Decoder(
-            tuple[int, record_type]
-        )  # type: ignore[valid-type]
+            tuple[int, record_type]  # type: ignore[valid-type]
+        )
         """Decodes a record with the serial number that orders it."""
         self.table = SCHEMA.table(
             name,

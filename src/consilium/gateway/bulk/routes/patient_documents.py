@@ -61,7 +61,7 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
             summarize,
             chart,
             base=base_of(request),
-            made_ms=dependencies.clock_ms(),
+            generated_ms=dependencies.clock_ms(),
             names=dependencies.names(),
             may_read=lambda resource_type: may_read(requester, resource_type),
         )

@@ -32,7 +32,7 @@ MEMBERS: Final = SCHEMA.table(
 def _forget_record_numbers(transaction: DatabaseTransaction, patient: bytes) -> None:
     """Delete the members that were listed by record number before the patient had an account."""
     database = transaction.database
-    if (known_patient := IntakeJournal(database, is_prepared=True).duplicates(patient)) is not None:
+    if (known_patient := IntakeJournal(database, is_prepared=True).find_person(patient)) is not None:
         numbers = [database.lookup("lists.record_number", key) for key in known_patient.keys]
         transaction.execute(
             MEMBERS.delete().where(MEMBERS.c.patient.is_(None), MEMBERS.c.record_number.in_(numbers))
