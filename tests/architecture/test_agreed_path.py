@@ -38,7 +38,7 @@ def test_product_code_has_no_asserts_unbounded_queues_or_bare_layer_imports() ->
 
 
 def test_only_the_signature_module_trusts_the_verifier_process() -> None:
-    """Whoever calls `verify_found` makes a `Verified` of its own word."""
+    """A caller of `mark_verified` creates a `Verified` from a result that it supplies itself."""
     named = [
         path.relative_to(rules.PACKAGE).as_posix()
         for path in rules.product_files()

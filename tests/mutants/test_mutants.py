@@ -153,7 +153,7 @@ def fault_in_timers(find: str, text: str) -> Mutant:
     return Mutant("planted", "hand", "consensus/timers.py", 1, source.replace(find, text).encode())
 
 
-FIRED_TWICE = ("        del self._at[kind]\n        return True, []", "        return True, []")
+FIRED_TWICE = ("        del self._deadlines_ms[kind]\n        return True, []", "        return True, []")
 
 
 @pytest.mark.integration
