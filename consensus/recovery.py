@@ -54,7 +54,9 @@ class Recovery(codec.Wire, frozen=True):
 
     @property
     def may_have_lost_blocks(self) -> bool:
-        """Whether blocks may have been lost, because the non-witness validators could have decided one above the base."""
+        """Whether blocks may have been lost, because the non-witness validators could have decided one above the
+        base.
+        """
         validators = ValidatorSet(self.validators)
         return validators.n - sum(approval.witness for approval in self.approvals) >= validators.quorum
 

@@ -153,7 +153,9 @@ class Replica:
         self._suspended = True
 
     def step(self, event: Input, now: Now) -> list[Effect]:
-        """Process one input and return the effects that the host must perform, in order. Raises only InvariantBroken."""
+        """Process one input and return the effects that the host must perform, in order. Raises only
+        InvariantBroken.
+        """
         match event:
             case Started():
                 self._round.opened_ms = now.monotonic_ms

@@ -90,7 +90,9 @@ def compact_vote(message: Signed) -> Said:
 
 
 def commit_votes_in(certificate: CommitCertificate, validator_index: int | None) -> list[Said]:
-    """Extract the requester's commit vote from a certificate. `validator_index` is its index in that height's validator set."""
+    """Extract the requester's commit vote from a certificate. `validator_index` is its index in that height's validator
+    set.
+    """
     return [
         Said(VoteKind.COMMIT, certificate.height, certificate.view, certificate.block_hash, seal.signature)
         for seal in certificate.seals
@@ -152,7 +154,8 @@ def verify_status(
     validator_sets: Sequence[ValidatorSet],
     verify: Verify = crypto.verify,
 ) -> VerifiedStatus | None:
-    """Verify a status response. `validator_sets` holds the validator set that signed the requester's tip and the next two sets.
+    """Verify a status response. `validator_sets` holds the validator set that signed the requester's tip and the next
+    two sets.
 
     Return None if another set signed the peer's tip; the requester must then catch up and retry. An older block
     from one of these sets is accepted at any height. Raises PeerFault for a response that no honest peer would

@@ -48,7 +48,9 @@ class Connection:
     def __init__(
         self, socket: Socket, capabilities: str = "", release: Callable[[], object] = lambda: None
     ) -> None:
-        """`capabilities` is the peer's capability string. `release` frees aiohttp's resources other than the WebSocket."""
+        """`capabilities` is the peer's capability string. `release` frees aiohttp's resources other than the
+        WebSocket.
+        """
         self._socket = socket
         self._release = release
         self.about: str = sanitise_about(capabilities)

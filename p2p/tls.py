@@ -76,7 +76,9 @@ def anchor_certificate(key: bytes) -> bytes:
 
 
 def leaf_certificate(key: SigningKey) -> bytes:
-    """Return the DER certificate that a node presents. The node issues it for its own key and signs it with that key."""
+    """Return the DER certificate that a node presents. The node issues it for its own key and signs it with that
+    key.
+    """
     issuer = node_name(key.public)
     subject = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, ORGANIZATION), *issuer])
     builder = (

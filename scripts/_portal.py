@@ -124,7 +124,8 @@ def install(timeout_s: float = TIMEOUT_S, folder: Path = WEB) -> None:
                 (line for line in process.stderr.splitlines() if "code E" in line), ""
             ).rpartition(" ")[2]
             raise CannotBuild(
-                f"npm could not install what {folder.name}/package-lock.json names ({npm_error_code or process.returncode})"
+                f"npm could not install what {folder.name}/package-lock.json names "
+                f"({npm_error_code or process.returncode})"
             )
         installed_lock.write_bytes(lock)
 

@@ -56,7 +56,10 @@ class Bar:
         remaining_s = spent_s * (self._total_count - self._finished_count) / self._finished_count
         failed_text = f", {self._failed_count} failed" if self._failed_count else ""
         bar = "#" * filled_width + "." * (WIDTH - filled_width)
-        return f"[{bar}] {self._finished_count} of {self._total_count}{failed_text}, {remaining_s // 60:.0f}:{remaining_s % 60:02.0f} left"
+        return (
+            f"[{bar}] {self._finished_count} of {self._total_count}{failed_text}, "
+            f"{remaining_s // 60:.0f}:{remaining_s % 60:02.0f} left"
+        )
 
     @staticmethod
     def _is_final_report(report: Any) -> bool:

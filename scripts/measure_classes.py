@@ -179,7 +179,8 @@ def table() -> str:
         held_out, tuning = (unseen[part].get(topic, Share()) for part in ("held", "tuned"))
         combined = Share(held_out.hits + tuning.hits, held_out.others + tuning.others)
         lines.append(
-            f"| {topic} | {by_code_only.get(topic, Share())} | {with_names.get(topic, Share())} | {combined} | {held_out} |"
+            f"| {topic} | {by_code_only.get(topic, Share())} | {with_names.get(topic, Share())} | "
+            f"{combined} | {held_out} |"
         )
     tuning, held_out = (ordinary_entries(part) for part in PARTS)
     lines += ["", "| ordinary entries that stay general | |", "| --- | --- |"]

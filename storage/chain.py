@@ -436,8 +436,8 @@ class ChainStore:
         ):
             if local_root != certified_root:
                 raise Contradicted(
-                    f"the certified header {header.height} has the {root_name} root {certified_root.hex()}, and this node has "
-                    f"{local_root.hex()} after height {tip.height}: its state is not the network's"
+                    f"the certified header {header.height} has the {root_name} root {certified_root.hex()}, "
+                    f"and this node has {local_root.hex()} after height {tip.height}: its state is not the network's"
                 )
 
     def _load_tip(self) -> Tip:

@@ -98,8 +98,8 @@ def read_events(store: KeyValueReader, after: Place, limit: int) -> list[tuple[P
 def read_events_of_kinds(
     store: KeyValueReader, after: Place, limit: int, kinds: Iterable[str], tip_height: int
 ) -> tuple[list[Event], Place]:
-    """Scan the next `limit` events up to the height `tip_height`, and return those of the given kinds with the last scanned
-    position, or the cursor if there are none left. Other kinds are not decoded.
+    """Scan the next `limit` events up to the height `tip_height`, and return those of the given kinds with the last
+    scanned position, or the cursor if there are none left. Other kinds are not decoded.
     """
     next_position, last_scanned = _position_after(after), after
     kind_prefixes = tuple(_EVENT_HEAD + codec.encode(kind) for kind in kinds)

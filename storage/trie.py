@@ -231,9 +231,9 @@ class TrieStore:
 class TrieAt:
     """A `ledger.trie` node reader for a past height, backed by a store snapshot.
 
-    `dirty_branches` must be copied before the snapshot is taken. A position that no later height changed has its current
-    node. There may be hundreds of later heights of a megabyte each, so with `path` only the moves along that key
-    are kept, and undo data is read one height at a time.
+    `dirty_branches` must be copied before the snapshot is taken. A position that no later height changed has its
+    current node. There may be hundreds of later heights of a megabyte each, so with `path` only the moves along that
+    key are kept, and undo data is read one height at a time.
     """
 
     __slots__ = (

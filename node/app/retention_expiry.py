@@ -35,7 +35,9 @@ class RetentionExpiry:
         self._is_loaded = False
 
     def watch(self, patient: bytes) -> None:
-        """Schedule an erasure for the end of each retention period that applies to an erased patient. This call blocks."""
+        """Schedule an erasure for the end of each retention period that applies to an erased patient. This call
+        blocks.
+        """
         if ends_by_rule := retention_rules.retained_by(self._chain.state, self._institution, patient):
             self._ends_by_patient[patient] = sorted(ends_by_rule.values())
 

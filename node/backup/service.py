@@ -104,7 +104,9 @@ class BackupService:
     async def finish_restore(
         self, is_current: Callable[[], bool], reapply_erasures: Callable[[], object]
     ) -> None:
-        """Apply the ledger's erasures to restored or migrated rows, both immediately and after the node has caught up."""
+        """Apply the ledger's erasures to restored or migrated rows, both immediately and after the node has caught
+        up.
+        """
         self._is_current = is_current
         marker = self._config.data_dir / backup_status.RESTORED_FILE
 

@@ -36,7 +36,9 @@ class Broadcasts:
         return self._mesh.connected()
 
     def broadcast(self, kind: int, body: bytes, lane: Lane) -> int:
-        """Queue a message for every connected validator, and return the number of validators for which it was queued."""
+        """Queue a message for every connected validator, and return the number of validators for which it was
+        queued.
+        """
         return sum(self._mesh.send(key, kind, body, lane) for key in self.voters())
 
     def announce_tip(self) -> None:

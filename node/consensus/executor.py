@@ -255,7 +255,9 @@ class Executor:
         return codec.encode(Blocks(blocks)) if blocks else None
 
     def decided(self, height: int) -> Decided | None:
-        """Return a committed block with its certificate but without its batches, or None if it has no certificate here."""
+        """Return a committed block with its certificate but without its batches, or None if it has no certificate
+        here.
+        """
         certificate = self.store.certificate(height) if 1 <= height <= self.store.tip.height else None
         return None if certificate is None else Decided(self.store.block(height), certificate)
 

@@ -150,7 +150,9 @@ class Restart:
 
     @property
     def trusts_vote_log(self) -> bool:
-        """Whether `remembers` is true, and no peer has reported a vote that is missing from this validator's vote log."""
+        """Whether `remembers` is true, and no peer has reported a vote that is missing from this validator's vote
+        log.
+        """
         reported_votes = [vote for answer in self._answers.values() for vote in answer.votes]
         return self.remembers and (
             self.verdict is not None or all(covers(self._vote_log, vote) for vote in reported_votes)

@@ -261,7 +261,9 @@ class Custodian:
         return verified_share, key_pair.public
 
     def _stage(self, share: wallet_shares.WalletShare) -> None:
-        """Stage a key share from a patient's wallet beside the stored share, replacing any earlier share from a wallet."""
+        """Stage a key share from a patient's wallet beside the stored share, replacing any earlier share from a
+        wallet.
+        """
         epoch_id = share.parcel.key.compartment, share.parcel.key.epoch
         wallet_shares.verify_wallet_share(share, self._assignment(*epoch_id)[0])
         self._shares.share(*epoch_id)  # This checks that the epoch is not erased.

@@ -60,9 +60,9 @@ _log = structlog.get_logger("consilium.replication")
 class EnvelopeTransfer:
     """Both sides of the exchange.
 
-    `is_current` returns whether this node has caught up, `capabilities_of` returns a peer's capabilities, and `holds_share`
-    returns whether this node has the current key share of a compartment's epoch. `suspect` is told the digest of an
-    envelope that turned out to be damaged, and `needs_repair` returns whether one is already known to be.
+    `is_current` returns whether this node has caught up, `capabilities_of` returns a peer's capabilities, and
+    `holds_share` returns whether this node has the current key share of a compartment's epoch. `suspect` is told the
+    digest of an envelope that turned out to be damaged, and `needs_repair` returns whether one is already known to be.
     """
 
     def __init__(

@@ -74,8 +74,8 @@ class Eraser:
     """Applies and attests erasures. Synchronous methods block on disk I/O, so call them in a thread.
 
     `institution` is None for an observer, and nothing is attested without a `submitter`. `forget_share` evicts a
-    share from memory. `clear_other_stores` removes erased patients' data from other stores, such as emergency summaries.
-    `erase_patient` applies a whole patient's erasure to the institution's database.
+    share from memory. `clear_other_stores` removes erased patients' data from other stores, such as emergency
+    summaries. `erase_patient` applies a whole patient's erasure to the institution's database.
     """
 
     def __init__(

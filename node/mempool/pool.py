@@ -127,8 +127,8 @@ class Mempool:
     def admit(
         self, transaction: Verified[Transaction], tip_time_ms: int, *, is_resubmission: bool = False
     ) -> None:
-        """Admit a verified transaction. With `is_resubmission`, admit it even if a batch holds it, because that batch may be
-        stalled.
+        """Admit a verified transaction. With `is_resubmission`, admit it even if a batch holds it, because that batch
+        may be stalled.
 
         Raises Refused: expired, too_far_ahead, duplicate, too_heavy, mempool.full.
         """

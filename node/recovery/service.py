@@ -164,8 +164,8 @@ def _problem(section: Mapping[str, Any], voter_count: int, approving_names: list
     causes_text = "; ".join(f"{cause}: {', '.join(names)}" for cause, names in causes.items() if names)
     first_step = "start the other nodes, and if that is not enough, " if section["absent"] else ""
     return (
-        f"the chain has halted, because {voter_count} validators can vote and {section['quorum']} are needed ({causes_text}): "
-        f"{first_step}every operator runs `consilium network recover DIR`"
+        f"the chain has halted, because {voter_count} validators can vote and {section['quorum']} are "
+        f"needed ({causes_text}): {first_step}every operator runs `consilium network recover DIR`"
     )
 
 

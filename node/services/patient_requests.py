@@ -45,7 +45,9 @@ class PatientRequests:
         state: Callable[[], StateReader],
         clock: NodeClock,
     ) -> None:
-        """Create the service. `vault` is None on an observer, because custodians do not fetch envelopes from observers."""
+        """Create the service. `vault` is None on an observer, because custodians do not fetch envelopes from
+        observers.
+        """
         self._reads = reads
         self._database = database
         self._vault = vault

@@ -188,7 +188,8 @@ def _require_vacant(data_dir: Path) -> None:
         if existing_names:
             raise Refused(
                 "store.exists",
-                f"{data_dir} holds {', '.join(existing_names)}, which may be newer than the backup; to replace one store and "
+                f"{data_dir} holds {', '.join(existing_names)}, which may be newer than the backup; "
+                "to replace one store and "
                 'keep the rest, follow "Damaged store" in docs/guides/operators/runbook.md',
             )
 

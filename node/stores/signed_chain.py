@@ -54,7 +54,9 @@ def version_of(raw: bytes) -> int | None:
 
 
 def newer_version_problem(raw: bytes, sequence: int, supported_version: int) -> str:
-    """Return an error message if a stored entry has a newer version than `supported_version`, or else an empty string."""
+    """Return an error message if a stored entry has a newer version than `supported_version`, or else an empty
+    string.
+    """
     version = version_of(raw)
     if version is None or version <= supported_version:
         return ""

@@ -95,8 +95,8 @@ class _PartQueue:
 class StateSync:
     """One snapshot synchronisation.
 
-    `trusted_hash` is an optional header hash that the blocks must contain. `rules` holds the contract versions that this
-    program supports, and the snapshot must not need others.
+    `trusted_hash` is an optional header hash that the blocks must contain. `rules` holds the contract versions that
+    this program supports, and the snapshot must not need others.
     """
 
     def __init__(

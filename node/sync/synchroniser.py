@@ -253,7 +253,9 @@ class Synchroniser:
     # ---- asking
 
     async def _ask(self, first_height: int) -> tuple[bytes, bytes] | None:
-        """Return the first peer to respond with blocks from `first_height` and its response, or None if no peer has them."""
+        """Return the first peer to respond with blocks from `first_height` and its response, or None if no peer has
+        them.
+        """
         request = codec.encode(BlocksRequest(first_height, BLOCKS_PER_RESPONSE_MAX))
         loop = asyncio.get_running_loop()
         requests_by_peer: dict[bytes, tuple[asyncio.Future[bytes], float]] = {}
@@ -376,7 +378,9 @@ async def _next_run(runs: asyncio.Queue[_Run], fetch_task: asyncio.Task[None]) -
 
 
 def _last_of(blocks: Sequence[DecidedBlock], next_height: int) -> int:
-    """Return the highest height reached from `next_height` without a gap, or `next_height` - 1 if that block is absent."""
+    """Return the highest height reached from `next_height` without a gap, or `next_height` - 1 if that block is
+    absent.
+    """
     for decided_block in blocks:
         if decided_block.block.height > next_height:
             break

@@ -109,7 +109,8 @@ class Bench:
         round_figures["delayed"] = delayed
         self._expected_tps = max(expected_tps / 2, round_figures["committed_tps"])
         self._progress(
-            f"round {number + 1}: {round_figures['committed_tps']:,.0f} tx/s, {round_figures['ratio_to_ceiling']:.3f} of the ceiling"
+            f"round {number + 1}: {round_figures['committed_tps']:,.0f} tx/s, "
+            f"{round_figures['ratio_to_ceiling']:.3f} of the ceiling"
         )
         return round_figures
 

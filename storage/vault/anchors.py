@@ -66,7 +66,9 @@ class AnchorIndex:
         return self._store.get(schema.ANCHORED + digest)
 
     def between(self, first_digest: bytes, last_digest: bytes, limit: int) -> set[bytes]:
-        """Return the first `limit` anchored digests from `first_digest` to `last_digest`. One scan costs less than many lookups."""
+        """Return the first `limit` anchored digests from `first_digest` to `last_digest`. One scan costs less than many
+        lookups.
+        """
         rows = self._store.iterate(schema.ANCHORED, start=schema.ANCHORED + first_digest, limit=limit)
         return set(takewhile(last_digest.__ge__, (key[1:] for key, _ in rows)))
 

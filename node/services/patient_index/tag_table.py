@@ -55,7 +55,9 @@ class TagTable:
         self._database = database
 
     def row_key(self, application: str, scope: bytes, locator: bytes) -> bytes:
-        """Return a link's row key. The key includes the scope, so that access to one scope gives no access to another."""
+        """Return a link's row key. The key includes the scope, so that access to one scope gives no access to
+        another.
+        """
         return self._database.lookup("enrolment_tags.locator", application, scope, locator)
 
     def store(

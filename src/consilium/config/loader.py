@@ -269,7 +269,8 @@ def _deduplicate(path: Path, peers: list[Peer]) -> list[Peer]:
         if first_peer.address != peer.address:
             raise Refused(
                 "config.invalid_value",
-                f"{path}: [p2p] peers: {peer.key.hex()[:16]}… has two addresses, {first_peer.address} and {peer.address}",
+                f"{path}: [p2p] peers: {peer.key.hex()[:16]}… has two addresses, "
+                f"{first_peer.address} and {peer.address}",
             )
     if len(by_key) > PEERS_MAX:
         raise Refused(

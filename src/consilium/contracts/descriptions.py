@@ -102,7 +102,10 @@ def describe_verdict(verdict: Verdict, names: Names = _NO_NAMES) -> str:
     conditions_text = ", subject to its conditions" if verdict.obligations else ""
     if verdict.allow:
         deadline_text = time_in_words(verdict.valid_until)
-        return f"ALLOW {records_text}{compartment_text}{patient_text}: {basis}{ground_text}{conditions_text}, to be fetched before {deadline_text}."
+        return (
+            f"ALLOW {records_text}{compartment_text}{patient_text}: {basis}{ground_text}{conditions_text}, "
+            f"to be fetched before {deadline_text}."
+        )
     return f"DENY {records_text}{compartment_text}{patient_text}: {basis}{ground_text}."
 
 

@@ -63,6 +63,6 @@ def require_tables(connection: sa.Connection, schema: StoreSchema, database_name
     if missing_tables := [table.name for table in schema.tables if table.name not in existing_tables]:
         raise Refused(
             "database.missing",
-            f"{database_name}: the store {schema.name} lacks {', '.join(missing_tables)}. Either these tables were deleted, or an "
-            "unreleased version created the database, which cannot be upgraded",
+            f"{database_name}: the store {schema.name} lacks {', '.join(missing_tables)}. "
+            "Either these tables were deleted, or an unreleased version created the database, which cannot be upgraded",
         )

@@ -70,7 +70,9 @@ class ChartJournal:
         await settle_chart(self._session, self._journal, patient)
 
     async def catch_up(self, patient: bytes, wallet: Wallet | None) -> int:
-        """Synchronise the journal with the chart, apply pending version replacements, and return how many were applied."""
+        """Synchronise the journal with the chart, apply pending version replacements, and return how many were
+        applied.
+        """
         await self.settle(patient)
         if patient not in self._reconciled:
             await forget_discarded(self._session, self._journal, patient)
@@ -83,7 +85,9 @@ class ChartJournal:
         return RecordIndex(self._journal.recorded(patient))
 
     async def lost(self, patient: bytes) -> Collection[bytes]:
-        """Return the ids of the institution's records in a chart that are lost, because no node stores them any more."""
+        """Return the ids of the institution's records in a chart that are lost, because no node stores them any
+        more.
+        """
         index = await asyncio.to_thread(self.index, patient)
         return await lost_records(self._session, chain.from_iterable(index.resources))
 

@@ -44,7 +44,8 @@ class QuotaEstimate(NamedTuple):
         )
         return (
             f"the import needs about {_mib(self.needed):,} MiB of ledger state, and this institution may add "
-            f"{self.available // MIB:,} MiB now, so {_mib(missing_bytes):,} MiB are missing. Ask the members to vote on "
+            f"{self.available // MIB:,} MiB now, so {_mib(missing_bytes):,} MiB are missing. "
+            "Ask the members to vote on "
             f"{vote_command}, or import with --partial as far as the quota reaches and repeat that as it refills "
             f"({self.daily / MIB:,.4g} MiB a day)"
         )

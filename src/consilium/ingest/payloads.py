@@ -90,7 +90,10 @@ def prepare(
         for extracted_record in extract_contained(entry, resource, classification, table)
     ]
     if extracted_records and len(entries) + len(extracted_records) > BUNDLE_RECORDS_MAX:
-        detail = f"{len(entries)} entries, and {len(extracted_records)} records in withheld documents; at most {BUNDLE_RECORDS_MAX}"
+        detail = (
+            f"{len(entries)} entries, and {len(extracted_records)} records in withheld documents; "
+            f"at most {BUNDLE_RECORDS_MAX}"
+        )
         raise Refused("bundle.oversized", detail)
     payloads = tuple(
         Payload(

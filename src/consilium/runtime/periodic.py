@@ -24,7 +24,9 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """A value that the periodic work returns to override the next interval, for example because more work is waiting."""
+    """A value that the periodic work returns to override the next interval, for example because more work is
+    waiting.
+    """
 
     seconds: float
 
@@ -51,7 +53,9 @@ class Tolerance(NamedTuple):
 
 
 def log_outages(log: FilteringBoundLogger, event: str) -> Tolerance:
-    """Return a policy that tolerates `Refused` errors. It logs one warning per outage, and another if the code changes."""
+    """Return a policy that tolerates `Refused` errors. It logs one warning per outage, and another if the code
+    changes.
+    """
 
     def report(failure: Failure) -> None:
         if failure.is_new:

@@ -106,7 +106,9 @@ def backdated(raw: bytes, by_ms: int, genesis: Genesis, keys: Sequence[SigningKe
 
 
 class SecondHistory:
-    """A forged chain history. It has the real chain's headers up to a forged header, and is longer than the real chain."""
+    """A forged chain history. It has the real chain's headers up to a forged header, and is longer than the real
+    chain.
+    """
 
     EXTRA_HEADERS: Final = 10_000
 

@@ -22,8 +22,8 @@ from consilium.client.user_files import SECRET_MODE, private_folder, write_new
 def remove_if_rejected(report: Report, json_fields: dict[str, Any]) -> Iterator[list[Path]]:
     """Wrap an operation that registers new keys, and delete their files if the ledger rejects it.
 
-    The caller appends each path it writes to the yielded list, folders before their contents. `json_fields` describes the
-    files in the command's JSON output. Registration must be the last step in the block that can be rejected.
+    The caller appends each path it writes to the yielded list, folders before their contents. `json_fields` describes
+    the files in the command's JSON output. Registration must be the last step in the block that can be rejected.
     """
     written_paths: list[Path] = []
     try:

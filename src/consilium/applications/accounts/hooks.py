@@ -252,7 +252,9 @@ async def vouchers(
 
 @hooks.START_PROGRAMME.implement
 async def start_programme(session: Session, name: str, until_ms: int) -> None:
-    """Start or extend a programme. This never shortens it, because money that is still owed may depend on its end date."""
+    """Start or extend a programme. This never shortens it, because money that is still owed may depend on its end
+    date.
+    """
     existing_programme = await session.state(
         contract.PROGRAMMES, contract.programme_of(session.identity, name)
     )

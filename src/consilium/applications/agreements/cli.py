@@ -290,7 +290,8 @@ async def _describe_agreement(
     summary = agreement_details.summary
     lines = [
         *notes,
-        f"{one_line(summary.title)}: agreement {summary.id} is {summary.status}. Its end date is {when(summary.end_ms)}.",
+        f"{one_line(summary.title)}: agreement {summary.id} is {summary.status}. "
+        f"Its end date is {when(summary.end_ms)}.",
     ]
     if summary.replaces:
         lines.append(f"It amends agreement {summary.replaces}.")
@@ -305,8 +306,8 @@ async def _describe_agreement(
     ]
     lines += [f"{name}: {value}" for name, value in agreement_details.variables.items()]
     lines += [
-        f"Payment {payment.name} ({payment.status}): {payment.earned} of {payment.limit} {payment.currency} earned, and {payment.held} in "
-        f"escrow until {when(payment.until_ms)}"
+        f"Payment {payment.name} ({payment.status}): {payment.earned} of {payment.limit} {payment.currency} earned, "
+        f"and {payment.held} in escrow until {when(payment.until_ms)}"
         for payment in agreement_details.payments
     ]
     if agreement_details.issuer:

@@ -53,7 +53,9 @@ class Move(Struct, forbid_unknown_fields=True):
 
 
 class Options(Struct):
-    """The choices for a new proposal: the TOML of each bundled template by title, the institutions and the currencies."""
+    """The choices for a new proposal: the TOML of each bundled template by title, the institutions and the
+    currencies.
+    """
 
     templates: dict[str, str]
     institutions: list[str]
@@ -61,7 +63,9 @@ class Options(Struct):
 
 
 class Explanation(Struct):
-    """The description of a valid template. `terms` maps each term to its default, which is None for amounts of money."""
+    """The description of a valid template. `terms` maps each term to its default, which is None for amounts of
+    money.
+    """
 
     title: str
     roles: list[str]

@@ -824,8 +824,8 @@ async def _submit_with_private_data(
 ) -> Committed:
     """Dry-run and submit the operations, then deliver their private data.
 
-    `prefetch_keys` lists state keys to prefetch in one request. `state_overrides` holds state entries that another operation in the
-    same transaction will create.
+    `prefetch_keys` lists state keys to prefetch in one request. `state_overrides` holds state entries that another
+    operation in the same transaction will create.
     """
     time_ms = await session.tip_ms()
     keys = list(dict.fromkeys(prefetch_keys))

@@ -45,7 +45,9 @@ class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="cam
 
 
 async def variants(context: Context, request: Request) -> Response:
-    """Return an htsget ticket with the permitted VCF lines in a range. The ledger authorises each request separately."""
+    """Return an htsget ticket with the permitted VCF lines in a range. The ledger authorises each request
+    separately.
+    """
     requested_range, patient_reference, caller = (
         _range_of(request.parameters),
         request.path["id"],

@@ -34,7 +34,9 @@ class ProgrammeTags:
         return membership is not None and membership.programme == scope and member_of(key) == person
 
     def may_unlink(self, state: StateReader, scope: bytes, person: bytes, now_ms: int) -> bool:
-        """Return whether the programme has ended. Before that, an unlinked member could rejoin and exceed the limits."""
+        """Return whether the programme has ended. Before that, an unlinked member could rejoin and exceed the
+        limits.
+        """
         rules = PROGRAMMES.get(state, scope)
         return rules is not None and rules.until_ms <= now_ms
 

@@ -11,7 +11,9 @@ ROOT: Final = fields.Why("a Merkle root of salted hashes, which reveals neither 
 
 
 class Create(codec.Wire, frozen=True):
-    """`timestamps.create` anchors the `root` of a batch of files. Any identity that may send transactions can use it."""
+    """`timestamps.create` anchors the `root` of a batch of files. Any identity that may send transactions can use
+    it.
+    """
 
     root: Annotated[codec.Bytes32, ROOT]
 

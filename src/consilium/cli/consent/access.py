@@ -363,7 +363,8 @@ def check(
         Answer(
             value,
             f"{accounting.head.lines} entries for patient {accounting.patient.hex()}, none missing, as of "
-            f"{when(accounting.time_ms)}; {', '.join(compared_files) or 'no file'} compared, {receipt_count} receipts verified",
+            f"{when(accounting.time_ms)}; {', '.join(compared_files) or 'no file'} compared, "
+            f"{receipt_count} receipts verified",
         )
     )
     if missing_files:

@@ -43,7 +43,8 @@ async def erase_and_verify(owner: Session, print_line: Callable[[str], None]) ->
     genesis = genesis_from_json(genesis_to_json(owner.genesis))
     verified_certificate = await asyncio.to_thread(verify_certificate, certificate, genesis)
     print_line(
-        f"  all {len(verified_certificate.attested)} have attested; the certificate ({len(certificate)} bytes) verifies offline, "
+        f"  all {len(verified_certificate.attested)} have attested; "
+        f"the certificate ({len(certificate)} bytes) verifies offline, "
         f"and lists {len(verified_certificate.recipients)} past reader(s) to notify"
     )
     return verified_certificate
@@ -58,7 +59,8 @@ async def verify_accounting(owner: Session, print_line: Callable[[str], None]) -
     verified_report = await asyncio.to_thread(disclosures.verify, accounting_report.to_json(), genesis)
     entry_types = [type(line.content) for line in verified_report.lines]
     print_line(
-        f"  {verified_report.head.lines} entries, none missing: {entry_types.count(accounting.Decided)} access decisions, "
+        f"  {verified_report.head.lines} entries, none missing: "
+        f"{entry_types.count(accounting.Decided)} access decisions, "
         f"{entry_types.count(accounting.Released)} releases that custodians attested, "
         f"{entry_types.count(accounting.Consulted)} request(s) for this accounting"
     )

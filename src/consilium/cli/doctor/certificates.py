@@ -156,7 +156,10 @@ def chains(node: ExaminedNode) -> Iterator[Finding]:
                 fix_command = f"{shell_command(['cat', path])} >> {shell_command([served.chain])}"
             else:
                 continue
-            detail = f"[{served.section}] {served.chain} lacks the certificate of {last_certificate.issuer.rfc4514_string()}"
+            detail = (
+                f"[{served.section}] {served.chain} lacks the certificate of "
+                f"{last_certificate.issuer.rfc4514_string()}"
+            )
             yield Finding("certificate.incomplete", detail, fix_command)
             break
 

@@ -40,7 +40,10 @@ def backlog(node: ExaminedNode) -> Iterator[Finding]:
         command = shell_command(["consilium", "review", "list", "--node", node.folder])
         yield Finding("review.items_open", detail, command)
     if backlog_status.stuck:
-        detail = f"{backlog_status.stuck} of {backlog_status.pending} have waited for more than {STUCK_AFTER_MS // 60_000} minutes"
+        detail = (
+            f"{backlog_status.stuck} of {backlog_status.pending} have waited for more than "
+            f"{STUCK_AFTER_MS // 60_000} minutes"
+        )
         yield Finding("receiving.stuck", detail)
 
 

@@ -59,7 +59,8 @@ def address(node: ExaminedNode) -> Iterator[Finding]:
     ):
         yield Finding(
             "address.private",
-            f"peers connect to the private address {advertised_address}; {_name(public_peers[0])} is at {public_peers[0].address}",
+            f"peers connect to the private address {advertised_address}; "
+            f"{_name(public_peers[0])} is at {public_peers[0].address}",
         )
 
 

@@ -171,7 +171,10 @@ async def alarms_(session: Session) -> Answer:
         for review in reviewer.overdue
     ]
     pending_count = sum(reviewer.open for reviewer in alarm_status.institutions)
-    title = f"{alarm_status.overdue} reviews overdue of {pending_count} pending; {alarm_status.unreported} openings unreported"
+    title = (
+        f"{alarm_status.overdue} reviews overdue of {pending_count} pending; "
+        f"{alarm_status.unreported} openings unreported"
+    )
     is_fine = not (alarm_status.overdue or alarm_status.is_overdue or alarm_status.is_damaged)
     return Answer(
         json_output,

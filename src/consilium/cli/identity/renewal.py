@@ -137,7 +137,8 @@ async def renew_patients(
     )
     if wallet_files:
         lines.append(
-            f"but a copy of the folder can still use {plural(len(wallet_files), 'wallet file')}, such as {wallet_files[0]} (see "
+            f"but a copy of the folder can still use {plural(len(wallet_files), 'wallet file')}, "
+            f"such as {wallet_files[0]} (see "
             "--json): move each patient to a new wallet with `consilium representation takeover`"
         )
     return Answer({**_outcome_json(outcome), "wallet_files": wallet_files}, "\n".join(lines))

@@ -426,7 +426,9 @@ async def list_(
 
 
 def _describe_change(change: ballot.Votable, current_settings: settings.Settings | None = None) -> str:
-    """Describe a proposed change. For settings, list those that differ from `current_settings`, or all if it is None."""
+    """Describe a proposed change. For settings, list those that differ from `current_settings`, or all if it is
+    None.
+    """
     match change:
         case ballot.AddValidator(key, institution):
             return f"add validator {key.hex()} of {institution.hex()}"
@@ -545,7 +547,8 @@ def _describe_evidence(contradiction: Contradiction) -> str:
         f"  signed  {signed_messages.first_signature.hex()}",
         f"  second  {signed_messages.second.hex()}",
         f"  signed  {signed_messages.second_signature.hex()}",
-        f"  both signatures verify; reported by {contradiction.fault.reporter.hex()} at height {contradiction.fault.reported_height}",
+        "  both signatures verify; "
+        f"reported by {contradiction.fault.reporter.hex()} at height {contradiction.fault.reported_height}",
         f"  {contradiction.standing}{_removal_note(contradiction)}",
     ]
     return "\n".join(lines)

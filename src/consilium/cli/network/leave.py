@@ -181,7 +181,8 @@ def _outstanding(
             else f"the members must approve proposal {json_output['proposal']}, and then "
         )
         outstanding_steps.append(
-            f"to take over {plural(json_output['managed_patients'], 'managed patient')}, {vote_step}the successor must run "
+            f"to take over {plural(json_output['managed_patients'], 'managed patient')}, "
+            f"{vote_step}the successor must run "
             f"`consilium keys renew-patients --of {session.identity.hex()} --handover FILE` with {json_output['file']}"
         )
     return outstanding_steps

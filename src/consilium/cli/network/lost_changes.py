@@ -75,7 +75,8 @@ def lost_changes(
     count_text = plural(len(changes), "operation" if everything else "restriction")
     lines = [f"{plural(len(heights), 'discarded block')} with {count_text}"]
     lines += [
-        f"{when(lost_change['time_ms'])}  {lost_change['operation']} by {lost_change['sender']}: {json.dumps(lost_change['body'])}"
+        f"{when(lost_change['time_ms'])}  {lost_change['operation']} by {lost_change['sender']}: "
+        f"{json.dumps(lost_change['body'])}"
         for lost_change in changes
     ]
     if other_counts:

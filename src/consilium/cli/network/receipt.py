@@ -422,7 +422,10 @@ def _basis(proved_statement: Proved) -> str:
     if proved_statement.trusted_height is None:
         anchor_text = "It relies only on the genesis file"
     else:
-        anchor_text = f"It relies on the genesis file and on the trusted header at height {proved_statement.trusted_height}"
+        anchor_text = (
+            "It relies on the genesis file and on the trusted header at height "
+            f"{proved_statement.trusted_height}"
+        )
     change_count = proved_statement.set_changes
     changes_text = f", over {plural(change_count, 'change')} of the validators" if change_count else ""
     return f"{anchor_text}{changes_text}; its newest header is at height {proved_statement.top_height}."

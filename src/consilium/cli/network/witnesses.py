@@ -87,7 +87,8 @@ def check(
     unseen_logs = sorted({log.name for log in policy.logs} - set(cosigned_origins))
     lines = [
         f"Verified {plural(len(checkpoints), 'checkpoint')} ({len(cosigned_origins)} with a quorum of witnesses) and "
-        f"{plural(timestamp_count, 'timestamp')}. The logs share {plural(compared_count, 'size')}, and no roots differ.",
+        f"{plural(timestamp_count, 'timestamp')}. The logs share {plural(compared_count, 'size')}, "
+        "and no roots differ.",
         *(f"Warning: these files have no cosigned checkpoint of the log {origin}." for origin in unseen_logs),
         *(
             ["Remove unused logs from the policy: their keys could sign a forged history."]

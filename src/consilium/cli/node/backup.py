@@ -105,7 +105,8 @@ def create(
             _run_on_node(node, node_token, CREATE_PATH, lambda item_count: progress(item_count, 0))
         )
     text = (
-        f"Backup {backup_result['backup']} is complete at height {backup_result['height']}. It wrote {backup_result['items_written']} of "
+        f"Backup {backup_result['backup']} is complete at height {backup_result['height']}. "
+        f"It wrote {backup_result['items_written']} of "
         f"{plural(backup_result['items'], 'item')} ({plural(backup_result['bytes_written'], 'byte')})."
     )
     if not then_verify:

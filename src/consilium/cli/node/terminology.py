@@ -64,7 +64,8 @@ def load(
             for loaded_table in tables
         ]
     lines = [
-        f"{'Replaced' if summary['replaced'] else 'Loaded'} the {summary['kind']} {summary['name']}: {_describe_contents(summary)}."
+        f"{'Replaced' if summary['replaced'] else 'Loaded'} the {summary['kind']} {summary['name']}: "
+        f"{_describe_contents(summary)}."
         for summary in summaries
     ]
     return Answer(summaries, "\n".join(lines))

@@ -203,7 +203,8 @@ def _search_answer(search_result: Found, unreachable_nodes: Sequence[tuple[str, 
         "unanswered": failures,
     }
     lines = [
-        f"patient {match.patient.hex()}, registered by {', '.join(institution.hex() for institution in match.institutions)}"
+        f"patient {match.patient.hex()}, "
+        f"registered by {', '.join(institution.hex() for institution in match.institutions)}"
         for match in search_result.matches
     ]
     if len(search_result.matches) > 1:

@@ -146,8 +146,10 @@ def describe_status(status: dict[str, Any]) -> str:
 def describe_certificate(certificate: dict[str, Any]) -> str:
     """Describe what an erasure certificate proves."""
     lines = [
-        f"Erasure {certificate['erasure']} of patient {certificate['patient']}: {certificate['outcome']} ({certificate['basis']}).",
-        f"Of {_describe_scope(certificate)}, ordered by {certificate['ordered_by']} on {when(certificate['ordered_ms'])}.",
+        f"Erasure {certificate['erasure']} of patient {certificate['patient']}: "
+        f"{certificate['outcome']} ({certificate['basis']}).",
+        f"Of {_describe_scope(certificate)}, "
+        f"ordered by {certificate['ordered_by']} on {when(certificate['ordered_ms'])}.",
         *_describe_holds(certificate),
         *(
             f"Attested by {holder} on {when(attested_ms)}."

@@ -210,7 +210,10 @@ async def _save_and_record(
         remaining_accounts = [
             account.hex() for account in link_document.accounts if account not in recorded_in
         ]
-        message = f"signed by all; to complete the link, {link_path} must be accepted for account {' and '.join(remaining_accounts)}"
+        message = (
+            "signed by all; to complete the link, "
+            f"{link_path} must be accepted for account {' and '.join(remaining_accounts)}"
+        )
     if conditional_count:
         message += (
             f"\n{conditional_count} denials have conditions and cannot be copied: grant them again on the other "
@@ -436,7 +439,10 @@ def _prompt_for_moves(activities: Sequence[Meanwhile]) -> dict[bytes, bool]:
         for line in activity.written:
             records_by_bundle.setdefault(line.bundle, []).append(line.record)
         for bundle, record_ids in records_by_bundle.items():
-            question = f"{len(record_ids)} records of bundle {bundle.hex()}: do they stay, or move to the other account?"
+            question = (
+                f"{len(record_ids)} records of bundle {bundle.hex()}: do they stay, "
+                "or move to the other account?"
+            )
             choice = _prompt_choice(question, STAYS, MOVES, EACH)
             if choice != EACH:
                 moves_by_id[bundle] = choice == MOVES

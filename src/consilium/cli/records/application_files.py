@@ -62,7 +62,8 @@ def read_as(file: Path, application: str | None) -> dict[str, Any] | None:
     if is_fhir:
         if results_by_application:
             strict.note(
-                f"The file was read as a chart. {' and '.join(results_by_application)} read it too: choose one with --for."
+                f"The file was read as a chart. {' and '.join(results_by_application)} read it too: "
+                "choose one with --for."
             )
         for name, error in errors.items():
             strict.note(f"The file was read as a chart. The application {name} refuses it: {error.words}")

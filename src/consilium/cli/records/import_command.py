@@ -271,9 +271,9 @@ def _single_patient_error() -> typer.BadParameter:
 def _parse_same_patient(arguments: list[str] | tuple[str, ...]) -> dict[str, str]:
     """Parse `--same-patient` values into a mapping between Patient references."""
     aliases = {}
-    for argument in arguments:
-        old_id, _, new_id = argument.partition("=")
+    for id_pair in arguments:
+        old_id, _, new_id = id_pair.partition("=")
         if not old_id or not new_id:
-            raise typer.BadParameter(f"--same-patient takes OLD=ID, as in 2=12, not {argument!r}")
+            raise typer.BadParameter(f"--same-patient takes OLD=ID, as in 2=12, not {id_pair!r}")
         aliases[f"Patient/{old_id.removeprefix('Patient/')}"] = f"Patient/{new_id.removeprefix('Patient/')}"
     return aliases

@@ -33,7 +33,10 @@ def progress(report: Report, stage: str, unit: str, total: int) -> Iterator[Call
         ):
             last_line_s, elapsed_s = now_s, now_s - start_s
             remaining_time = timedelta(seconds=round(max(total - done_count, 0) * elapsed_s / done_count))
-            line = f"{stage}: {done_count:,} of {total:,} {unit}, {done_count / elapsed_s:,.0f} a second, about {remaining_time} left"
+            line = (
+                f"{stage}: {done_count:,} of {total:,} {unit}, {done_count / elapsed_s:,.0f} a second, "
+                f"about {remaining_time} left"
+            )
             report.errors.print(line, markup=False)
 
     with report.progress(stage) as update_bar:

@@ -431,7 +431,8 @@ def show_imported_files(results: ImportResults, console: Console) -> None:
     for file_result in results:
         if file_result.found_by:
             console.print(
-                f"{(file_result.patient_file or file_result.path).name}: the patient can be found by {', '.join(file_result.found_by)}",
+                f"{(file_result.patient_file or file_result.path).name}: "
+                f"the patient can be found by {', '.join(file_result.found_by)}",
                 markup=False,
             )
 

@@ -55,7 +55,8 @@ def report_assertions(
             assertion_count += 1
             if assertion_count <= SHOWN_MAX:
                 report.note(
-                    f"{outcome.path}: {assertion.place} {ASSERTION_DESCRIPTIONS[assertion.says]}. {describe_action(assertion, sides, suggested_command)}"
+                    f"{outcome.path}: {assertion.place} {ASSERTION_DESCRIPTIONS[assertion.says]}. "
+                    f"{describe_action(assertion, sides, suggested_command)}"
                 )
     if assertion_count > SHOWN_MAX:
         report.note(f"{assertion_count - SHOWN_MAX} more messages concern two patients: --json lists them.")

@@ -45,7 +45,9 @@ class BoxKey(NamedTuple):
 
 
 class KeyRing(BoxKey):
-    """A wallet's current key pair. `other_pairs` are the pairs of its other generations, which `open_sealed` also tries."""
+    """A wallet's current key pair. `other_pairs` are the pairs of its other generations, which `open_sealed` also
+    tries.
+    """
 
     other_pairs: tuple[BoxKey, ...]
 

@@ -145,8 +145,8 @@ def dealers(key_plan: Plan) -> tuple[bytes, ...]:
 
 
 def combine(deals: Sequence[Deal], is_authorised_signer: Callable[[bytes, bytes], bool]) -> TagKey:
-    """Verify the deals and combine them into the public key. `is_authorised_signer` checks that a signing key belongs to an
-    institution.
+    """Verify the deals and combine them into the public key. `is_authorised_signer` checks that a signing key belongs
+    to an institution.
 
     Raises:
         Refused: `patients.bad_deal` (naming the dealer if one is at fault), `patients.too_few_deals`,

@@ -34,7 +34,8 @@ class WalletShare(codec.Wire, frozen=True):
 def encrypt_wallet_shares(
     secret: CompartmentSecret, current_key: CompartmentKey, recipients: Sequence[bytes]
 ) -> tuple[bytes, ...]:
-    """Return an encrypted `WalletShare` for each custodian's X25519 key, with the threshold of the `current_key` sharing.
+    """Return an encrypted `WalletShare` for each custodian's X25519 key, with the threshold of the `current_key`
+    sharing.
 
     The polynomial is derived from the secret and the current sharing. Shares from separate calls therefore combine,
     but they combine with no share of any other generation.

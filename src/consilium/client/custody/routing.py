@@ -95,8 +95,8 @@ async def further_custodians(
 ) -> list[RpcClient]:
     """Return clients that reach, through the session's node, the custodians that a caller did not name.
 
-    `indexes_by_epoch` has the share indexes that have answered for each epoch that is still below its threshold. A direct
-    client that released nothing has no known index, so its institution may be asked a second time.
+    `indexes_by_epoch` has the share indexes that have answered for each epoch that is still below its threshold. A
+    direct client that released nothing has no known index, so its institution may be asked a second time.
     """
     relayed_institutions = relayed(contacted_clients)
     missing_custodians = {

@@ -36,7 +36,8 @@ def compare_csv(expected: bytes, raw: bytes, unread: Set[str] = frozenset()) -> 
     if len(expected_rows) != len(actual_rows) or any(len(row) != len(actual_header) for row in actual_rows):
         raise Refused(
             "accounting.broken",
-            f"expected {len(expected_rows) - 1} rows of {len(actual_header)} columns; the file has {len(actual_rows) - 1} rows",
+            f"expected {len(expected_rows) - 1} rows of {len(actual_header)} columns; "
+            f"the file has {len(actual_rows) - 1} rows",
         )
     for column in (column_name for column_name in expected_header if column_name in actual_header):
         expected_index, actual_index = expected_header.index(column), actual_header.index(column)

@@ -178,7 +178,9 @@ def _merge_adjacent(regions: Sequence[AccessRegion]) -> list[AccessRegion]:
 def provisions(
     regions: Iterable[AccessRegion], all_compartments: frozenset[bytes], now_ms: int
 ) -> list[list[Provision]]:
-    """Convert denied regions to provisions that start no earlier than now, grouped into one list per consent and actor."""
+    """Convert denied regions to provisions that start no earlier than now, grouped into one list per consent and
+    actor.
+    """
     regions_by_actor: dict[bytes, dict[AccessRegion, None]] = {}
     for region in regions:
         if region.end_ms > now_ms:

@@ -151,7 +151,9 @@ def _is_small(payloads: Sequence[bytes]) -> bool:
 async def _send_combined(
     send: Callable[[Sequence[Any]], Awaitable[list[_T]]], calls: Sequence[Sequence[Any]]
 ) -> list[list[_T] | Refused]:
-    """Send several calls' items in one request. If the node rejects the request, find the calls that caused the error."""
+    """Send several calls' items in one request. If the node rejects the request, find the calls that caused the
+    error.
+    """
     try:
         results = iter(await send([argument for call_arguments in calls for argument in call_arguments]))
     except Refused as refusal:

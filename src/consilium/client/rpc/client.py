@@ -570,7 +570,9 @@ class RpcClient:
         privileged: bool = False,
         at_least: int = 0,
     ) -> _T:
-        """Send a request to the first node that answers and has caught up. `decode_response` decodes a URL's response."""
+        """Send a request to the first node that answers and has caught up. `decode_response` decodes a URL's
+        response.
+        """
         limit_s = self._timeout_s if timeout_s is None else timeout_s
         session = self._connections()
         height = max(self._own_writes.height, at_least)

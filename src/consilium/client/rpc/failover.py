@@ -34,8 +34,8 @@ class Unanswered(Exception):
 class Failover(Generic[_T]):
     """One call that any of `count` nodes may answer.
 
-    `call_node` takes a node's index and a callback to invoke whenever data arrives. It raises Unanswered if the node did
-    not execute the call, or Refused if the node rejected it.
+    `call_node` takes a node's index and a callback to invoke whenever data arrives. It raises Unanswered if the node
+    did not execute the call, or Refused if the node rejected it.
     """
 
     def __init__(

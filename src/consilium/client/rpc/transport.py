@@ -136,7 +136,9 @@ def decode_answers(raw: bytes, url: str) -> list[Answer]:
 def results_of(
     responses: Sequence[Answer], request_ids: Sequence[int], result_type: type[_T], url: str
 ) -> list[_T]:
-    """Return a batch's results in the order of the request ids `request_ids`. Raises the first error like `result_of`."""
+    """Return a batch's results in the order of the request ids `request_ids`. Raises the first error like
+    `result_of`.
+    """
     first_error = next((response.error for response in responses if response.error is not None), None)
     if first_error is not None:
         raise refusal_of(first_error)

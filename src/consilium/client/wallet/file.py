@@ -558,7 +558,9 @@ def change_passphrase(path: Path, old_passphrase: str, new_passphrase: str, cost
 
 
 def require_passphrase(passphrase: str, wallet_name: str) -> None:
-    """Check that a passphrase is acceptable for the wallet named `wallet_name`. Raises Refused `wallet.weak_passphrase`."""
+    """Check that a passphrase is acceptable for the wallet named `wallet_name`. Raises Refused
+    `wallet.weak_passphrase`.
+    """
     try:
         _encode_passphrase(passphrase)
     except Refused as refusal:

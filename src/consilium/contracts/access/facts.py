@@ -41,8 +41,8 @@ from consilium.ledger.state import StateReader
 class Facts:
     """The state that an access decision about one reader and one patient depends on.
 
-    `is_in_good_standing` is False if the reader, its employer or the patient is unknown or suspended. `parties` are the ids by
-    which a consent may name the reader. `consents`, `mandates`, `glasses` and `relationships` are unrevoked, but
+    `is_in_good_standing` is False if the reader, its employer or the patient is unknown or suspended. `parties` are the
+    ids by which a consent may name the reader. `consents`, `mandates`, `glasses` and `relationships` are unrevoked, but
     may not match the time or purpose. `lease_ms` is the end of the reader's guardianship, if any. `unlicensed` means
     that the reader's last licence has ended. `death_ms` is when the death of the patient or the reader ends the
     reader's permissions. `executor` is the patient's choice and its end time, if the reader is now the executor.

@@ -61,7 +61,9 @@ class ReadingsCommitted(codec.Wire, frozen=True):
 
 
 class ReadingLog(codec.Wire, frozen=True):
-    """How much of an institution's local access log is committed: the batch count, the entry count and the last hash."""
+    """How much of an institution's local access log is committed: the batch count, the entry count and the last
+    hash.
+    """
 
     batches: Annotated[codec.Uint, fields.SEQUENCE]
     lines: Annotated[codec.Uint, _LINES]

@@ -70,7 +70,9 @@ def require_runs(institution: bytes, key: bytes, validator_set: ValidatorSet) ->
 
 
 def require_replaceable(old_key: bytes, new_key: bytes, context: OperationContext) -> None:
-    """Check that `new_key` was never a validator and that `old_key` has no proved fault. Raises Refused `governance.*`."""
+    """Check that `new_key` was never a validator and that `old_key` has no proved fault. Raises Refused
+    `governance.*`.
+    """
     if RETIRED.get(context.state, new_key) is not None:
         raise Refused("governance.already_validator", new_key.hex())
     if FAULTS.get(context.state, old_key) is not None:

@@ -60,9 +60,9 @@ def require_other_institution(
 ) -> bytes:
     """Verify that an independent institution countersigned, and return its id.
 
-    It must not be one of `involved_parties`, employ one of them or own one of their teams; otherwise an institution acting
-    through its staff could countersign itself. Raises Refused `attestation.missing`, `attestation.not_independent`,
-    and as `require_attested`.
+    It must not be one of `involved_parties`, employ one of them or own one of their teams; otherwise an institution
+    acting through its staff could countersign itself. Raises Refused `attestation.missing`,
+    `attestation.not_independent`, and as `require_attested`.
     """
     if attestation is None:
         raise Refused("attestation.missing", operation)

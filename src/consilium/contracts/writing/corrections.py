@@ -217,7 +217,10 @@ def _with_versions(record_ids: list[bytes], context: OperationContext) -> list[b
             if version not in record_ids and record is not None and not records.is_erased(state, record):
                 other_versions[version] = None
     if len(record_ids) + len(other_versions) > RECORDS_PER_ERASURE_MAX:
-        detail = f"{len(record_ids)} records have {len(other_versions)} further versions; at most {RECORDS_PER_ERASURE_MAX} together"
+        detail = (
+            f"{len(record_ids)} records have {len(other_versions)} further versions; "
+            f"at most {RECORDS_PER_ERASURE_MAX} together"
+        )
         raise Refused("erasure.too_large", detail)
     return [*record_ids, *other_versions]
 

@@ -21,7 +21,9 @@ _MINOR: Final = re.compile(r"info|low|mild|minor", re.IGNORECASE)
 
 
 class Comparison(NamedTuple):
-    """Whether an allergy applies to a medication, and why. `is_cross_reaction` marks a reaction that is only possible."""
+    """Whether an allergy applies to a medication, and why. `is_cross_reaction` marks a reaction that is only
+    possible.
+    """
 
     truth: Truth
     reason: str = ""
@@ -144,8 +146,8 @@ def interaction_cards(
         yield Card(
             "interaction",
             _indicator(cells["severity"], is_certain=first_partner.is_certain),
-            f"{'Interaction' if first_partner.is_certain else 'Possible interaction'} ({one_line(cells['severity'], 20)}): "
-            f"{one_line(drug.name, 45)} and {first_partner.drug.name}",
+            f"{'Interaction' if first_partner.is_certain else 'Possible interaction'} "
+            f"({one_line(cells['severity'], 20)}): {one_line(drug.name, 45)} and {first_partner.drug.name}",
             (cells["sentence"], *dict.fromkeys(map(_describe_use, partners[:SOURCES_MAX]))),
             rule,
             distinct(

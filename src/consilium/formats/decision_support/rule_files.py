@@ -81,7 +81,9 @@ def _require(row: Row, *columns: str) -> None:
 
 
 class _Layout(NamedTuple):
-    """The layout of one kind of rule table. A file is recognised as this kind if it has two of the `required` columns."""
+    """The layout of one kind of rule table. A file is recognised as this kind if it has two of the `required`
+    columns.
+    """
 
     required: tuple[str, ...]
     optional: tuple[str, ...]

@@ -153,7 +153,9 @@ def _incomparable_vaccinations(chart: Chart) -> int:
 
 
 def _next_age(text: str, age: Duration) -> Duration:
-    """Return the first age above a row's `to_age`. That limit includes the whole of its last year, month, week or day."""
+    """Return the first age above a row's `to_age`. That limit includes the whole of its last year, month, week or
+    day.
+    """
     step = duration("1" + text.lstrip("0123456789")) or Duration()
     return Duration(age.months + step.months, age.days + step.days)
 

@@ -55,8 +55,8 @@ class TypeDefinition:
     """The definition of a resource, data type or backbone element.
 
     Each group in `required` and `choices` lists the JSON keys of one element. `choice_members` holds each choice as
-    a set, including the `_name` keys, for fast lookup. `simple_validators` has the validator of each primitive that occurs at most
-    once and has neither a binding nor a form, so that nothing else needs checking.
+    a set, including the `_name` keys, for fast lookup. `simple_validators` has the validator of each primitive that
+    occurs at most once and has neither a binding nor a form, so that nothing else needs checking.
     """
 
     name: str

@@ -111,7 +111,8 @@ class Member:
         integer_digits, separator, fraction_digits = number_match.groups()
         if separator == "," and len(fraction_digits) == 3:
             raise self.refuse(
-                f"{str(value)[:40]!r} may be {integer_digits}{fraction_digits} or {integer_digits}.{fraction_digits}: write it without a comma"
+                f"{str(value)[:40]!r} may be {integer_digits}{fraction_digits} or {integer_digits}.{fraction_digits}: "
+                "write it without a comma"
             )
         return Decimal(f"{integer_digits}.{fraction_digits}" if separator else integer_digits)
 

@@ -264,7 +264,10 @@ def _element(name: str, type_name: str, value: Any, companion: dict[str, Any]) -
         return f"<{name}>{_serialise_resource(value)}</{name}>"
     if type_name in primitives.REASON:
         value_attribute = "" if value is None else f" value={quoteattr(_text(value))}"
-        return f"<{name}{value_attribute}{_attributes(companion, 'Element')}>{''.join(_elements(companion, 'Element'))}</{name}>"
+        return (
+            f"<{name}{value_attribute}{_attributes(companion, 'Element')}>"
+            f"{''.join(_elements(companion, 'Element'))}</{name}>"
+        )
     return f"<{name}{_attributes(value, type_name)}>{''.join(_elements(value, type_name))}</{name}>"
 
 

@@ -118,7 +118,9 @@ class Measurement(NamedTuple):
 
 
 def measurements(observation: Resource) -> list[Measurement]:
-    """Return an Observation's own measurement, followed by those of its components. The caller must check its status."""
+    """Return an Observation's own measurement, followed by those of its components. The caller must check its
+    status.
+    """
     elements = [observation, *values.parts(observation.get("component"))]
     return [Measurement(Concept.of(element.get("code")), _quantity(element), element) for element in elements]
 

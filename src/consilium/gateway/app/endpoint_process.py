@@ -57,8 +57,8 @@ def run_in_foreground(
 ) -> None:
     """Run the endpoint until SIGTERM, Ctrl-C or, with `stop_on_eof`, the end of standard input.
 
-    `dev_practitioner` is the practitioner for a development token. `announce` receives the URL and that token once the endpoint
-    listens. SIGHUP reopens the log and reloads the certificate.
+    `dev_practitioner` is the practitioner for a development token. `announce` receives the URL and that token once the
+    endpoint listens. SIGHUP reopens the log and reloads the certificate.
 
     Raises:
         Refused: `config.port_taken`, `config.invalid_value` or `rpc.*`.
@@ -244,7 +244,9 @@ def _login(config: Config) -> LoginSection:
 
 
 async def _members(session: Session, configured_clients: Sequence[RpcClient]) -> ReachableInstitutions:
-    """Return the reachable institutions. Probe `configured_clients`, or else all nodes that the session's node knows."""
+    """Return the reachable institutions. Probe `configured_clients`, or else all nodes that the session's node
+    knows.
+    """
     probe_result = await institutions.probe(configured_clients or await institutions.all_nodes(session.rpc))
     return ReachableInstitutions(
         [Member(*member) for member in probe_result.clients.items()], len(probe_result.errors)

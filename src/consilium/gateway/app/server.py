@@ -173,8 +173,8 @@ async def serve(
 ) -> None:
     """Serve until `stop` is set, and call `on_listening` once requests are accepted.
 
-    If a task in `background_tasks` ends, the endpoint stops and re-raises its exception. Raises OSError if the port is in
-    use.
+    If a task in `background_tasks` ends, the endpoint stops and re-raises its exception. Raises OSError if the port is
+    in use.
     """
     session = context.session
 

@@ -35,7 +35,9 @@ def scoped_view(chart: OpenChart, scopes: Scopes) -> OpenChart:
 
 
 def _filter_chart(chart: OpenChart, scopes: Scopes) -> OpenChart:
-    """Return a chart with only the resources whose newest content the scopes allow, and their allowed older versions."""
+    """Return a chart with only the resources whose newest content the scopes allow, and their allowed older
+    versions.
+    """
     restricted_types = {
         resource_type for resource_type in {entry.type for entry in chart} if scopes.restricts(resource_type)
     }

@@ -85,7 +85,9 @@ async def fetch_capabilities(client: SourceClient) -> ServerCapabilities:
 
 
 def json_of(response: SourceResponse, resource_type: str) -> dict[str, Any]:
-    """Parse a response as a JSON object, of resource type `resource_type` if given. Raises Refused `following.bad_answer`."""
+    """Parse a response as a JSON object, of resource type `resource_type` if given. Raises Refused
+    `following.bad_answer`.
+    """
     try:
         body = msgspec.json.decode(response.raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

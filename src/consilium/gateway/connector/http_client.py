@@ -94,7 +94,9 @@ class SourceClient:
         accepted_statuses: Set[int] = NO_STATUSES,
         headers: Mapping[str, str] | None = None,
     ) -> SourceResponse:
-        """GET a URL and return the whole response. Statuses in `accepted_statuses` are not errors. Raises Refused `following.*`."""
+        """GET a URL and return the whole response. Statuses in `accepted_statuses` are not errors. Raises Refused
+        `following.*`.
+        """
         async with self.stream(
             address, accepted_statuses=accepted_statuses, headers=headers, timeout_s=ANSWER_S_MAX
         ) as response:

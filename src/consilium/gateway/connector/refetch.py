@@ -33,7 +33,8 @@ class ResourceRefetcher:
     async def refetch(self, names: Sequence[str], *, is_reported_deleted: bool = False) -> int:
         """Submit the current version or the deletion of each resource, and return the number of changes.
 
-        With `is_reported_deleted`, the server has reported the deletions, so unreadable resources also count as deleted.
+        With `is_reported_deleted`, the server has reported the deletions, so unreadable resources also count as
+        deleted.
 
         Raises:
             Refused: `following.*`, or as `ChangeSubmitter.submit`.

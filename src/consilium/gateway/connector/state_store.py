@@ -169,7 +169,9 @@ class SyncStateStore:
         self._database.destroy_retired_keys()
 
     def link(self, keys_by_patient: Mapping[str, Iterable[str]]) -> None:
-        """Store the keys of patients' record numbers, so that an erasure also finds patients who have no records here."""
+        """Store the keys of patients' record numbers, so that an erasure also finds patients who have no records
+        here.
+        """
         with self._database.write() as transaction:
             unerased_patients = keys_by_patient.keys() - self.erased_patients(keys_by_patient)
             self._create_keys(transaction, {self._subject(patient) for patient in unerased_patients})
@@ -252,7 +254,9 @@ class SyncStateStore:
                 transaction.execute(delete_statement, [{"of": key} for key in batch_keys])
 
     def unsettled(self, after_name: str, limit: int) -> list[ResourceState]:
-        """Return the page of held, rejected or possibly unsubmitted resources that follows the reference `after_name`."""
+        """Return the page of held, rejected or possibly unsubmitted resources that follows the reference
+        `after_name`.
+        """
         return self._page(
             after_name, limit, RESOURCES.c.source == self._source, RESOURCES.c.is_unsettled == sa.true()
         )

@@ -37,7 +37,9 @@ class BacklogMetrics:
         )
 
     async def refresh(self) -> None:
-        """Update the gauges. If the database does not respond, they keep their values; other metrics report the outage."""
+        """Update the gauges. If the database does not respond, they keep their values; other metrics report the
+        outage.
+        """
         with contextlib.suppress(Refused, TimeoutError):
             async with asyncio.timeout(COUNT_TIMEOUT_S):
                 backlog = await self._database.query(backlog_in, self._database.backend)

@@ -30,6 +30,7 @@ def for_purpose(requester: FhirRequester, stated_purpose: str | None) -> FhirReq
         allowed_purposes = ", ".join(dict.fromkeys((*requester.purposes, "BTG")))
         raise Refused(
             "gateway.bad_request",
-            f"{PURPOSE_HEADER}: {purpose[:16]!r}: the token is for {requester.purpose}; a request may state {allowed_purposes}",
+            f"{PURPOSE_HEADER}: {purpose[:16]!r}: the token is for {requester.purpose}; "
+            f"a request may state {allowed_purposes}",
         )
     return replace(requester, purpose=purpose)

@@ -121,7 +121,9 @@ class LedgerLimits:
         return limits[_LICENCE] == NO_LIMIT
 
     async def of_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> dict[bytes, Limit]:
-        """Return each patient's limit. A patient is omitted if the node is unreachable and no earlier result is cached."""
+        """Return each patient's limit. A patient is omitted if the node is unreachable and no earlier result is
+        cached.
+        """
         return await self._limits(requester, patients, partial(self._look_up_patients, requester))
 
     async def denied_records(self, limit: Limit, record_ids: Sequence[bytes]) -> set[bytes]:

@@ -93,8 +93,8 @@ class _Error(NamedTuple):
 def accepted(header: Header, findings: Sequence[Finding] = (), *, send_both: bool = False) -> list[bytes]:
     """Return the acknowledgements that the sender wants for a durably stored message: CA, AA or none.
 
-    AA follows CA only if `send_both` is set, because a sender that reads one answer would take it for the next message's.
-    Each finding becomes a warning in the last acknowledgement.
+    AA follows CA only if `send_both` is set, because a sender that reads one answer would take it for the next
+    message's. Each finding becomes a warning in the last acknowledgement.
     """
     levels = {ACCEPT: "CA", APPLICATION: "AA"}
     codes = [code for level, code in levels.items() if header.wants(level, is_success=True)][

@@ -126,7 +126,10 @@ async def export_accesses(context: Context, request: Request) -> Response:
     selected_ids = set(selection.entries)
     selected_accesses = [access for access in audit_log.accesses if access.id in selected_ids]
     if len(selected_accesses) < len(selected_ids):
-        message = f"{len(selected_ids) - len(selected_accesses)} of the entries were not found in this period; search again"
+        message = (
+            f"{len(selected_ids) - len(selected_accesses)} of the entries were not found in this period; "
+            "search again"
+        )
         raise RouteError(Refused("gateway.bad_request", message), 422, field="entries")
     await wait_until_visible(rpc)  # State is certified one block after its events.
     wallet = context.session.wallet

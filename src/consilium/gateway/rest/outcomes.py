@@ -126,7 +126,9 @@ def public_refusal(refusal: Refused) -> Refused:
 
 
 def reportable(refusal: Refused) -> tuple[Refused, dict[str, str]]:
-    """Return the error in a form that is safe for clients, and its response headers. Log any details that are removed."""
+    """Return the error in a form that is safe for clients, and its response headers. Log any details that are
+    removed.
+    """
     status, headers = kind_of(refusal).status, dict[str, str]()
     if status == 401:
         headers["WWW-Authenticate"] = 'Bearer realm="fhir"'

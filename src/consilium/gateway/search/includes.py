@@ -21,7 +21,9 @@ INCLUDED_MAX: Final = 2_000
 def included(
     chart: OpenChart, matches: Sequence[Entry], rules: Sequence[IncludeRule], may_read: Callable[[str], bool]
 ) -> list[Entry]:
-    """Return the distinct resources to include, limited to the types that `may_read` allows. Raises `search.over_limit`."""
+    """Return the distinct resources to include, limited to the types that `may_read` allows. Raises
+    `search.over_limit`.
+    """
     seen_keys = {(entry.type, entry.id) for entry in matches}
     included_entries: list[Entry] = []
     frontier = list(matches)

@@ -115,7 +115,9 @@ class RefreshGrant(RefreshTokenGrant):
             )
 
     def issue_token(self, user: Login, refresh_token: AuthlibToken) -> dict[str, Any]:
-        """Issue a token that keeps the original purpose and online or offline access, even if the request omits them."""
+        """Issue a token that keeps the original purpose and online or offline access, even if the request omits
+        them.
+        """
         original_scopes = scopes.read(refresh_token.get_scope())
         requested_scopes = (
             scopes.read(self.request.payload.scope) if self.request.payload.scope else original_scopes

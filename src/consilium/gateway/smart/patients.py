@@ -14,7 +14,9 @@ NAME_CHARS_MAX: Final = 512
 
 
 class Patients:
-    """Looks up imported patients in `known_patients`, by ledger id or by a medical record number in one of `systems`."""
+    """Looks up imported patients in `known_patients`, by ledger id or by a medical record number in one of
+    `systems`.
+    """
 
     def __init__(self, institution: Session, known_patients: KnownPatients, systems: Sequence[str]) -> None:
         self._institution = institution

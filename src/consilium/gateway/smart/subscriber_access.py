@@ -63,7 +63,9 @@ class SubscriberAccess:
         )
 
     def _access(self, subscriber: Subscriber) -> tuple[Client, scopes.ScopeSet] | None:
-        """Return the subscriber's client and scopes, or None if no current registration or login includes those scopes."""
+        """Return the subscriber's client and scopes, or None if no current registration or login includes those
+        scopes.
+        """
         client = self._clients.find(subscriber.client)
         if client is None:
             return None

@@ -58,7 +58,9 @@ class DraftTexts:
         return draft
 
     def drop(self, practitioner: bytes, subject: str, last_seen_version: int) -> None:
-        """Delete a draft if it is still at version `last_seen_version`. Raises Refused `staffroom.changed_elsewhere`."""
+        """Delete a draft if it is still at version `last_seen_version`. Raises Refused
+        `staffroom.changed_elsewhere`.
+        """
         with self._draft_store.database.write():
             stored_draft = self.find(practitioner, subject)
             if stored_draft is not None and last_seen_version != stored_draft.version:

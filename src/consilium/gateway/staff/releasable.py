@@ -16,7 +16,9 @@ from consilium.ingest.classification.table import network_table
 
 
 def releasable_documents(chart: OpenChart, sensitive: Collection[bytes], institution: bytes) -> list[bytes]:
-    """Return the record ids of the documents that would stop being sensitive if labelled N (normal). This is CPU-heavy."""
+    """Return the record ids of the documents that would stop being sensitive if labelled N (normal). This is
+    CPU-heavy.
+    """
     table = network_table()
     label = {"security": [{"system": table.confidentiality_system, "code": "N"}]}
     restricted_entries = [

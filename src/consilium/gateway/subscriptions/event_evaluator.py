@@ -118,7 +118,9 @@ class EventEvaluator:
     async def drop_if_irrelevant(
         self, subscription: Subscription, requester: FhirRequester, queued_event: QueuedEvent
     ) -> None:
-        """Dequeue an event only if it is certainly irrelevant to the subscriber. Raises the same errors as `process`."""
+        """Dequeue an event only if it is certainly irrelevant to the subscriber. Raises the same errors as
+        `process`.
+        """
         source = self._sources[subscription.asked.topic]
         async with self._check_slots:
             is_relevant = await source.may_be(requester, queued_event.patient, queued_event.ledger_id)

@@ -339,7 +339,9 @@ class NotificationSender:
 
 
 def _activity(subscription: Subscription, events: Sequence[NumberedEvent], *, is_delivered: bool) -> Activity:
-    """Return the audit event for a delivery attempt. It names only the webhook's host, because the path may be secret."""
+    """Return the audit event for a delivery attempt. It names only the webhook's host, because the path may be
+    secret.
+    """
     return Activity(
         EXPORT,
         f"Subscription/{subscription.id} {subscription.asked.channel} {'delivered' if is_delivered else 'failed'}",

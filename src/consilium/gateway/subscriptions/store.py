@@ -210,7 +210,9 @@ class Store:
     def queue_event(
         self, cursor: Cursor, subscription_ids: Iterable[str], patient: bytes, ledger_id: bytes, time_ms: int
     ) -> None:
-        """Queue an event for the subscriptions in `subscription_ids` and save the cursor, unless another gateway has done so."""
+        """Queue an event for the subscriptions in `subscription_ids` and save the cursor, unless another gateway has
+        done so.
+        """
         with self.database.write() as transaction:
             if (stored_cursor := self.saved_cursor()) is None or stored_cursor < cursor:
                 self._add(transaction, subscription_ids, patient, ledger_id, time_ms)

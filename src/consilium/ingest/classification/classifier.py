@@ -145,8 +145,8 @@ def classify(
 ) -> list[Classified]:
     """Classify one patient's resources together.
 
-    `classes_by_reference` maps earlier resources' references to their categories. `birth_date` applies if no Patient gives one.
-    `imported_classes` has, for each resource, the categories that it keeps from another network.
+    `classes_by_reference` maps earlier resources' references to their categories. `birth_date` applies if no Patient
+    gives one. `imported_classes` has, for each resource, the categories that it keeps from another network.
     """
     table = table or network_table()
     evidence_list = [_Evidence() for _ in resources]

@@ -232,8 +232,8 @@ class RecordDeduplicator:
     ) -> DeduplicationResult:
         """Select the payloads to record, or all of them if `include_duplicates` is set, and the resources to withdraw.
 
-        `entries` belong to the first payloads, in order. The ledger already has the payloads with ids in `recorded_ids`.
-        A duplicate of a record in `lost_ids` becomes that record's next version.
+        `entries` belong to the first payloads, in order. The ledger already has the payloads with ids in
+        `recorded_ids`. A duplicate of a record in `lost_ids` becomes that record's next version.
 
         Raises:
             Refused: `bundle.condition_failed`.
@@ -694,7 +694,9 @@ class RecordDeduplicator:
                     self._observe(note, versions)
 
     def _restore_serial_results(self, arrivals: Sequence[_Incoming]) -> None:
-        """Restore a result that a correction replaced by mistake, once the version that it really corrects has arrived."""
+        """Restore a result that a correction replaced by mistake, once the version that it really corrects has
+        arrived.
+        """
         matched_keys = set()
         for key, sent_at in retimed_corrections.original_times([arrival.new for arrival in arrivals]).items():
             versions = self._index.find(key)

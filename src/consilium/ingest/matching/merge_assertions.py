@@ -95,4 +95,7 @@ def describe_action(
     advice = (
         f": {command_line}" if command_line is not None else ", with both wallets (docs/guides/users/cli.md)"
     )
-    return f"Nothing was changed. If you have verified this for accounts {patient_accounts} and {other_accounts}, apply it{advice}"
+    return (
+        f"Nothing was changed. If you have verified this for accounts {patient_accounts} and {other_accounts}, "
+        f"apply it{advice}"
+    )

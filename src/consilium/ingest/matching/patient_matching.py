@@ -255,8 +255,8 @@ class PatientMatcher:
         )
         if other_accounts:
             note = (
-                f"account {_join_with_and(account.hex() for account in other_accounts)} has the same record number: this patient may "
-                "have two accounts"
+                f"account {_join_with_and(account.hex() for account in other_accounts)} has the same record number: "
+                "this patient may have two accounts"
             )
             return replace(owner, notes=(*owner.notes, note))
         return owner
@@ -389,7 +389,8 @@ class PatientMatcher:
                 f"account {patient.identity.hex()}" if patient.identity else "a patient of an earlier file"
             )
             note = (
-                f"{_describe_differences(differing_fields)} the stored demographics of {account}: check that it is the same person, and "
+                f"{_describe_differences(differing_fields)} the stored demographics of {account}: "
+                "check that it is the same person, and "
                 'confirm with --confirm-person "HOW YOU KNOW"'
             )
             return MatchedPatient(patient, (note,))
@@ -486,8 +487,8 @@ def _mismatch_error(patient: KnownPerson, differing_fields: Sequence[str], *, is
             f"{_describe_differences(differing_fields)} the stored demographics of {account}. {advice}",
         )
     detail = (
-        f"{_describe_differences(differing_fields)} the stored demographics of {account}, which has the same record number. "
-        f"{advice}; if it is another, "
+        f"{_describe_differences(differing_fields)} the stored demographics of {account}, "
+        f"which has the same record number. {advice}; if it is another, "
         "with --patient ID or --patient new"
     )
     return Refused("bundle.person_differs", detail)

@@ -16,7 +16,9 @@ REPORT: Final = "DiagnosticReport"
 
 
 class Replacement(NamedTuple):
-    """A correction and the resources that it replaces. The resources are None if the correction's target is ambiguous."""
+    """A correction and the resources that it replaces. The resources are None if the correction's target is
+    ambiguous.
+    """
 
     correction: RecordFingerprint
     replaced: list[Versions] | None
@@ -50,7 +52,9 @@ def flag_corrections(batch: Sequence[RecordFingerprint]) -> list[RecordFingerpri
 
 
 def original_times(batch: Sequence[RecordFingerprint]) -> dict[bytes, tuple[int, int]]:
-    """Map each report's or result's key to the time at which it was first sent, ignoring corrections and retractions."""
+    """Map each report's or result's key to the time at which it was first sent, ignoring corrections and
+    retractions.
+    """
     originals = (
         fingerprint
         for fingerprint in batch

@@ -45,7 +45,9 @@ class ErasureReport(NamedTuple):
 
 
 def wallet_file_mark(database: Database, identity: bytes, key: str) -> bytes:
-    """Return the keyed hash that identifies an erased account's wallet file if the file is named after a patient key."""
+    """Return the keyed hash that identifies an erased account's wallet file if the file is named after a patient
+    key.
+    """
     return database.lookup("queue.wallet file", identity, key)
 
 

@@ -66,7 +66,9 @@ class Leases:
         return {"patient": patient, "due_ms": 0, "number": number, **lease}
 
     def available(self, busy_patients: Collection[PatientRef], limit: int) -> list[PatientRef]:
-        """Return the due patients who are neither `busy_patients` nor leased to another process, longest waiting first."""
+        """Return the due patients who are neither `busy_patients` nor leased to another process, longest waiting
+        first.
+        """
         values = {**RECORDERS.parameters(self.holder), "most": limit + len(busy_patients)}
         with self._database.read() as transaction:
             return [
@@ -101,7 +103,9 @@ class Leases:
             raise Refused("receiving.taken_over", "a file import is changing the patient's chart")
 
     def finish(self, transaction: DatabaseTransaction, patient: PatientRef, next_number: int | None) -> None:
-        """End the work under a claimed lease. `next_number` is the number of the patient's next part, if there is one."""
+        """End the work under a claimed lease. `next_number` is the number of the patient's next part, if there is
+        one.
+        """
         if next_number is None:
             transaction.execute(_DELETE, {"of": patient})
         else:

@@ -153,8 +153,8 @@ class PatientResolver:
     ) -> ResolvedPatient:
         """Match a Patient resource to an account, creating one if needed.
 
-        `earlier_match` is its earlier match, if any, and `reference_hashes` are the keyed hashes of the source's references to it.
-        A person's `choice` overrides the earlier match.
+        `earlier_match` is its earlier match, if any, and `reference_hashes` are the keyed hashes of the source's
+        references to it. A person's `choice` overrides the earlier match.
 
         Raises:
             Refused: `erasure.erased`, or as `PatientMatcher.owner` and `Accounts.admit`.

@@ -89,7 +89,10 @@ def _entries(raw: bytes, bundle: Mapping[str, Any], location_prefix: str) -> Ite
     if not entries:
         raise Refused("bundle.empty", "the bundle has no entries")
     if len(entries) > LIMITS.entries_max:
-        message = f"the bundle has {len(entries)} entries; the limit is {LIMITS.entries_max}. As NDJSON there may be more"
+        message = (
+            f"the bundle has {len(entries)} entries; the limit is {LIMITS.entries_max}. "
+            "As NDJSON there may be more"
+        )
         raise Refused("bundle.oversized", message)
     if kind in _REQUEST_BUNDLE_TYPES:
         request_problems = list(

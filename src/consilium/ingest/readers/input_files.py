@@ -119,9 +119,9 @@ class _ReadBundle(NamedTuple):
 class Reader:
     """Reads the files of one import run.
 
-    `id_replacements` maps old patient references to new ones: `Patient/2` to `Patient/12`. `senders` are the profiles of HL7 v2
-    senders. Outcomes list the clinical content that was not converted, and for a preview the administrative too.
-    `workers` validate large inputs, with the same results.
+    `id_replacements` maps old patient references to new ones: `Patient/2` to `Patient/12`. `senders` are the profiles
+    of HL7 v2 senders. Outcomes list the clinical content that was not converted, and for a preview the administrative
+    too. `workers` validate large inputs, with the same results.
     """
 
     def __init__(

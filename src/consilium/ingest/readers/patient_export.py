@@ -166,7 +166,9 @@ class _Consent(msgspec.Struct):
 
     @property
     def restricts(self) -> bool:
-        """Whether the consent is active or pending and denies anything. A permit's nested provisions count as denials."""
+        """Whether the consent is active or pending and denies anything. A permit's nested provisions count as
+        denials.
+        """
         count = len(self.provisions) if isinstance(self.provisions, list) else self.provisions
         return self.status in ("active", "pending") and (self.effect == "deny" or count != 1)
 

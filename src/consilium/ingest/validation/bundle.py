@@ -245,7 +245,9 @@ def _find_offset(original: bytes, raw: bytes, after: int) -> int:
 
 
 def _entry_fault(json_entry: Mapping[str, Any], indexes_by_url: Mapping[str, int]) -> str | None:
-    """Return the transaction rule that an entry breaks, or None. `indexes_by_url` maps earlier fullUrls to their indexes."""
+    """Return the transaction rule that an entry breaks, or None. `indexes_by_url` maps earlier fullUrls to their
+    indexes.
+    """
     request, resource, full_url = (
         json_entry.get("request"),
         json_entry.get("resource"),

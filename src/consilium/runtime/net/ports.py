@@ -73,8 +73,8 @@ def reserve_node_ports(addresses: Iterable[tuple[str, int]]) -> Iterator[None]:
 def reserve_port(host: str, preferred_port: int) -> Iterator[int]:
     """Reserve a port on all of a host's addresses for a process that starts in the block.
 
-    Yields `preferred_port`, or a free port if that is 0 or in use. Yields 0 if none is found, so that the process chooses
-    its own.
+    Yields `preferred_port`, or a free port if that is 0 or in use. Yields 0 if none is found, so that the process
+    chooses its own.
     """
     for requested_port in (preferred_port, *[0] * PORTS_TRIED_MAX):
         with contextlib.ExitStack() as stack:

@@ -364,9 +364,9 @@ async def test_irrelevant_events_do_not_fill_the_queue_of_a_failed_webhook(
         async with asyncio.timeout(END_S):
             for number in range(12):
                 await one.happens(one.record(2))
-                while store.saved_cursor() != one.rpc.events[number + 1].cursor or store.next_queued(
+                while store.saved_cursor() != one.rpc.events[number + 1].cursor or store.next_queued(  # noqa: ASYNC110
                     made["id"]
-                ):  # noqa: ASYNC110
+                ):
                     await asyncio.sleep(0.001)
         await one.happens(one.record(3))
         headers = {"Content-Type": "application/fhir+json"}

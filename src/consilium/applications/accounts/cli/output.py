@@ -78,7 +78,9 @@ def currencies(all_currencies: Sequence[Currency]) -> Answer:
 def balances(
     account_balances: Sequence[Balance], ends_by_programme: Mapping[bytes, int], time_ms: int
 ) -> Answer:
-    """Format the balances of an institution and its programmes. `ends_by_programme` maps each programme to its end time."""
+    """Format the balances of an institution and its programmes. `ends_by_programme` maps each programme to its end
+    time.
+    """
     json_output = [
         {
             "holder": balance.holder.hex(),

@@ -197,7 +197,8 @@ async def active_hold(session: Session, identifier: bytes) -> OpenHold:
     if open_hold is None:
         payouts = [payout async for payout in queries.payouts(session, identifier)]
         raise contract.UNKNOWN_HOLD(
-            f"{payouts[-1].currency.written(payouts[-1].units)} went to {payouts[-1].to.hex()}, {when(payouts[-1].time_ms)}"
+            f"{payouts[-1].currency.written(payouts[-1].units)} went to {payouts[-1].to.hex()}, "
+            f"{when(payouts[-1].time_ms)}"
             if payouts
             else identifier.hex()
         )

@@ -98,7 +98,9 @@ class Payment(_Part, frozen=True):
 
 
 class Template(_Part, frozen=True):
-    """The definition of an agreement: a state machine with roles, variables and payments. The first state is initial."""
+    """The definition of an agreement: a state machine with roles, variables and payments. The first state is
+    initial.
+    """
 
     title: Annotated[str, Meta(min_length=1, max_length=80)]
     roles: Annotated[tuple[Name, ...], Meta(min_length=2, max_length=ROLES_MAX)]

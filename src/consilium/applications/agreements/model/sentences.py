@@ -45,7 +45,8 @@ def explain(template: Template, terms: Mapping[str, str] | None = None) -> list[
     text.
     """
     sentences = [
-        f"The parties are the {', the '.join(map(display_name, template.roles[:-1]))} and the {display_name(template.roles[-1])}."
+        f"The parties are the {', the '.join(map(display_name, template.roles[:-1]))} and the "
+        f"{display_name(template.roles[-1])}."
     ]
     amount_names = [payment.amount for payment in template.payments]
     for variable in template.variables:
@@ -121,7 +122,10 @@ def _describe_payment(payment: Payment) -> str:
     payer, payee, amount = map(display_name, (payment.payer, payment.payee, payment.amount))
     text = f"In the state {states}, the {payer} pays the {payee} the agreed {amount}"
     if payment.per and payment.limit:
-        return f"{text} for each of the {display_name(payment.per)} not yet paid for, up to the agreed {display_name(payment.limit)}."
+        return (
+            f"{text} for each of the {display_name(payment.per)} not yet paid for, "
+            f"up to the agreed {display_name(payment.limit)}."
+        )
     return f"{text}, at most once."
 
 
@@ -141,7 +145,10 @@ def _describe_expression(expression: Expression, template: Template, outer_prece
         left_text = _describe_expression(
             left, template, precedence if precedence < 3 and operator in left else operand_precedence
         )
-        text = f"{left_text} {wording} {_describe_expression(right, template, operand_precedence if precedence < 3 else precedence + 1)}"
+        text = (
+            f"{left_text} {wording} "
+            f"{_describe_expression(right, template, operand_precedence if precedence < 3 else precedence + 1)}"
+        )
         return f"({text})" if precedence < outer_precedence else text
     if operator in ("!", "neg"):
         return f"{'not' if operator == '!' else 'minus'} ({_describe_expression(body['arg'], template)})"

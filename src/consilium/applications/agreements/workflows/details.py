@@ -173,8 +173,8 @@ async def _amendment_warnings(session: Session, view: View) -> list[str]:
     values_by_name = dict(zip(template.names, amended_agreement.values, strict=True))
     return [
         f"the {sentences.display_name(payment.payee)} has not yet earned its payment for "
-        f"{unearned // values_by_name[payment.amount]} {sentences.display_name(payment.per)} under the earlier agreement, "
-        "and loses it if this amendment takes effect"
+        f"{unearned // values_by_name[payment.amount]} {sentences.display_name(payment.per)} under "
+        "the earlier agreement, and loses it if this amendment takes effect"
         for payment, earned in zip(template.payments, amended_agreement.earned, strict=True)
         if payment.per
         and (unearned := machine.payable(template, payment, amended_agreement.values) - earned) > 0

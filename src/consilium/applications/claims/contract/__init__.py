@@ -444,7 +444,9 @@ _ENDED: Final = ("replaced", "resent", "voided")
 
 
 def confirmed_by(key: bytes) -> bytes:
-    """Return the 16-byte subject of the attestation that a service confirmation creates, derived from its signing key."""
+    """Return the 16-byte subject of the attestation that a service confirmation creates, derived from its signing
+    key.
+    """
     return bytes(_CONFIRMED.digest(key)[:ID_BYTES])
 
 

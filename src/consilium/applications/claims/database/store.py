@@ -446,7 +446,9 @@ class DatabaseOutbox(NamedTuple):
             await self.book.save_outbox_entry(self.subject, entry)
 
     async def settle(self, entry: Unfinished, outcome: Outcome) -> None:
-        """Remove the outbox entry. Its new claim or payment becomes visible if it committed, and is deleted otherwise."""
+        """Remove the outbox entry. Its new claim or payment becomes visible if it committed, and is deleted
+        otherwise.
+        """
         object_id = self.subject if isinstance(self.subject, bytes) else self.subject.id
         if outcome == "committed":
             self.book.mark_committed(object_id)

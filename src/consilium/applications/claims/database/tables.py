@@ -508,7 +508,9 @@ class ClaimsTables:
         return None
 
     def _patient_of_cover(self, card_code: bytes) -> PatientRef:
-        """Return the reference of a coverage's patient. Until the coverage is stored, it is derived from the card code."""
+        """Return the reference of a coverage's patient. Until the coverage is stored, it is derived from the card
+        code.
+        """
         row = self._first(sa.select(COVERAGES.c.patient).where(COVERAGES.c.key == self._key(card_code)))
         return self._database.patient_ref(card_code) if row is None else PatientRef(row.patient)
 

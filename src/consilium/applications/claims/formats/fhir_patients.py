@@ -18,7 +18,9 @@ _APOSTROPHES: Final = re.compile("['\N{RIGHT SINGLE QUOTATION MARK}]")
 
 
 class NamedPatient(NamedTuple):
-    """A patient's identifiers, names and birth date from a FHIR document. `birth_date` may be a year, a month or empty."""
+    """A patient's identifiers, names and birth date from a FHIR document. `birth_date` may be a year, a month or
+    empty.
+    """
 
     identifiers: Names
     names: tuple[str, ...] = ()

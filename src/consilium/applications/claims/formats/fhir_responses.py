@@ -218,8 +218,8 @@ def _parse_line(
 ) -> tuple[_Adjudications, Decided]:
     """Parse the adjudication of one line.
 
-    `position` is the default sequence number, or 0 for an added line. `replaced_numbers` holds the numbers of replaced lines, and
-    is None for a detail.
+    `position` is the default sequence number, or 0 for an added line. `replaced_numbers` holds the numbers of replaced
+    lines, and is None for a detail.
     """
     adjudications = _read_adjudications(resource, item["adjudication"])
     _merge_review_action(adjudications, item)

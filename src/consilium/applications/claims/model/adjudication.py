@@ -282,7 +282,9 @@ class _Case:
     def _split_cost(
         self, line: Line, plan_service: Service, service_index: int | None, price: int, unpaid_amount: int
     ) -> Decided:
-        """Split a line's price between payer and patient. `unpaid_amount` is the part that previous payers left unpaid."""
+        """Split a line's price between payer and patient. `unpaid_amount` is the part that previous payers left
+        unpaid.
+        """
         units = min(line.units, self._units_left(line, plan_service, service_index))
         covered_amount = _prorate(price, units, line.units)
         patient_share, sharing_reasons = self._patient_pays(line, plan_service, covered_amount, units)

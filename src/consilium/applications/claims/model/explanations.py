@@ -63,7 +63,10 @@ def summary(bill: Bill, state: Claim, reply: Reply | None, time_ms: int, *, zone
     services = list(dict.fromkeys(called(line) for line in bill.lines))
     more_text = f" and {len(services) - SERVICES_MAX} more" if len(services) > SERVICES_MAX else ""
     explanation = _Explanation(bill, state, reply, time_ms, "", "", zone)
-    return f"{', '.join(services[:SERVICES_MAX]) or 'no service'}{more_text}, {explanation.sum(bill.total)}: {explanation.status_text()}"
+    return (
+        f"{', '.join(services[:SERVICES_MAX]) or 'no service'}{more_text}, {explanation.sum(bill.total)}: "
+        f"{explanation.status_text()}"
+    )
 
 
 def called(line: Line) -> str:
@@ -245,7 +248,8 @@ class _Explanation:
                 ):
                     appeal_deadline = self._moment(self.state.until_ms)
                     yield (
-                        f"If you think that {payer} is wrong, ask {provider} to appeal. It can do so until {appeal_deadline}."
+                        f"If you think that {payer} is wrong, ask {provider} to appeal. "
+                        f"It can do so until {appeal_deadline}."
                     )
 
     def _deadline(self, by_ms: int) -> str:

@@ -221,7 +221,9 @@ def unseal_for(wallet: Wallet, ciphertext: bytes, kind: type[_W]) -> _W:
 
 
 def lock_names(text: PaymentText, card_codes: Sequence[bytes]) -> LockedPaymentText:
-    """Encrypt the claim references in a remittance's lines. `card_codes` has the provider code of each line's coverage."""
+    """Encrypt the claim references in a remittance's lines. `card_codes` has the provider code of each line's
+    coverage.
+    """
     parts = text.remittance.parts
     encrypted_names = tuple(
         boxes.lock(_LINE_KEY.digest(card_code), codec.encode(_LineNames(part.claim, part.answer)))

@@ -162,7 +162,9 @@ async def _with_card(office: ClaimsContext, bill: Bill) -> tuple[Bill, KnownCove
 
 
 async def _parse_single(request: Request, read: Callable[[Resource], _T], kind: str) -> _T:
-    """Parse the one resource of type `kind` in the request. Raises `claims.bad_document` unless there is exactly one."""
+    """Parse the one resource of type `kind` in the request. Raises `claims.bad_document` unless there is exactly
+    one.
+    """
     parts = (await asyncio.to_thread(InputItems, _document(request, kind), read, kind)).all
     if len(parts) != 1:
         raise BAD_DOCUMENT(f"the request has {len(parts)} {kind} resources, but only one is allowed")

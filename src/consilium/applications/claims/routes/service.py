@@ -65,7 +65,9 @@ class ClaimsService:
             self._last_sync = self._syncs_started
 
     async def submit_queued(self, card_codes: Sequence[bytes] | None = None) -> int:
-        """Submit one batch of queued claims with `intake.submit_batch`. Concurrent calls run one at a time, in order."""
+        """Submit one batch of queued claims with `intake.submit_batch`. Concurrent calls run one at a time, in
+        order.
+        """
         async with self.lock("queue"):
             return await intake.submit_batch(self.office.billing, card_codes)
 

@@ -394,7 +394,9 @@ class Billing:
         raise CLAIM_TAKEN("another process is submitting claims on this card: use only one")
 
     async def _describe_duplicates(self, text: BillText) -> str:
-        """Return an error detail that names the active claims in this database that already bill one of these services."""
+        """Return an error detail that names the active claims in this database that already bill one of these
+        services.
+        """
         claims = await self.book.claims(tuple(mark_of(proof).hex() for proof in text.proofs), "line")
         states = await client.look(self.session, [claim.id for claim in claims])
         descriptions = [
@@ -405,7 +407,9 @@ class Billing:
         return f"it is billed in {'; '.join(descriptions)}" if descriptions else ""
 
     async def view(self, claim: KnownClaim) -> ProviderView:
-        """Return the provider view whose key decrypts a claim. A payer uses it to recover responses that it has lost."""
+        """Return the provider view whose key decrypts a claim. A payer uses it to recover responses that it has
+        lost.
+        """
         cover = await self.book.cover(claim.look)
         if cover is None:
             raise UNKNOWN_CARD(f"the card for claim {claim.id.hex()}")
@@ -501,7 +505,8 @@ async def find_claim(database: ClaimsDatabase, text: str, institution: bytes) ->
             return next(iter(own_claims.values()))
         if own_claims:
             raise UNKNOWN_CLAIM(
-                f"{text!r} matches {len(own_claims)} claims: {', '.join(claim_id.hex()[:DIGITS] for claim_id in own_claims)}"
+                f"{text!r} matches {len(own_claims)} claims: "
+                f"{', '.join(claim_id.hex()[:DIGITS] for claim_id in own_claims)}"
             )
     raise UNKNOWN_CLAIM(repr(text))
 

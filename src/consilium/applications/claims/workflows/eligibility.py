@@ -112,7 +112,8 @@ def judge(
 ) -> Eligibility:
     """Evaluate an eligibility request against a coverage and the plan version that applies on its date.
 
-    `earlier_usage` holds the services on the year's earlier claims, and `zone` is the time zone of the place of service.
+    `earlier_usage` holds the services on the year's earlier claims, and `zone` is the time zone of the place of
+    service.
     """
     bill = question.asked
     today = datetime.fromtimestamp(time_ms / 1000, zone).date()

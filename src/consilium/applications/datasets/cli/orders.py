@@ -78,7 +78,10 @@ async def order(
         "state": placed_order.order.state,
         "until_ms": placed_order.order.until_ms,
     }
-    message = f"order {placed_order.id.hex()}: {output.NEXT[placed_order.order.state]}, until {when(placed_order.order.until_ms)}"
+    message = (
+        f"order {placed_order.id.hex()}: {output.NEXT[placed_order.order.state]}, "
+        f"until {when(placed_order.order.until_ms)}"
+    )
     return Answer(json_output, message)
 
 
@@ -288,7 +291,10 @@ async def earn(
     if proceeds.vouchers:
         is_pooled = bool(set(pooled_with or ()) - {order})
         origin = "that its holder was in one of these orders" if is_pooled else "this order and its disease"
-        voucher_note += f". Each reveals {origin}. Replace them with `consilium accounts exchange` before you hand them out"
+        voucher_note += (
+            f". Each reveals {origin}. Replace them with `consilium accounts exchange` "
+            "before you hand them out"
+        )
     return Answer(json_output, f"{provider_amount} for this institution{voucher_note}")
 
 

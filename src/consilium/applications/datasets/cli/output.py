@@ -66,7 +66,8 @@ def offer(listed_offer: ListedOffer, price: str) -> Answer:
     """Format the full details of an offer."""
     ledger_offer = listed_offer.offered.offer
     rating = (
-        f"{listed_offer.offered.stars / listed_offer.offered.ratings:.1f} of 5 from {listed_offer.offered.ratings} rating(s)"
+        f"{listed_offer.offered.stars / listed_offer.offered.ratings:.1f} of 5 from "
+        f"{listed_offer.offered.ratings} rating(s)"
         if listed_offer.offered.ratings
         else ""
     )
@@ -81,7 +82,8 @@ def offer(listed_offer: ListedOffer, price: str) -> Answer:
         ("price", price),
         (
             "persons",
-            f"{ledger_offer.people_min} at least, {'who did not object' if ledger_offer.by_objection else 'who consented'}",
+            f"{ledger_offer.people_min} at least, "
+            f"{'who did not object' if ledger_offer.by_objection else 'who consented'}",
         ),
         ("delivered", f"within {ledger_offer.deliver_ms // DAY_MS} days"),
         ("offered by", listed_offer.offered.owner.hex()),

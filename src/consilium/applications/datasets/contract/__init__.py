@@ -657,7 +657,9 @@ def _is_within(
     disease: str,
     allowed_diseases: list[str],
 ) -> bool | None:
-    """Return whether the disease is one of `allowed_diseases` or a subtype, or None if the provider has not loaded it."""
+    """Return whether the disease is one of `allowed_diseases` or a subtype, or None if the provider has not loaded
+    it.
+    """
     if not allowed_diseases:
         return False
     visited, queue = {disease}, deque([disease])

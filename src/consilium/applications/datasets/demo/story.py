@@ -145,7 +145,8 @@ async def _pay(stage: Stage, store: LazyStore, order: bytes, patient: Session) -
     ]
     stage.teller.tell(
         f"The university has accepted the data, so the hospital receives {hospital_amount}. A separate payout creates "
-        f"{len(payments)} equal vouchers of {voucher_amount}, which name no order and no patient. {PATIENT} gets this one:"
+        f"{len(payments)} equal vouchers of {voucher_amount}, which name no order and no patient. "
+        f"{PATIENT} gets this one:"
     )
     stage.teller.row(voucher.code)
     return voucher.code

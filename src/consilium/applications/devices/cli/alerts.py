@@ -154,7 +154,10 @@ async def watch(
                 partial(alerts.watch, who=patient_id, plan=name, now_ms=now_ms, is_on=not ends)
             )
     patient_label = patient[0].hex() if len(patient) == 1 else f"{len(patient)} patients"
-    message = f"Plan {name} {'ends' if ends else 'is followed from now on'} for {patient_label}. {output.NO_PAGING_NOTICE}"
+    message = (
+        f"Plan {name} {'ends' if ends else 'is followed from now on'} for {patient_label}. "
+        f"{output.NO_PAGING_NOTICE}"
+    )
     return Answer(
         {"patients": [patient_id.hex() for patient_id in patient], "plan": name, "is_watched": not ends},
         message,

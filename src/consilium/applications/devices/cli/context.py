@@ -118,7 +118,8 @@ async def select_alerts(
 ) -> dict[bytes, StoredAlert | None]:
     """Select alerts by id prefix, or all alerts in `state`, or else the only open alert.
 
-    `external_ids` are alerts raised by other institutions. They map to None because their details are not stored locally.
+    `external_ids` are alerts raised by other institutions. They map to None because their details are not stored
+    locally.
 
     Raises:
         Refused: `cli.bad_value` if no alert matches, or `cli.ambiguous` if several do.

@@ -242,7 +242,8 @@ def answered(
     lines = [
         f"acknowledged for {stored_alert.person.hex()}: {stored_alert.rule}"
         if stored_alert is not None
-        else f"acknowledged {alert_id.hex()}: ask {external_alerts[alert_id].institution.hex()} which patient it concerns"
+        else f"acknowledged {alert_id.hex()}: "
+        f"ask {external_alerts[alert_id].institution.hex()} which patient it concerns"
         for alert_id, stored_alert in selected_alerts.items()
     ]
     return Answer(

@@ -153,7 +153,8 @@ def _describe_series(series: Series, summary: Overview, plot: Plot, *, is_alone:
         shares = summary.shares
         yield (
             f"{_format_number(shares.percent(shares.within))} % lie within {low_end} to {high_end}, "
-            f"{_format_number(shares.percent(shares.below))} % below, {_format_number(shares.percent(shares.above))} % above."
+            f"{_format_number(shares.percent(shares.below))} % below, "
+            f"{_format_number(shares.percent(shares.above))} % above."
         )
     if summary.missing:
         yield f"{_count_phrase(summary.missing, 'try')} had no value."

@@ -80,8 +80,8 @@ def add_names(transaction: DatabaseTransaction, device: int, names: Iterable[str
 def recognise(transaction: DatabaseTransaction, names: Names, pending_devices: Container[int]) -> int:
     """Return the device that sends under these names, registering it if it is new.
 
-    A device that was assigned by typed serial number is matched on its first transmission. The devices in `pending_devices`
-    have sent data that is not stored yet.
+    A device that was assigned by typed serial number is matched on its first transmission. The devices in
+    `pending_devices` have sent data that is not stored yet.
     """
     known_device = device_of(transaction, names)
     if known_device is not None:

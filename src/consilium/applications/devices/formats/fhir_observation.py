@@ -44,7 +44,9 @@ class Observation:
     """A parser for one FHIR Observation. It raises `devices.bad_member` or `devices.wrong_unit` on invalid content."""
 
     def __init__(self, document: Document, resource: Found, fields: Member, zone: tzinfo) -> None:
-        """Wrap a resource. `fields` comes from `read_resource`, and `zone` applies to dates and times without a zone."""
+        """Wrap a resource. `fields` comes from `read_resource`, and `zone` applies to dates and times without a
+        zone.
+        """
         self.document = document
         self.resource = resource
         self.zone = zone

@@ -87,7 +87,8 @@ def decimal_sign(cells: Sequence[str], separator: str) -> str:
     if ambiguous_cell and not examples_by_sign:
         integer_part, _, fraction_part = ambiguous_cell.replace(",", ".").rpartition(".")
         raise ValueError(
-            f"{ambiguous_cell!r} may be {integer_part}{fraction_part} or {integer_part}.{fraction_part}: write {integer_part}{fraction_part} or {integer_part}.{fraction_part}0"
+            f"{ambiguous_cell!r} may be {integer_part}{fraction_part} or {integer_part}.{fraction_part}: "
+            f"write {integer_part}{fraction_part} or {integer_part}.{fraction_part}0"
         )
     return next(iter(examples_by_sign), ".")
 

@@ -135,8 +135,8 @@ def _require_one_person(table: Table) -> None:
     patient_cells = [(line, cell) for line, row in table.rows if (cell := cell_at(row, index))]
     if conflicting_line := next((line for line, cell in patient_cells if cell != patient_cells[0][1]), None):
         raise BAD_TABLE(
-            f"line {conflicting_line}, column {cell_at(table.names, index)!r}: the table has readings of several people: "
-            "export one file for each"
+            f"line {conflicting_line}, column {cell_at(table.names, index)!r}: "
+            "the table has readings of several people: export one file for each"
         )
 
 

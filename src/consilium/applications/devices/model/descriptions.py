@@ -22,7 +22,10 @@ def measured(reading: Reading) -> str:
     values_by_kind = {kind_of(value.kind): value for value in values}
     if SYSTOLIC in values_by_kind and DIASTOLIC in values_by_kind:
         other_values = [value for value in values if kind_of(value.kind) not in (SYSTOLIC, DIASTOLIC)]
-        pressure = f"{number(values_by_kind[SYSTOLIC])}/{number(values_by_kind[DIASTOLIC])} {display_unit(values_by_kind[SYSTOLIC].unit)}"
+        pressure = (
+            f"{number(values_by_kind[SYSTOLIC])}/{number(values_by_kind[DIASTOLIC])} "
+            f"{display_unit(values_by_kind[SYSTOLIC].unit)}"
+        )
         return ", ".join([pressure, *map(_format_value, other_values)])
     return ", ".join(map(_format_value, values))
 

@@ -136,7 +136,10 @@ def _issue_for_outcome(reading: Reading | ClockNote, outcome: Outcome) -> dict[s
     prefix = f"{names[0]} from" if names else "A reading from"
     reading_label = f"{prefix} the device {printed(reading.device[0])}"
     if outcome.refusal is not None:
-        text = f"{reading_label} was rejected ({outcome.refusal.code}). {outcome.refusal.cause} {outcome.refusal.remedy}"
+        text = (
+            f"{reading_label} was rejected ({outcome.refusal.code}). "
+            f"{outcome.refusal.cause} {outcome.refusal.remedy}"
+        )
         return _issue("error", "business-rule", text)
     if outcome.verdict is Verdict.CONTRADICTING:
         text = (

@@ -78,7 +78,10 @@ def summary_sentences(content: Content, zone: Any) -> Iterator[str]:
         if kind_series.numbers:
             low, high = min(kind_series.numbers), max(kind_series.numbers)
             range_text = f"{low}" if low == high else f"{low} to {high}"
-            yield f"{kind.title}: {_pluralise(kind_series.readings, 'reading')}, {range_text} {display_unit(kind_series.unit)}".strip()
+            yield (
+                f"{kind.title}: {_pluralise(kind_series.readings, 'reading')}, "
+                f"{range_text} {display_unit(kind_series.unit)}"
+            ).strip()
         for bound, side in (("<", "below"), (">", "above")):
             out_of_range_count = sum(
                 value.bound == bound and kind_of(value.kind) is kind
@@ -102,7 +105,10 @@ def summary_sentences(content: Content, zone: Any) -> Iterator[str]:
     if flag_counts[ReadingFlag.LATE]:
         yield f"Late by more than an hour: {_pluralise(flag_counts[ReadingFlag.LATE], 'reading')}"
     if flag_counts[ReadingFlag.UNTIMED]:
-        yield f"Without a clock: {_pluralise(flag_counts[ReadingFlag.UNTIMED], 'reading')}, shown at the time of arrival"
+        yield (
+            f"Without a clock: {_pluralise(flag_counts[ReadingFlag.UNTIMED], 'reading')}, "
+            "shown at the time of arrival"
+        )
     if flag_counts[ReadingFlag.CONTRADICTS]:
         conflict_count_text = _pluralise(flag_counts[ReadingFlag.CONTRADICTS], "reading")
         yield f"Contradicting: {conflict_count_text} came again with another value; the first one counts"
@@ -132,7 +138,10 @@ def describe_alert(alert: StoredAlert, zone: Any) -> str:
         )
         return f"{status_text}, open{since_text}: {alert.rule}{note}"
     responder_text = f" by {alert.answered_by.hex()}" if alert.answered_by else ""
-    return f"Alert acknowledged{responder_text} at {_format_time(alert.answered_ms, zone)}, open{since_text}: {alert.rule}{note}"
+    return (
+        f"Alert acknowledged{responder_text} at {_format_time(alert.answered_ms, zone)}, open{since_text}: "
+        f"{alert.rule}{note}"
+    )
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------

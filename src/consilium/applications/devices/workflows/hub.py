@@ -215,7 +215,9 @@ class Gateway:
         )
 
     async def _check_missing_data(self, now_ms: int) -> None:
-        """Create alerts for devices that have stopped sending. Only the creation takes the write lock, not the search."""
+        """Create alerts for devices that have stopped sending. Only the creation takes the write lock, not the
+        search.
+        """
         cursor: bytes | None = b""
         while cursor is not None:
             silent_patients, cursor = await self._database.ask(

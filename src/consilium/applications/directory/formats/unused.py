@@ -35,7 +35,9 @@ _EXTENSIONS: Final = {
 
 
 def report(resources: Resources) -> None:
-    """Warn the publisher about clinicians whom patients cannot find, and about elements that only the FHIR API shows."""
+    """Warn the publisher about clinicians whom patients cannot find, and about elements that only the FHIR API
+    shows.
+    """
     roles = [
         role
         for role in of_type(resources, "PractitionerRole")
@@ -47,7 +49,8 @@ def report(resources: Resources) -> None:
     for practitioner in of_type(resources, "Practitioner"):
         if practitioner["id"] not in findable_ids:
             strict.note(
-                f"Patients cannot find {reference_to(practitioner)}, because no PractitionerRole links them to a service."
+                f"Patients cannot find {reference_to(practitioner)}, "
+                "because no PractitionerRole links them to a service."
             )
     unused_by_type: dict[str, set[str]] = {}
     for resource in resources.values():

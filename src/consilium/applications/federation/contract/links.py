@@ -181,7 +181,9 @@ class Links(codec.Wire, frozen=True):
 
 
 class FormerSigners(codec.Wire, frozen=True):
-    """A validator set that has been replaced. Until `until_ms`, its signatures are accepted only as evidence of a fork."""
+    """A validator set that has been replaced. Until `until_ms`, its signatures are accepted only as evidence of a
+    fork.
+    """
 
     terms: TermsDigest
     validators: Validators

@@ -73,7 +73,9 @@ class ImportedGenome:
 
 
 class _Ids(NamedTuple):
-    """Derives the record ids of one import from `genome`, the id of the record with the variants outside all regions."""
+    """Derives the record ids of one import from `genome`, the id of the record with the variants outside all
+    regions.
+    """
 
     session: Session
     genome: bytes

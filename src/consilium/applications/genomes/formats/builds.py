@@ -107,7 +107,8 @@ def require_grch38(panel: Panel, variants: Sequence[Variant], *, is_stated: bool
                 expected_base := bases_by_position.get((variant.chromosome, position), base),
             ):
                 raise OTHER_BUILD(
-                    f"the reference base at {variant.chromosome}:{position} is {base}, but the genome build GRCh38 has {expected_base}"
+                    f"the reference base at {variant.chromosome}:{position} is {base}, "
+                    f"but the genome build GRCh38 has {expected_base}"
                 )
     called_variants = {
         (variant.chromosome, variant.position, variant.ref, alt)

@@ -46,7 +46,9 @@ class Provenance(NamedTuple):
 
 
 def genotype(call: Call, identifier: str, provenance: Provenance) -> Resource:
-    """Return the Observation of a gene's diplotype. It has a value only if exactly one diplotype matches the genotypes."""
+    """Return the Observation of a gene's diplotype. It has a value only if exactly one diplotype matches the
+    genotypes.
+    """
     is_known = len(call.diplotypes) == 1
     return {
         **_observation("genotype", identifier, provenance),

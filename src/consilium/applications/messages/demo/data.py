@@ -48,7 +48,9 @@ TIP: Final = {
 
 
 async def seed(demo: DemoNetwork) -> None:
-    """Create a team and four threads. The patient whom the demo's visitor plays also receives a reply and a health tip."""
+    """Create a team and four threads. The patient whom the demo's visitor plays also receives a reply and a health
+    tip.
+    """
     store = LazyStore(demo.database(DemoSite.HOSPITAL), SCHEMA_MODULE)
     team = await store.run(lambda transaction: teams.put(transaction, TEAM), write=True)
     hospital = demo.session(DemoSite.HOSPITAL).identity

@@ -67,7 +67,8 @@ def answer(
     for issued_slip in issued:
         output_parts += [
             Text(
-                f"{issued_slip.seen.medicine}: {format_prescribed(issued_slip.seen)} until {issued_slip.seen.last_day}, at any pharmacy."
+                f"{issued_slip.seen.medicine}: "
+                f"{format_prescribed(issued_slip.seen)} until {issued_slip.seen.last_day}, at any pharmacy."
             ),
             *map(Text, details(issued_slip.seen)),
             qr.shown(issued_slip.slip.link()),

@@ -196,9 +196,10 @@ def require_amount_left(limits: Limits, note: Note, amount: Decimal, time_ms: in
     remaining = limits.total - note.given()
     if amount > remaining or amount > limits.portion:
         raise contract.MORE_THAN_PRESCRIBED(
-            f"{format_quantity(max(remaining, Decimal(0)))} {limits.unit} are left, {format_quantity(limits.portion)} at a time".replace(
-                "  ", " "
-            )
+            (
+                f"{format_quantity(max(remaining, Decimal(0)))} {limits.unit} are left, "
+                f"{format_quantity(limits.portion)} at a time"
+            ).replace("  ", " ")
         )
     portion_remainder, next_portion_ms = _portion_state(limits, note.entries)
     if amount > portion_remainder and time_ms < next_portion_ms:

@@ -187,7 +187,9 @@ def sign_text(
     signed_ms: int,
     doctor_id: bytes | None = None,
 ) -> Text:
-    """Sign a prescription for the slip with this key. `doctor_id` is the doctor's id if the wallet's key was added later."""
+    """Sign a prescription for the slip with this key. `doctor_id` is the doctor's id if the wallet's key was added
+    later.
+    """
     signer_id = doctor_id or doctor.identity
     unsigned_text = Text(
         key, clinic, signer_id, doctor.signing.public, signed_ms, prescription, limits, _UNSIGNED

@@ -22,7 +22,9 @@ INTERVAL_DAYS: Final = 20
 
 
 def issue(slip: Slip, limits: Limits, text_digest: bytes, time_ms: int) -> contract.Issue:
-    """Build the `prescription.issue` body for a slip at a block time. `text_digest` is the digest of its encrypted text."""
+    """Build the `prescription.issue` body for a slip at a block time. `text_digest` is the digest of its encrypted
+    text.
+    """
     today_ms = time_ms - time_ms % DAY_MS
     days = -(-(limits.until_ms - today_ms) // DAY_MS)
     return contract.Issue(

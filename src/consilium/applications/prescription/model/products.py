@@ -121,8 +121,8 @@ def require_permitted(
         )
     if is_suspect and not declared:
         raise SUBSTITUTION_FORBIDDEN(
-            f"{dispensed} instead of {ordered}, and the dispense declares no substitution. If the product is a permitted "
-            "substitute, give its kind in MedicationDispense.substitution.type"
+            f"{dispensed} instead of {ordered}, and the dispense declares no substitution. "
+            "If the product is a permitted substitute, give its kind in MedicationDispense.substitution.type"
         )
     is_same_substance = bool(is_equivalent) or (bool(dispensed.name) and not has_other_name)
     return is_same_substance and (has_same_strength or not ordered.strengths)

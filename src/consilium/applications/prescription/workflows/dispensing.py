@@ -156,7 +156,8 @@ class DispenseInput(NamedTuple):
             raise OTHER_ORDER(f"{source} has no MedicationDispense for {', '.join(order_identifiers)}")
         if len(matching_dispenses) < len(all_dispenses):
             strict.note(
-                f"{len(all_dispenses) - len(matching_dispenses)} dispenses in the file are for other orders, and were not recorded."
+                f"{len(all_dispenses) - len(matching_dispenses)} dispenses in the file are for other orders, "
+                "and were not recorded."
             )
         if self.amount is None or len(matching_dispenses) != 1:
             return matching_dispenses

@@ -147,7 +147,9 @@ async def require_own_key(session: Session, text: Text) -> None:
 async def issue_signed(
     dispensing_point: DispensingPoint, slip: slips.Slip, text: Text, siblings: tuple[bytes, ...] = ()
 ) -> SlipStatus:
-    """Issue a signed prescription, or return its status if it has already been issued. `siblings` are as in `Review`."""
+    """Issue a signed prescription, or return its status if it has already been issued. `siblings` are as in
+    `Review`.
+    """
     review = replace(
         order_marks.Review.from_limits(text.limits),
         siblings=siblings,

@@ -45,8 +45,8 @@ def summarise(
 ) -> Seen:
     """Summarise the result of `client.show` at a block time. `reported` is the pending quantity.
 
-    `previous_summary` supplies the clinical fields for a caller that can no longer read them, such as a pharmacy that has
-    released the slip.
+    `previous_summary` supplies the clinical fields for a caller that can no longer read them, such as a pharmacy that
+    has released the slip.
     """
     slip, text = status.state, status.text
     until_ms = _until_ms(status)

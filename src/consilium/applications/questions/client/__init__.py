@@ -793,7 +793,9 @@ async def _count_exactly(
     earlier_counts: Sequence[Sequence[int | None]],
     earlier_designs: Sequence[Design],
 ) -> Counted:
-    """Compute exact counts. The disclosure audit counts the earlier questions again, so their columns are prepared too."""
+    """Compute exact counts. The disclosure audit counts the earlier questions again, so their columns are prepared
+    too.
+    """
     design.require_exact_answers(study)
     values = await asyncio.to_thread(columns, design.with_earlier_questions(study, earlier_designs), rows)
     return await engine.exact(study, values, earlier_counts, earlier_designs)

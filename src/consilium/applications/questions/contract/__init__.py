@@ -398,7 +398,8 @@ def _reveal(body: Reveal, context: OperationContext) -> None:
     if not may_reveal(inquiry, context.time_ms):
         uncommitted_count = len(inquiry.tables) - inquiry.committed
         raise NOT_NOW(
-            f"{uncommitted_count} have yet to commit, until {inquiry.commit_until_ms} ms; it ends at {inquiry.until_ms} ms"
+            f"{uncommitted_count} have yet to commit, until {inquiry.commit_until_ms} ms; "
+            f"it ends at {inquiry.until_ms} ms"
         )
     # A mismatch is recorded instead of rejected, because a rejection would leave no trace in state.
     matches_commitment = commitment_of(body.inquiry, body.table, body.salt, body.content) == answer.commitment

@@ -100,7 +100,9 @@ async def _ask(
     tables: list[Table],
     cheating_index: int | None,
 ) -> InquiryReport:
-    """Run one inquiry and return its results. The institution at index `cheating_index` reveals a mismatching answer."""
+    """Run one inquiry and return its results. The institution at index `cheating_index` reveals a mismatching
+    answer.
+    """
     university = sessions[UNIVERSITY]
     inquiry = await client.ask(university, [table.id for table in tables], ASTHMA_QUESTION, COST)
     for session, site_rows, store in zip(sessions, rows_per_site, stores, strict=True):

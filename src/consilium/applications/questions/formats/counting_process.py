@@ -204,9 +204,9 @@ def exact(
 ) -> Counted:
     """Answer a list of questions exactly, withholding every count that could reveal a small group.
 
-    The first `earlier_question_count` questions are treated as answered elsewhere and are not returned. `earlier_answers` holds earlier
-    answers, aligned with the last cells. A small difference from one of them would reveal who has joined or
-    withdrawn since.
+    The first `earlier_question_count` questions are treated as answered elsewhere and are not returned.
+    `earlier_answers` holds earlier answers, aligned with the last cells. A small difference from one of them would
+    reveal who has joined or withdrawn since.
     """
     cells = _cells(design)
     earlier_cell_count = sum(len(question.cells) for question in design.questions[:earlier_question_count])

@@ -61,7 +61,8 @@ def read(
         patient_id = patient(cells_by_column[PATIENT])
         if patient_id in lines_by_patient:
             raise BAD_DATA(
-                f"lines {lines_by_patient[patient_id]} and {line_number} are of the same patient: use one row per patient"
+                f"lines {lines_by_patient[patient_id]} and {line_number} are of the same patient: "
+                "use one row per patient"
             )
         lines_by_patient[patient_id] = line_number
         cells_by_column |= {

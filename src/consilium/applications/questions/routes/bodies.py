@@ -156,7 +156,9 @@ class Inquiry(msgspec.Struct, frozen=True):
 
 
 class Participant(msgspec.Struct, frozen=True):
-    """An institution in an aggregation. `is_awaited` means that the aggregation waits for it, or did when it expired."""
+    """An institution in an aggregation. `is_awaited` means that the aggregation waits for it, or did when it
+    expired.
+    """
 
     owner: str
     is_own: bool

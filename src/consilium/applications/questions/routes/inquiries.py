@@ -44,7 +44,9 @@ async def ask(context: Context, request: Request) -> bodies.Inquiry:
 
 
 async def decide(context: Context, request: Request) -> bodies.Inquiry:
-    """Apply a data steward's decision: commit to an answer or a refusal, and reveal it once the others have committed."""
+    """Apply a data steward's decision: commit to an answer or a refusal, and reveal it once the others have
+    committed.
+    """
     session, store, inquiry = context.session, store_of(context), path_id(request)
     decision, table = request.value.decision, bytes.fromhex(request.value.table)
     await client.asked_of(session, inquiry, table)  # This fails unless the table is the institution's.

@@ -39,7 +39,9 @@ class Handover(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Enrolment(msgspec.Struct, frozen=True):
-    """The outcome of a handover. If `is_complete` is false, a second institution must first approve the device's key."""
+    """The outcome of a handover. If `is_complete` is false, a second institution must first approve the device's
+    key.
+    """
 
     is_complete: bool
 

@@ -391,7 +391,8 @@ async def commit(
     status_text = "committed" if commitment.is_new else "known already"
     return Answer(
         answer_json,
-        f"{file}: {status_text}, as version {commitment.version} of trial {commitment.trial.hex()}\ncode: {commitment.code.hex()}",
+        f"{file}: {status_text}, as version {commitment.version} of trial {commitment.trial.hex()}\ncode: "
+        f"{commitment.code.hex()}",
     )
 
 
@@ -465,7 +466,10 @@ async def approve(
         "from_day": day.isoformat(),
         **committed(transaction),
     }
-    message = f"version {version} of {_trial_label(history)}, entered by {history.trial.owner.hex()}: approved from {day}"
+    message = (
+        f"version {version} of {_trial_label(history)}, entered by {history.trial.owner.hex()}: "
+        f"approved from {day}"
+    )
     return Answer(answer_json, message)
 
 

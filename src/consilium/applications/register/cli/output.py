@@ -84,14 +84,18 @@ def sentences(history: TrialHistory, trial_facts: Facts) -> Iterator[str]:
     if registration is None:  # There are facts only if a registration is readable.
         return
     if registration.is_on_record and registration.status.study_first_submit_date:
-        yield f"It was registered on {trial_facts.registered.day}{relative_to_start(trial_facts.registered, registration)}"
+        yield (
+            "It was registered on "
+            f"{trial_facts.registered.day}{relative_to_start(trial_facts.registered, registration)}"
+        )
     first_recorded_ms = min(recorded_registration.said_ms for recorded_registration in history.heard)
     has_earlier_dates = any(
         recorded_registration.day.last < dates.day_of(first_recorded_ms)
         for recorded_registration in history.heard
     )
     yield (
-        f"It has been on this ledger since {when(first_recorded_ms)}{relative_to_start(trial_facts.entered, registration)}"
+        "It has been on this ledger since "
+        f"{when(first_recorded_ms)}{relative_to_start(trial_facts.entered, registration)}"
         + (" Earlier dates are as reported by its registry." if has_earlier_dates else "")
     )
     for change in trial_facts.outcome_changes:
@@ -103,7 +107,10 @@ def sentences(history: TrialHistory, trial_facts: Facts) -> Iterator[str]:
         for details in history.versions
         if details.registration and details.registration.is_partial
     ]:
-        yield f"A partial record changes only the fields that it states. That applies to version {', '.join(partial_versions)}."
+        yield (
+            "A partial record changes only the fields that it states. "
+            f"That applies to version {', '.join(partial_versions)}."
+        )
     for paper in trial_facts.papers:
         yield f"The registry has published the {line(paper.paper)} of {paper.day}, which is {_phase_text(paper.phase)}."
     for details in history.versions:
@@ -133,8 +140,8 @@ def version(details: VersionDetails) -> str:
     if trial_version.document is not None and details.document is None:
         publication_text += ", withdrawn since"
     return (
-        f"{details.number}. {PAPERS[trial_version.paper]}{date_text}, recorded {when(trial_version.said_ms)}{publication_text}\n   "
-        f"{_describe_approvals(details)}"
+        f"{details.number}. {PAPERS[trial_version.paper]}{date_text}, "
+        f"recorded {when(trial_version.said_ms)}{publication_text}\n   {_describe_approvals(details)}"
     )
 
 

@@ -124,7 +124,9 @@ def _read_json_or_xml(text: bytes) -> list[Registration]:
 
 
 def _study(study_json: dict[str, Any], location: str, *, is_history: bool) -> Registration:
-    """Read a study in the API's JSON format. A registry record counts as partial unless it has all the usual modules."""
+    """Read a study in the API's JSON format. A registry record counts as partial unless it has all the usual
+    modules.
+    """
     trial_registration = registration.build_registration(study_json, location, set(_people(study_json)))
     with strict.reading(study_json, "", IGNORED_FIELDS) as tracked_json:
         _mark_used(tracked_json, trial_registration)

@@ -378,7 +378,9 @@ def _change_kinds(before: Registration, after: Registration) -> Iterator[str]:
 def _extract_moved(
     changed_outcomes: list[Outcome], secondary_outcomes: Sequence[Outcome], kind: str
 ) -> Iterator[str]:
-    """Remove from `changed_outcomes` the outcomes that are secondary in the other version, and yield `kind` if any were."""
+    """Remove from `changed_outcomes` the outcomes that are secondary in the other version, and yield `kind` if any
+    were.
+    """
     secondary_measures = {_words(outcome.measure) for outcome in secondary_outcomes}
     moved_outcomes = [
         outcome for outcome in changed_outcomes if _words(outcome.measure) in secondary_measures

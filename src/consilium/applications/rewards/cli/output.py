@@ -196,7 +196,10 @@ def earned(rewards: Sequence[Reward], membership: contract.Membership, details: 
             for earned_reward in rewards
         ],
     }
-    total_text = f"This year: {format_amount(membership.total, budget)} of {format_amount(details.rules.year_max, budget)}"
+    total_text = (
+        f"This year: {format_amount(membership.total, budget)} of "
+        f"{format_amount(details.rules.year_max, budget)}"
+    )
     columns = ("voucher", "left", "last day", "earned", "by", "amount")
     return Answer(
         answer_json,

@@ -252,8 +252,8 @@ async def export(
     text = f"{out}: {plural(export_result.events, 'event')}"
     if export_result.omitted:
         text += (
-            f"\nNot exported: {plural(export_result.omitted, 'event')} that an earlier release recorded without content. "
-            "If you still have their documents, capture them again and repeat the export."
+            f"\nNot exported: {plural(export_result.omitted, 'event')} that an earlier release "
+            "recorded without content. If you still have their documents, capture them again and repeat the export."
         )
     return Answer({"file": str(out), "events": export_result.events, "omitted": export_result.omitted}, text)
 

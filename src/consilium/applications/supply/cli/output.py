@@ -430,7 +430,8 @@ def format_responses(responses: Sequence[tuple[Lot, int, int]]) -> Answer:
     if not responses:
         return Answer(answer_json, "This institution has never held a recalled lot.")
     lines = [
-        f"lot {lot.lot} of {lot.gtin}: {lot.step.text(quarantined_count)} set aside, {lot.step.text(accounted_count)} accounted for"
+        f"lot {lot.lot} of {lot.gtin}: {lot.step.text(quarantined_count)} set aside, "
+        f"{lot.step.text(accounted_count)} accounted for"
         for lot, quarantined_count, accounted_count in responses
     ]
     return Answer(answer_json, "\n".join(lines))

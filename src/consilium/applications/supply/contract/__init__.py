@@ -739,7 +739,9 @@ def _move_goods(
     context: OperationContext,
     error_if_elsewhere: Refusal | None = None,
 ) -> None:
-    """Move packs from `from_party` to `to_party`. If any are elsewhere, raise `error_if_elsewhere` or the specific error."""
+    """Move packs from `from_party` to `to_party`. If any are elsewhere, raise `error_if_elsewhere` or the specific
+    error.
+    """
 
     def require_source(party: Party) -> None:
         if error_if_elsewhere is not None and (party.who, party.state) != (from_party.who, from_party.state):

@@ -133,7 +133,9 @@ class InventoryDatabase:
         return await self.ask(lambda store: names.find(store.transaction(), codes))
 
     async def set_names(self, names_by_code: Mapping[str, str], *, replace: bool = True) -> None:
-        """Store the names of products and outside suppliers by GTIN or GLN. Overwrite existing ones only if `replace`."""
+        """Store the names of products and outside suppliers by GTIN or GLN. Overwrite existing ones only if
+        `replace`.
+        """
         if names_by_code:
             await self._write(partial(names.save, names_by_code=names_by_code, replace=replace))
 
@@ -173,7 +175,9 @@ class InventoryDatabase:
                 self._change.reset(token)
 
     async def try_change(self, change: Callable[[Inventory], _T]) -> _T:
-        """Apply a change within `changing`. It is undone if it raises, or if the caller then calls `undo_last_change`."""
+        """Apply a change within `changing`. It is undone if it raises, or if the caller then calls
+        `undo_last_change`.
+        """
 
         def attempt(store: Inventory) -> _T:
             store.savepoint()
@@ -207,7 +211,9 @@ class InventoryDatabase:
         await change.lock.aclose()
 
     async def settle(self, transaction_id: bytes, *, is_committed: bool) -> None:
-        """Record the outcome of the pending transaction, undoing its changes unless `is_committed`. This is idempotent."""
+        """Record the outcome of the pending transaction, undoing its changes unless `is_committed`. This is
+        idempotent.
+        """
         remove = partial(queries.remove_pending, transaction_id=transaction_id)
         if is_committed:
             await self._write(remove)

@@ -29,7 +29,9 @@ Numbered: TypeAlias = tuple[int, _R]
 
 
 class Records(Generic[_R]):
-    """A view of one collection that includes the unit of work's uncommitted changes. Queries return the oldest first."""
+    """A view of one collection that includes the unit of work's uncommitted changes. Queries return the oldest
+    first.
+    """
 
     def __init__(self, unit: Inventory, collection: schema.Collection[_R]) -> None:
         self.collection = collection

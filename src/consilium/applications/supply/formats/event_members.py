@@ -75,7 +75,9 @@ class EventReader:
         return ms or 0
 
     def loose_timestamp(self, name: str) -> int:
-        """Return a required timestamp in milliseconds. It may lack seconds or an offset, because no rule depends on it."""
+        """Return a required timestamp in milliseconds. It may lack seconds or an offset, because no rule depends on
+        it.
+        """
         text = self.text(name)
         ms = loose_ms_of(text)
         if ms is None and (text or name not in self.event):

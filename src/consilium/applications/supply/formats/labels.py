@@ -112,8 +112,9 @@ def of_goods(
                 if statement.lot
             ]
             merged_label = _merge_statements(
-                statements, lambda name, text: reader.fault(name, f"{key}: {text}")
-            )  # noqa: B023
+                statements,
+                lambda name, text: reader.fault(name, f"{key}: {text}"),  # noqa: B023
+            )
             if merged_label != default_label:
                 labels.append(Label(key, *merged_label))
     return tuple(labels)

@@ -51,9 +51,9 @@ class Trader:
     async def receive(self) -> None:
         """What is on its way; another node may be a moment behind its sender's."""
         async with asyncio.timeout(30):
-            while not (
+            while not (  # noqa: ASYNC110
                 named := inventory.all_of(await inventory.incoming_shipments(self.session, self.book))
-            ):  # noqa: ASYNC110
+            ):
                 await asyncio.sleep(0.1)
         told = typed_events.manual_event(Receiving, named, self.session.clock_ms)
         await context.record(self.session, self.book, told)

@@ -19,7 +19,9 @@ if TYPE_CHECKING:
 
 
 async def remove_cancelled(session: Session, inventory_db: InventoryDatabase) -> None:
-    """Remove the goods that are no longer in transit. Call this within `inventory_db.changing`. Raises Refused `rpc.*`."""
+    """Remove the goods that are no longer in transit. Call this within `inventory_db.changing`. Raises Refused
+    `rpc.*`.
+    """
     incoming_packs, incoming_counts = (
         await inventory_db.ask(_incoming_packs),
         await inventory_db.ask(_incoming_counts),

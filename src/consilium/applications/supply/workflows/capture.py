@@ -234,7 +234,9 @@ class Recorder:
         return outcomes
 
     async def _combine_supplier_events(self, files: list[ParsedDocument]) -> list[ParsedDocument]:
-        """Return the documents with the shipments from suppliers outside the network converted to `SupplierShipment`."""
+        """Return the documents with the shipments from suppliers outside the network converted to
+        `SupplierShipment`.
+        """
         members: dict[str, bytes | None] = {}
         own_id, events = self.session.identity, [event for file in files for event in file.events]
 
@@ -290,7 +292,9 @@ class Recorder:
     async def _record_batch(
         self, reported_events: Sequence[ReportedEvent], batch_size: int
     ) -> tuple[list[Outcome], int]:
-        """Record a batch from the start of `reported_events`. Return its outcomes and the size of the next batch to try."""
+        """Record a batch from the start of `reported_events`. Return its outcomes and the size of the next batch to
+        try.
+        """
         refusal: Refused
         try:
             await finish(self.session, self.inventory_db, self._other_nodes)

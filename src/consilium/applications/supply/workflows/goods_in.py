@@ -147,7 +147,9 @@ async def receive_scan(action: Action, code: str, receipt: Receipt) -> ScanResul
 
 
 async def receive_delivery(action: Action, shipment: bytes, unpack: bool) -> list[LotLine]:
-    """Receive the rest of a delivery, and quarantine recalled or expired lots. Raises Refused `supply.not_in_shipment`."""
+    """Receive the rest of a delivery, and quarantine recalled or expired lots. Raises Refused
+    `supply.not_in_shipment`.
+    """
     if await action.is_done("receive"):
         return []
     deliveries = [

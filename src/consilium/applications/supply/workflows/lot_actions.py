@@ -58,7 +58,9 @@ class Action:
 
 
 async def quarantine(action: Action, lot: Lot, goods: ScannedGoods | None = None) -> None:
-    """Quarantine the given goods of a lot, or all of its stock. They can be returned or destroyed, but not dispensed."""
+    """Quarantine the given goods of a lot, or all of its stock. They can be returned or destroyed, but not
+    dispensed.
+    """
     if goods is None:
         goods = await action.book.ask(lambda store: _goods(store, lot, "held"))
     if goods.amounts:

@@ -329,7 +329,8 @@ async def invitation_to(session: Session, trial: bytes) -> PatientInvitation:
 async def site_for(session: Session, invitation: Invitation, preferred_site: bytes | None = None) -> bytes:
     """Choose the site that receives an acceptance. Raises `trials.unknown` if there is none.
 
-    The order of preference is `preferred_site`, the inviting institution, the criteria's publisher, then the first site.
+    The order of preference is `preferred_site`, the inviting institution, the criteria's publisher, then the first
+    site.
     """
     sites = sites_of(await queries.look(session, invitation.trial))
     publisher = (await documents.fetch(session.rpc, invitation.call))[0].publisher

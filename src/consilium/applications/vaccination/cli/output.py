@@ -46,7 +46,10 @@ def _claim(texts: dict[str, str]) -> str:
     complete = texts.get("complete")
     illness_or_vaccine = texts.get("against") or texts.get("vaccine")
     if complete == fields.INCOMPLETE:
-        return f"{person_name} was vaccinated{f' against {illness_or_vaccine}' if illness_or_vaccine else ''}, and doses are missing."
+        return (
+            f"{person_name} was vaccinated{f' against {illness_or_vaccine}' if illness_or_vaccine else ''}, "
+            "and doses are missing."
+        )
     if complete:
         return f"{person_name} is completely vaccinated: {complete}."
     completeness_note = (

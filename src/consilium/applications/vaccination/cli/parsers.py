@@ -47,7 +47,9 @@ class VaccinationOptions:
         return any(getattr(self, field_name) is not None for field_name in self.__dataclass_fields__)
 
     def to_vaccination(self, defaults: Vaccination | None, today: date) -> Vaccination:
-        """Build a vaccination from the options, taking missing values from `defaults`. Raises `vaccination.bad_entry`."""
+        """Build a vaccination from the options, taking missing values from `defaults`. Raises
+        `vaccination.bad_entry`.
+        """
         if defaults is None:
             missing_options = [
                 f"--{field_name}" for field_name in ("name", "born", "code") if not getattr(self, field_name)

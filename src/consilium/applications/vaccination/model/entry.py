@@ -161,11 +161,13 @@ def _date_problems(vaccination: Vaccination, today: date) -> list[str]:
         reasons.append(f"{vaccination.day} is too long ago: check the year")
     if vaccination.born > vaccination.day:
         reasons.append(
-            f"the birth date {vaccination.birth_date} is after the vaccination on {vaccination.day}: the dates may be swapped"
+            f"the birth date {vaccination.birth_date} is after the vaccination on {vaccination.day}: "
+            "the dates may be swapped"
         )
     elif vaccination.day.year - vaccination.born.year > YEARS_MAX:
         reasons.append(
-            f"a person born on {vaccination.birth_date} would be older than {YEARS_MAX} on {vaccination.day}: check the years"
+            f"a person born on {vaccination.birth_date} would be older than {YEARS_MAX} on {vaccination.day}: "
+            "check the years"
         )
     return reasons
 
@@ -184,7 +186,8 @@ def _dose_problems(vaccination: Vaccination) -> list[str]:
     is_eu_booster = vaccination.doses == 1 and BOOSTER_DISEASE in vaccination.illnesses
     if vaccination.doses is not None and vaccination.dose > vaccination.doses and not is_eu_booster:
         return [
-            f"there is no dose {vaccination.dose} of {vaccination.doses}: a booster is dose {vaccination.dose} of {vaccination.dose}"
+            f"there is no dose {vaccination.dose} of {vaccination.doses}: "
+            f"a booster is dose {vaccination.dose} of {vaccination.dose}"
         ]
     return []
 

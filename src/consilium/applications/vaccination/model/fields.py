@@ -106,7 +106,9 @@ def root_of(disclosed_fields: Sequence[Field], hashes: Sequence[bytes] = ()) -> 
 def hidden_hashes(
     disclosed_fields: Sequence[Field], hashes: Sequence[bytes], kept_indexes: Collection[int]
 ) -> list[bytes] | None:
-    """Return the hidden hashes needed to disclose only the `kept_indexes` leaves, or None if the input is inconsistent."""
+    """Return the hidden hashes needed to disclose only the `kept_indexes` leaves, or None if the input is
+    inconsistent.
+    """
     tree = _hash_tree(disclosed_fields, hashes, frozenset(kept_indexes))
     return None if tree is None else tree.hidden_hashes
 

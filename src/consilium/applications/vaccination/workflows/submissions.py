@@ -159,14 +159,19 @@ async def _exclude(registry: DoseRegistry, batch: Sequence[SubmittedDose], index
         return DoseResult(index, "skipped", submitted_dose.problem, BAD_ENTRY.code)
     if REVOKE not in registry.context.caller.permissions:
         await registry.flag(stored_dose)
-        text = f"{submitted_dose.problem}. Its certificate is still valid, because the sender lacks the permission to revoke it"
+        text = (
+            f"{submitted_dose.problem}. Its certificate is still valid, "
+            "because the sender lacks the permission to revoke it"
+        )
         return DoseResult(index, "skipped", text, BAD_ENTRY.code)
     await registry.revoke(stored_dose)
     return DoseResult(index, "revoked", "The dose's certificate and its health cards are revoked.")
 
 
 def _action(registry: DoseRegistry, batch: Sequence[SubmittedDose], index: int) -> Action:
-    """Return the action for a submitted dose. Deleting and re-adding a dose in one submission counts as a correction."""
+    """Return the action for a submitted dose. Deleting and re-adding a dose in one submission counts as a
+    correction.
+    """
     submitted_dose = batch[index]
     is_replacement = any(
         other_dose.retracts and _is_same_dose(registry, other_dose, submitted_dose) for other_dose in batch

@@ -157,7 +157,10 @@ def visits(
             )
         )
         json_rows.append({**visit_json(visit_details, time_ms, obstacle), "letter": plain(booking_note)})
-    title = f"{plural(len(clinic_visits), 'visit')}, times in {_zones(visit_details.visit.from_ms for visit_details in clinic_visits)}"
+    title = (
+        f"{plural(len(clinic_visits), 'visit')}, "
+        f"times in {_zones(visit_details.visit.from_ms for visit_details in clinic_visits)}"
+    )
     if notes_by_visit is None:
         return Answer(json_rows, table(title, ("day", "time", "visit", "state", "joined", "next"), rows))
     columns = ("day", "time", "name", "phone", "visit", "state", "joined", "next")

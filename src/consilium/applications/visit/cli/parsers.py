@@ -150,7 +150,8 @@ async def fee(session: Session, text: str, notice_ms: int) -> Fee:
 async def find_free_slot(
     session: Session, clinic: bytes, requested_ms: int, practitioner: bytes | None, region: str
 ) -> tuple[ListedOffer, int]:
-    """Find the clinic's free slot at `requested_ms`, or its next one, with a clinician who is authorised for the region.
+    """Find the clinic's free slot at `requested_ms`, or its next one, with a clinician who is authorised for the
+    region.
 
     Raises:
         Refused: `visit.no_such_time` with the nearest free times, or the reason why the clinician cannot see the

@@ -220,7 +220,8 @@ async def _booking_confirmation(session: Session, token: BookingToken) -> Answer
         fee_notice = f"If you cancel, do it before {written(details.notice_ms)}: later the fee is owed.\n"
     message = (
         f"Booked for {written(details.visit.from_ms)}. Your booking code is "
-        f"{token.code}\n{fee_notice if details.fee else ''}The video call is in the portal: add /#/visit/{token.code} to "
+        f"{token.code}\n{fee_notice if details.fee else ''}The video call is in the portal: "
+        f"add /#/visit/{token.code} to "
         f"its address.\nBefore you join, read the consent form: {_form_download_command(details.visit.form)}"
     )
     return Answer(json_output, message)

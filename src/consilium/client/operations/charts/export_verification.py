@@ -329,7 +329,10 @@ def _missing_records(facts: dict[bytes, Facts]) -> Iterator[str]:
     }
     for bundle_key, count in ledger_counts.items():
         if listed_counts[bundle_key] != count:
-            yield f"records are missing: bundle {bundle_key[1].hex()} has {count}, and the export lists {listed_counts[bundle_key]}"
+            yield (
+                f"records are missing: bundle {bundle_key[1].hex()} has {count}, "
+                f"and the export lists {listed_counts[bundle_key]}"
+            )
 
 
 def _missing_corrections(facts: dict[bytes, Facts]) -> Iterator[str]:

@@ -442,8 +442,8 @@ async def _find_sources(
 ) -> tuple[list[_Source], tuple[RpcClient, ...]]:
     """Return the first custodians whose responses decrypt the record, and those still pending.
 
-    If only some of the needed custodians release the record, or one lacks its share or envelope, those that `further_custodians`
-    returns are asked too. Raises the most relevant custodian error if there are still too few.
+    If only some of the needed custodians release the record, or one lacks its share or envelope, those that
+    `further_custodians` returns are asked too. Raises the most relevant custodian error if there are still too few.
     """
     sources: list[_Source] = []
     refusals: list[Refused] = []

@@ -226,7 +226,9 @@ def _exclusion_reason(
 
 
 async def _has_revoked(session: Session, patient: bytes) -> bool:
-    """Return whether a patient has ever revoked a consent that may have permitted research, regardless of its grantee."""
+    """Return whether a patient has ever revoked a consent that may have permitted research, regardless of its
+    grantee.
+    """
     return any(
         consent_line.patient == patient
         and consent_line.revoked_ms is not None

@@ -332,7 +332,9 @@ def _with_chains_joined(
 
 
 def _record_write_basis(event: Event, reasons_by_bundle: dict[tuple[bytes, bytes], writing.Written]) -> None:
-    """Update `reasons_by_bundle` from an event about a bundle's basis for writing, or about its confirmation or hiding."""
+    """Update `reasons_by_bundle` from an event about a bundle's basis for writing, or about its confirmation or
+    hiding.
+    """
     if event.kind in (writing.RECORDED.name, writing.WITHOUT_REASON.name):
         payload = codec.decode(event.data, writing.Recorded, EVENT_BYTES_MAX)
         write_basis = writing.Written(payload.reason, payload.ground, payload.practitioner, event.time_ms)

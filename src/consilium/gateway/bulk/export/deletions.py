@@ -105,7 +105,9 @@ class DeletionTracker:
     async def _find_gone(
         self, patient: bytes, chart: OpenChart | None, copies: Mapping[str, _Copy]
     ) -> list[str]:
-        """Return the exported resources that no longer exist, or that were retracted by a version outside this export."""
+        """Return the exported resources that no longer exist, or that were retracted by a version outside this
+        export.
+        """
         gone_references, absent_records = [], {}
         for resource_reference, copy in copies.items():
             resource_type, _, identifier = resource_reference.partition("/")

@@ -23,8 +23,8 @@ from consilium.gateway.rest.authentication import TokenResolver, authenticate_re
 class RouteDependencies:
     """Shared route dependencies.
 
-    `clock_ms` is wall time, `names` returns institution names, `known_patients` looks up imported patients, and `systems`
-    are the medical record number systems from `[intake]`.
+    `clock_ms` is wall time, `names` returns institution names, `known_patients` looks up imported patients, and
+    `systems` are the medical record number systems from `[intake]`.
     """
 
     tokens: TokenResolver

@@ -189,7 +189,10 @@ def _section_body(
         table_rows.append(f"<tr>{''.join(f'<td>{_escaped(cell)}</td>' for cell in cells)}</tr>")
     header_row = "<tr><th>What</th><th>When</th><th>Recorded by</th></tr>"
     table = f"<table><thead>{header_row}</thead><tbody>{''.join(table_rows)}</tbody></table>"
-    truncation_note = f"<p>The newest {len(populated_section.entries)}; {populated_section.omitted_count} more are in the chart.</p>"
+    truncation_note = (
+        f"<p>The newest {len(populated_section.entries)}; "
+        f"{populated_section.omitted_count} more are in the chart.</p>"
+    )
     disallowed_records = disallowed_entries(populated_section)
     entries = [
         {"reference": f"{base}/{record.entry.type}/{record.entry.id}"}

@@ -16,7 +16,9 @@ from consilium.gateway.smart.store import Grant
 
 
 def routes(portal_tokens: TokenAskers, browser_sessions: BrowserSessions) -> list[web.RouteDef]:
-    """Return the routes. `portal_tokens` accepts only the portal's tokens, so no other application gets a signing key."""
+    """Return the routes. `portal_tokens` accepts only the portal's tokens, so no other application gets a signing
+    key.
+    """
 
     async def grant_of(request: web.Request) -> Grant:
         await authenticate_request(request, portal_tokens)

@@ -285,7 +285,9 @@ def _statuses(
 
 
 def _recorded(builder: Builder, node: Node, concern: Node) -> Json:
-    """Return who recorded the entry and when. A concern's start time is the time at which it was entered in the chart."""
+    """Return who recorded the entry and when. A concern's start time is the time at which it was entered in the
+    chart.
+    """
     author = node.child("author") or concern.child("author")
     concern.child("effectiveTime").explain(
         "these are the dates of the concern, not of the illness", is_clinical=False

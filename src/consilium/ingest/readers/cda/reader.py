@@ -49,7 +49,10 @@ class ClinicalDocuments:
         patient = resources[0].full_url if resources else None
         remarks = []
         if unconverted_count := sum(part.is_clinical for part in unconverted):
-            message = f"{unconverted_count} of its clinical parts are kept only in the original; `consilium convert` lists them"
+            message = (
+                f"{unconverted_count} of its clinical parts are kept only in the original; "
+                "`consilium convert` lists them"
+            )
             remarks.append(Problem("bundle.bad_message", "ClinicalDocument", message))
         original = original_document(raw, MEDIA_TYPE, "the original", patient, references(resources[1:]))
         yield Document([*resources, original], remarks=remarks, unconverted=unconverted)

@@ -1,4 +1,6 @@
-"""Helpers for the parts that all CDA clinical statements share: templates, relationships, moods, statuses and comments."""
+"""Helpers for the parts that all CDA clinical statements share: templates, relationships, moods, statuses and
+comments.
+"""
 
 from __future__ import annotations
 

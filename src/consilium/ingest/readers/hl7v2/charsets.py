@@ -63,6 +63,9 @@ def codec_of(segments: Sequence[bytes], declared_charset: str, configured_codec:
         if not (normalised_name or configured_codec):
             return _FALLBACK, True
         source = "the sender's profile" if configured_codec else "it"
-        reason = f"{source} declares {shown(configured_codec or declared_charset)}, but the text is not in that character set"
+        reason = (
+            f"{source} declares {shown(configured_codec or declared_charset)}, "
+            "but the text is not in that character set"
+        )
         raise malformed("MSH-18", reason, _ERROR) from None
     return codec, False

@@ -54,7 +54,9 @@ class Presenter:
     async def members(
         self, known_covers: Sequence[KnownCover], day: date | None = None
     ) -> dict[bytes, DeskMember]:
-        """Describe the coverages that the caller may see, as of `day` (by default today), keyed by provider card code."""
+        """Describe the coverages that the caller may see, as of `day` (by default today), keyed by provider card
+        code.
+        """
         visible_patients = await self.context.visible(
             {known_cover.text.person for known_cover in known_covers}
         )

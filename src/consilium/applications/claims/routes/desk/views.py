@@ -83,7 +83,9 @@ class DeskLine(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DeskDecision(msgspec.Struct, frozen=True):
-    """The decision that the published plan proposes, assuming that the reviewer approves the items that need a review."""
+    """The decision that the published plan proposes, assuming that the reviewer approves the items that need a
+    review.
+    """
 
     outcome: str
     paid: int | None

@@ -38,7 +38,9 @@ _ORAL_AREAS: Final = f"{HL7}ADAAreaOralCavitySystem"
 
 
 class KeptLevel(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A hierarchical level above a claim in an 837, such as its billing provider, without other claims or child levels."""
+    """A hierarchical level above a claim in an 837, such as its billing provider, without other claims or child
+    levels.
+    """
 
     level: str
     taxonomy: str = ""

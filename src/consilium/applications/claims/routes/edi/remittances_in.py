@@ -145,7 +145,9 @@ def require_separate(remittances: Sequence[CheckedRemittance]) -> None:
 
 
 async def record_remittance(office: ClaimsContext, remittance: CheckedRemittance) -> None:
-    """Submit the decisions, and then the payment. After an interruption, sending the same 835 again finishes the job."""
+    """Submit the decisions, and then the payment. After an interruption, sending the same 835 again finishes the
+    job.
+    """
     await in_parts(remittance.decisions, lambda decision: office.paying.answer(decision[1], decision[0]))
     if remittance.claims:
         await office.paying.pay(remittance.payment, claims=remittance.claims)
@@ -167,7 +169,8 @@ def _require_total(advice: x12.Remittance, claims_total: int, currency: str) -> 
     if values.minor(advice.payment, currency, "BPR02") != claims_total - adjustment_total:
         subject = "the claims less PLB" if adjustment_total else "the claims"
         raise SUMS_DIFFER(
-            f"BPR02: {advice.payment}, but {subject} add up to {values.major(claims_total - adjustment_total, currency)}"
+            f"BPR02: {advice.payment}, but {subject} add up to "
+            f"{values.major(claims_total - adjustment_total, currency)}"
         )
     if adjustment_total:
         strict.note(

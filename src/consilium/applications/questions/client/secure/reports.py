@@ -122,7 +122,9 @@ class AggregationReport:
         ]
 
     def explanation(self, name: Callable[[bytes], str] = bytes.hex) -> str:
-        """Explain why the aggregation ended without a result. Return an empty string if it is unfinished or completed."""
+        """Explain why the aggregation ended without a result. Return an empty string if it is unfinished or
+        completed.
+        """
         if self.status == "expired":
             return f"These institutions did not respond in time: {', '.join(map(name, self.awaited))}."
         if self.about.stopped is None:

@@ -117,7 +117,9 @@ class Site:
             return "progressed"
 
     async def _deliver(self, rounds: int) -> None:
-        """Upload the latest masked vector to the node, in case an earlier run committed to it but failed to upload it."""
+        """Upload the latest masked vector to the node, in case an earlier run committed to it but failed to upload
+        it.
+        """
         if self._delivered_rounds < rounds:
             saved_rounds = await self._store.aggregations(lambda tables: tables.rounds(self._id))
             if rounds <= len(saved_rounds):

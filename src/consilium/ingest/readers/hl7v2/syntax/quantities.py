@@ -73,7 +73,9 @@ def composite_quantity(segment: Segment, field: int) -> Json | None:
 
 
 def _coded_unit(segment: Segment, positions: Sequence[tuple[int, ...]]) -> Json:
-    """Convert the unit whose code, name and system are at `positions`. FHIR cannot hold both a local code and a name."""
+    """Convert the unit whose code, name and system are at `positions`. FHIR cannot hold both a local code and a
+    name.
+    """
     code_position, name_position, system_position = positions
     is_ucum = bool(segment.peek(*code_position)) and code_system(segment.peek(*system_position)) == UCUM
     is_code_needed = is_ucum or segment.peek(*name_position) in ("", segment.peek(*code_position))
