@@ -298,7 +298,9 @@ def _redact_metric(node: Node, line: str) -> str:
     name, suffix, labels, value = match.groups()
     allowed_names = source_allowlist().names
     label_text = ",".join(
-        f'{label}="{label_value if label_value in allowed_names or _is_bound(label, label_value) else node.redactor.text(label_value)}"'
+        f'{label}="{label_value}"'
+        if label_value in allowed_names or _is_bound(label, label_value)
+        else f'{label}="{node.redactor.text(label_value)}"'
         for label, label_value in _LABEL.findall(labels or "")
         if label in allowed_names or label == "le"
     )
