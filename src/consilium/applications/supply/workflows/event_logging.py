@@ -1,6 +1,7 @@
 """Append events to the event log, from which EPCIS exports and queries are answered.
 
-These functions run within `InventoryDatabase.try_change`, so an event that the ledger rejects is rolled back from the log.
+These functions run within `InventoryDatabase.try_change`, so an event that the ledger rejects is rolled back from the
+log.
 """
 
 from __future__ import annotations
