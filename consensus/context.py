@@ -99,7 +99,7 @@ def make_block(context: HeightContext, batches: list[bytes], time_ms: int, propo
 
 
 def conflicting_field(block: Block, context: HeightContext) -> str | None:
-    """Return the header field that conflicts with this replica's chain and state, or None.
+    """Return the name of the header field that conflicts with this replica's chain and state, or None.
 
     A conflicting proposal is invalid. A conflicting *certified* block means that this replica's state is wrong.
     """
@@ -152,9 +152,9 @@ def rejection_reason(
     its sender as proposer and have a timestamp that agrees with this replica's clock.
     """
     block, justification = pre_prepare.block, pre_prepare.justification
-    field = conflicting_field(block, context)
-    if field is not None:
-        return f"its proposal contradicts the chain in {field}"
+    field_name = conflicting_field(block, context)
+    if field_name is not None:
+        return f"its proposal contradicts the chain in {field_name}"
     if justification is not None and justification.certificate is not None:
         return None
     if block.header.primary != pre_prepare.sender:

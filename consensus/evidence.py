@@ -142,13 +142,13 @@ def make_evidence(first_vote: Signed, second_vote: Signed) -> Evidence:
     return _build_evidence(first_vote, content(second_vote), second_vote.signature)
 
 
-def evidence_against_quote(direct_vote: Signed | None, quote: Quote) -> Evidence | None:
+def evidence_against_quote(direct_vote: Signed | None, embedded_vote: Quote) -> Evidence | None:
     """Return evidence if an embedded vote conflicts with the same validator's direct vote of that kind, height and
     view.
     """
-    if direct_vote is None or content(direct_vote) == quote.content:
+    if direct_vote is None or content(direct_vote) == embedded_vote.content:
         return None
-    return _build_evidence(direct_vote, quote.content, quote.signature)
+    return _build_evidence(direct_vote, embedded_vote.content, embedded_vote.signature)
 
 
 def _build_evidence(vote: Signed, other_content: Digest, other_signature: bytes) -> Evidence:

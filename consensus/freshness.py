@@ -80,15 +80,19 @@ def _digest(chain_id: bytes, nonce: bytes, validator: bytes, height: int, time_m
     )
 
 
-def needed_height(heights: Mapping[bytes, int], validator_sets: Sequence[ValidatorSet]) -> int | None:
+def needed_height(
+    heights_by_validator: Mapping[bytes, int], validator_sets: Sequence[ValidatorSet]
+) -> int | None:
     """Return the height that a node must reach to have every block decided before its request.
 
     This is the lowest height above which a quorum of each set has sent no commit vote, or None if too few have
-    responded. `heights` is keyed by validator key.
+    responded. `heights_by_validator` is keyed by validator key.
     """
     required_height = 0
     for validators in validator_sets:
-        claimed_heights = sorted(heights[key] for key in validators.keys if key in heights)
+        claimed_heights = sorted(
+            heights_by_validator[key] for key in validators.keys if key in heights_by_validator
+        )
         if len(claimed_heights) < validators.quorum:
             return None
         required_height = max(required_height, claimed_heights[validators.quorum - 1])
@@ -130,10 +134,10 @@ class Apart:
         return f"this clock is {skew_s} s {direction} {self.clocks} of {self.validators} validators"
 
 
-def clock_skew(ahead_ms: Sequence[int], validators: int) -> Apart | None:
+def clock_skew(ahead_ms: Sequence[int], validator_count: int) -> Apart | None:
     """Return the local clock's skew from other validators, or None unless a majority shows the same skew."""
     for sign in (1, -1):
         large_skews_ms = [skew_ms for skew_ms in ahead_ms if skew_ms * sign > CLOCK_WRONG_MS]
         if 2 * len(large_skews_ms) > len(ahead_ms):
-            return Apart(median_range(large_skews_ms)[0], len(large_skews_ms), validators)
+            return Apart(median_range(large_skews_ms)[0], len(large_skews_ms), validator_count)
     return None

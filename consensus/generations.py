@@ -85,7 +85,7 @@ def lineage(plans: Iterable[RecoveryPlan]) -> tuple[RecoveryPlan, ...]:
 
 
 def admits(plans: Sequence[RecoveryPlan], height: int, generation: int) -> bool:
-    """Return whether a lineage allows this generation to decide this height.
+    """Return whether the recovery plans in force allow this generation to decide this height.
 
     A generation above all plans is allowed, because its certificate proves a later recovery.
     """

@@ -186,9 +186,11 @@ def claim_hash(prepared: PreparedAt | None) -> Digest:
     return _CLAIM_TAG.digest(b"\x01", prepared.view.to_bytes(8, "big"), prepared.block_hash)
 
 
-def view_change_digest(chain_id: bytes, height: int, view: int, claim: bytes) -> Digest:
-    """Return the digest that a view change to `view` signs. `claim` is its `claim_hash`."""
-    return _VIEW_CHANGE_TAG.digest(chain_id, height.to_bytes(8, "big"), view.to_bytes(8, "big"), claim)
+def view_change_digest(chain_id: bytes, height: int, view: int, prepared_claim_hash: bytes) -> Digest:
+    """Return the digest that a view change to `view` signs. `prepared_claim_hash` is the result of `claim_hash`."""
+    return _VIEW_CHANGE_TAG.digest(
+        chain_id, height.to_bytes(8, "big"), view.to_bytes(8, "big"), prepared_claim_hash
+    )
 
 
 def prepared_at(prepared: Prepared | None) -> PreparedAt | None:

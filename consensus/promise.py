@@ -85,40 +85,40 @@ def no_promise(height: int, generation: int = 0) -> Promise:
 # equivocating. The state machine should never request one.
 
 
-def promise_prepare(promise: Promise, view: int, block: Block) -> Promise:
+def promise_prepare(vote_log: Promise, view: int, block: Block) -> Promise:
     """Record a prepare vote for `block` in `view`, as primary or as backup. Raises InvariantBroken."""
-    votes = promise.votes
+    votes = vote_log.votes
     if view < votes.view or (view == votes.view and votes.prepare is not None):
         raise InvariantBroken(f"cannot send a second prepare at height {votes.height}, view {view}")
     sent_view_change = votes.changed and view == votes.view
     new_votes = Votes(votes.height, view, sent_view_change, block.hash, None, votes.prepared)
-    return _with_proposals(promise, new_votes, block)
+    return _with_proposals(vote_log, new_votes, block)
 
 
-def promise_commit(promise: Promise, certificate: PreparedCertificate) -> Promise:
+def promise_commit(vote_log: Promise, certificate: PreparedCertificate) -> Promise:
     """Record a commit vote for the block prepared in the current view. Raises InvariantBroken."""
-    votes = promise.votes
+    votes = vote_log.votes
     if (certificate.view, certificate.block_hash) != (votes.view, votes.prepare) or votes.commit is not None:
         raise InvariantBroken(f"the commit vote contradicts the prepare vote at height {votes.height}")
     new_votes = Votes(
         votes.height, votes.view, votes.changed, votes.prepare, certificate.block_hash, certificate
     )
-    return _with_proposals(promise, new_votes, None)
+    return _with_proposals(vote_log, new_votes, None)
 
 
-def promise_view_change(promise: Promise, view: int) -> Promise:
+def promise_view_change(vote_log: Promise, view: int) -> Promise:
     """Record a view change, which leaves every view below `view`. Raises InvariantBroken."""
-    votes = promise.votes
+    votes = vote_log.votes
     if view <= votes.view:
         raise InvariantBroken(f"cannot change back to view {view} at height {votes.height}")
     new_votes = Votes(votes.height, view, True, None, None, votes.prepared)
-    return _with_proposals(promise, new_votes, None)
+    return _with_proposals(vote_log, new_votes, None)
 
 
-def _with_proposals(promise: Promise, votes: Votes, block: Block | None) -> Promise:
+def _with_proposals(vote_log: Promise, votes: Votes, block: Block | None) -> Promise:
     referenced_hashes = [votes.prepare, votes.prepared.block_hash if votes.prepared is not None else None]
     proposals: list[Block] = []
-    for proposal in [*([block] if block is not None else []), *promise.proposals]:
+    for proposal in [*([block] if block is not None else []), *vote_log.proposals]:
         if proposal.hash in referenced_hashes and all(
             proposal.hash != retained_proposal.hash for retained_proposal in proposals
         ):

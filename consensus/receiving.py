@@ -34,14 +34,14 @@ def record_message(round_state: Round, message: Signed, own_key: bytes | None) -
     ]
 
 
-def compare_quotes(round_state: Round, embedded_quotes: Iterable[Quote]) -> list[Effect]:
+def compare_quotes(round_state: Round, quoted_votes: Iterable[Quote]) -> list[Effect]:
     """Compare votes embedded in a verified message or certificate with those received directly.
 
     This detects a validator that sends different votes to different peers.
     """
     reports: list[Effect] = []
-    for quote in embedded_quotes:
-        reports += _report_equivocation(round_state, round_state.tallies.check_quote(quote))
+    for embedded_vote in quoted_votes:
+        reports += _report_equivocation(round_state, round_state.tallies.check_quote(embedded_vote))
     return reports
 
 
@@ -85,11 +85,11 @@ def record_decision(round_state: Round, decision: Decided) -> None:
 
     Raises Contradicted if the certified header conflicts with this replica's chain and state.
     """
-    field = conflicting_field(decision.block, round_state.context)
-    if field is not None:
+    field_name = conflicting_field(decision.block, round_state.context)
+    if field_name is not None:
         raise Contradicted(
             f"the certified block {decision.block.hash.hex()} of height {decision.height} contradicts this replica's "
-            f"own {field}"
+            f"own {field_name}"
         )
     round_state.decided = decision
     round_state.phase = Phase.DECIDING

@@ -129,10 +129,10 @@ class Replica:
         """The height above which this replica has sent no commit vote, according to its vote log."""
         if self._round.promise.votes.prepared is not None:
             return self.height
-        promise = self._persisted_promise
-        if promise is None or promise.votes.prepared is None or promise.height <= self.height:
+        vote_log = self._persisted_promise
+        if vote_log is None or vote_log.votes.prepared is None or vote_log.height <= self.height:
             return self.height - 1
-        return promise.height
+        return vote_log.height
 
     @property
     def primary(self) -> bytes:
@@ -375,8 +375,8 @@ class Replica:
         if round_state.is_announced or not round_state.holds(decision.block):
             return False
         round_state.is_announced = True
-        for batch in decision.block.batches:
-            self._censored.pop(batch, None)
+        for batch_digest in decision.block.batches:
+            self._censored.pop(batch_digest, None)
         self._effects.append(Decide(decision.block, decision.certificate))
         return True
 
@@ -409,9 +409,9 @@ class Replica:
         round_state.enter(view, Phase.CHANGING)
         self._broadcast(voting.view_change(round_state, self._signing_key))
 
-    def _persist(self, promise: Promise) -> None:
-        self._round.promise = promise
-        self._effects.append(Persist(promise))
+    def _persist(self, vote_log: Promise) -> None:
+        self._round.promise = vote_log
+        self._effects.append(Persist(vote_log))
 
     def _broadcast(self, message: Signed) -> None:
         self._process_message(message)

@@ -183,11 +183,11 @@ def verify_status(
     return VerifiedStatus(header.height, tuple(status.said), status.remembers)
 
 
-def covers(promise: Promise | None, vote: Said) -> bool:
+def covers(vote_log: Promise | None, vote: Said) -> bool:
     """Return whether the vote log contains this vote or has advanced past its height and view."""
-    if promise is None:
+    if vote_log is None:
         return False
-    logged_votes = promise.votes
+    logged_votes = vote_log.votes
     if _position(vote) < _position(logged_votes):
         return True
     if _position(vote) > _position(logged_votes):
@@ -199,7 +199,7 @@ def covers(promise: Promise | None, vote: Said) -> bool:
             return logged_votes.commit == vote.content
         case VoteKind.VIEW_CHANGE:
             # After a commit vote, the log no longer records what was prepared when the view changed.
-            logged_claim = claim_hash(prepared_at(promise.prepared))
+            logged_claim = claim_hash(prepared_at(vote_log.prepared))
             return logged_votes.changed and (logged_votes.commit is not None or logged_claim == vote.content)
 
 
@@ -229,7 +229,7 @@ class Verdict:
 
 
 def judge(
-    promise: Promise | None, statuses: Mapping[bytes, VerifiedStatus], validator_sets: Sequence[ValidatorSet]
+    vote_log: Promise | None, statuses: Mapping[bytes, VerifiedStatus], validator_sets: Sequence[ValidatorSet]
 ) -> Verdict | None:
     """Compute the voting floor, or return None until a quorum of each validator set has responded.
 
@@ -239,17 +239,17 @@ def judge(
     """
     highest_tip = max((status.tip for status in statuses.values()), default=0)
     reported_votes = [vote for status in statuses.values() for vote in status.votes]
-    is_new_network = promise is None and highest_tip == 0 and not reported_votes
+    is_new_network = vote_log is None and highest_tip == 0 and not reported_votes
     counted_keys = [key for key, status in statuses.items() if status.has_vote_log or is_new_network]
     for validators in validator_sets:
         if sum(1 for key in validators.keys if key in counted_keys) < validators.quorum:
             return None
     if is_new_network:
         return Verdict(VoteLogState.FOUNDING, 1, highest_tip)
-    if promise is not None and all(covers(promise, vote) for vote in reported_votes):
+    if vote_log is not None and all(covers(vote_log, vote) for vote in reported_votes):
         # Never vote again on a certified height. A truncated chain first catches up with its own vote log.
-        return Verdict(VoteLogState.INTACT, max(highest_tip + 1, promise.height), highest_tip)
+        return Verdict(VoteLogState.INTACT, max(highest_tip + 1, vote_log.height), highest_tip)
     abstain_heights = [highest_tip + SILENT_HEIGHTS, *(vote.height for vote in reported_votes)]
-    if promise is None:
+    if vote_log is None:
         return Verdict(VoteLogState.LOST, max(abstain_heights) + 1, highest_tip)
-    return Verdict(VoteLogState.STALE, max(*abstain_heights, promise.height) + 1, highest_tip)
+    return Verdict(VoteLogState.STALE, max(*abstain_heights, vote_log.height) + 1, highest_tip)

@@ -104,7 +104,7 @@ class Round:
 
 def open_round(
     context: HeightContext,
-    stored_promise: Promise | None,
+    stored_vote_log: Promise | None,
     own_key: bytes | None,
     failures: int,
     opened_ms: int,
@@ -113,20 +113,20 @@ def open_round(
 
     Raises InvariantBroken if the log is inconsistent.
     """
-    promise = no_promise(context.height, context.generation)
-    if stored_promise is not None and (stored_promise.generation, stored_promise.height) == (
+    vote_log = no_promise(context.height, context.generation)
+    if stored_vote_log is not None and (stored_vote_log.generation, stored_vote_log.height) == (
         context.generation,
         context.height,
     ):
-        promise = stored_promise
-    own_votes = promise.votes
+        vote_log = stored_vote_log
+    own_votes = vote_log.votes
     round_state = Round(
-        context, VoteTallies(context.validators), promise, failures, opened_ms, view=own_votes.view
+        context, VoteTallies(context.validators), vote_log, failures, opened_ms, view=own_votes.view
     )
-    for block in promise.proposals:
+    for block in vote_log.proposals:
         round_state.available_blocks[block.hash] = None
     if own_votes.prepare is not None:
-        voted_block = promise.proposal(own_votes.prepare)
+        voted_block = vote_log.proposal(own_votes.prepare)
         if voted_block is None:
             raise InvariantBroken("the vote log references a proposal that it does not contain")
         round_state.proposal = Proposal(voted_block, own=context.primary(own_votes.view) == own_key)

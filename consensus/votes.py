@@ -98,18 +98,24 @@ class VoteTallies:
             case ViewChange():
                 return self.view_changes.add(message)
 
-    def check_quote(self, quote: Quote) -> Evidence | None:
+    def check_quote(self, embedded_vote: Quote) -> Evidence | None:
         """Return evidence if an embedded vote conflicts with the validator's directly received vote."""
-        match quote.kind:
+        match embedded_vote.kind:
             case VoteKind.PREPARE:
-                return evidence_against_quote(self.prepares.vote_of(quote.validator, quote.view), quote)
+                return evidence_against_quote(
+                    self.prepares.vote_of(embedded_vote.validator, embedded_vote.view), embedded_vote
+                )
             case VoteKind.COMMIT:
-                return evidence_against_quote(self.commits.vote_of(quote.validator, quote.view), quote)
+                return evidence_against_quote(
+                    self.commits.vote_of(embedded_vote.validator, embedded_vote.view), embedded_vote
+                )
             case VoteKind.VIEW_CHANGE:
-                return evidence_against_quote(self.view_changes.vote_of(quote.validator, quote.view), quote)
+                return evidence_against_quote(
+                    self.view_changes.vote_of(embedded_vote.validator, embedded_vote.view), embedded_vote
+                )
 
     def pre_prepare(self, view: int, primary: bytes) -> PrePrepare | None:
-        """The first pre-prepare that this primary sent for the view."""
+        """Return the first pre-prepare that this primary sent for the view, or None."""
         index = self.validators.index(primary)
         return None if index is None else self.pre_prepares.vote_of(index, view)
 

@@ -66,7 +66,7 @@ class Dialer:
         await self._session.close()
 
     async def dial(
-        self, key: bytes, address: Address, context: ssl.SSLContext, lane: Lane
+        self, peer_key: bytes, address: Address, context: ssl.SSLContext, lane: Lane
     ) -> Connection | None:
         """Connect, verify the peer's key, and handshake. Return None if the peer is unreachable or declines.
 
@@ -83,15 +83,19 @@ class Dialer:
                 connection = Connection(
                     websocket, upgrade_response.headers.get(ABOUT_HEADER, ""), upgrade_response.close
                 )
-                if tls.peer_key(websocket.get_extra_info("ssl_object")) != key:
-                    self._outage_log.unreached("p2p.wrong_key", key, address=str(address), expected=key.hex())
+                if tls.peer_key(websocket.get_extra_info("ssl_object")) != peer_key:
+                    self._outage_log.unreached(
+                        "p2p.wrong_key", peer_key, address=str(address), expected=peer_key.hex()
+                    )
                     return None
-                is_welcomed = await self._greet(connection, key, lane)
+                is_welcomed = await self._greet(connection, peer_key, lane)
                 return connection if is_welcomed else None
         except TimeoutError:
-            self._outage_log.unreached(DIAL_FAILED, key, address=str(address), error="timeout")
+            self._outage_log.unreached(DIAL_FAILED, peer_key, address=str(address), error="timeout")
         except (OSError, aiohttp.ClientError) as error:
-            self._outage_log.unreached(DIAL_FAILED, key, address=str(address), error=_failure_reason(error))
+            self._outage_log.unreached(
+                DIAL_FAILED, peer_key, address=str(address), error=_failure_reason(error)
+            )
         finally:
             if connection is not None and not is_welcomed:
                 connection.hang_up(reset=True)
@@ -112,7 +116,7 @@ class Dialer:
             timeout=aiohttp.ClientWSTimeout(ws_close=self._policy.close_timeout_s),
         )
 
-    async def _greet(self, connection: Connection, key: bytes, lane: Lane) -> bool:
+    async def _greet(self, connection: Connection, peer_key: bytes, lane: Lane) -> bool:
         await connection.send(hello(self._chain_id, lane))
         raw = await connection.receive()
         if raw is None:
@@ -127,7 +131,7 @@ class Dialer:
         else:
             self._outage_log.unreached(
                 "p2p.not_welcome",
-                key,
+                peer_key,
                 verdict=welcome_message.verdict,
                 version=welcome_message.version,
                 chain=welcome_message.chain_id.hex(),

@@ -241,7 +241,10 @@ class Mesh:
                 self._tasks[key] = [
                     self._group.create_task(coroutine)
                     for channel in peer.channels
-                    for coroutine in (self._work(peer, channel), self._keep(peer, channel))
+                    for coroutine in (
+                        self._deliver_messages(peer, channel),
+                        self._keep_connected(peer, channel),
+                    )
                 ]
             elif peer.address != address:
                 peer.address = address
@@ -283,7 +286,7 @@ class Mesh:
 
     # peers' tasks
 
-    async def _work(self, peer: Peer, channel: Channel) -> None:
+    async def _deliver_messages(self, peer: Peer, channel: Channel) -> None:
         """Deliver one channel's messages to the handler, subject to its rate limit."""
         handled_count = 0
         while True:
@@ -304,7 +307,7 @@ class Mesh:
                     PeerFault(f"this node rejected the peer's message: {refusal.code}", REFUSED_WEIGHT),
                 )
 
-    async def _keep(self, peer: Peer, channel: Channel) -> None:
+    async def _keep_connected(self, peer: Peer, channel: Channel) -> None:
         """Keep one channel connected by dialling the peer."""
         loop = asyncio.get_running_loop()
         redial, failures = self.policy.redial, 0
@@ -318,14 +321,14 @@ class Mesh:
                 failures = 0
                 continue
             wait_s = peer.score.banned_s(loop.time()) or grace_s
-            if wait_s and (await _woken(channel, wait_s) or not channel.vacant.is_set()):
+            if wait_s and (await _wait_for_wake(channel, wait_s) or not channel.vacant.is_set()):
                 continue
             began_s = loop.time()
             await self._dial(peer, channel, peer.address, context)
             if loop.time() - began_s > self.policy.stable_s:
                 failures = 0
             failures += 1
-            if await _woken(channel, redial.delay_s(failures)):
+            if await _wait_for_wake(channel, redial.delay_s(failures)):
                 failures = 0
 
     async def _dial(self, peer: Peer, channel: Channel, address: Address, context: ssl.SSLContext) -> None:
@@ -418,8 +421,8 @@ class Mesh:
         return self._server_context
 
 
-async def _woken(channel: Channel, timeout_s: float) -> bool:
-    """Wait up to the timeout, and return whether a change calls for an immediate redial."""
+async def _wait_for_wake(channel: Channel, timeout_s: float) -> bool:
+    """Wait up to the timeout, and return whether the channel was woken for an immediate redial."""
     try:
         async with asyncio.timeout(timeout_s):
             await channel.wake.wait()

@@ -31,29 +31,32 @@ class OutageLog:
         self._events_by_peer: dict[bytes, list[str]] = {}
         """The events logged for each unreachable peer."""
 
-    def unreached(self, event: str, key: bytes, **fields: object) -> None:
+    def unreached(self, event: str, peer_key: bytes, **fields: object) -> None:
         """Log a failed dial. `event` names the reason."""
-        self._log_outage(event, key, "info" if event == DIAL_FAILED else "warning", fields)
+        self._log_outage(event, peer_key, "info" if event == DIAL_FAILED else "warning", fields)
 
-    def gone(self, key: bytes, lane: str, reason: str) -> None:
+    def gone(self, peer_key: bytes, lane: str, reason: str) -> None:
         """Log that a connected peer disconnected."""
-        self._log_outage(GONE, key, "info", {"lane": lane, "reason": reason})
+        self._log_outage(GONE, peer_key, "info", {"lane": lane, "reason": reason})
 
-    def back(self, key: bytes) -> None:
+    def back(self, peer_key: bytes) -> None:
         """Log that a peer reconnected."""
-        if key not in self._events_by_peer or (suppressed_count := self._recovery_throttle.due(key)) is None:
+        if (
+            peer_key not in self._events_by_peer
+            or (suppressed_count := self._recovery_throttle.due(peer_key)) is None
+        ):
             return
-        for event in self._events_by_peer.pop(key):
-            self._throttle.reset((event, key))
-        _log.info(BACK, peer=key.hex(), **_suppression_fields(suppressed_count))
+        for event in self._events_by_peer.pop(peer_key):
+            self._throttle.reset((event, peer_key))
+        _log.info(BACK, peer=peer_key.hex(), **_suppression_fields(suppressed_count))
 
-    def _log_outage(self, event: str, key: bytes, level: str, fields: dict[str, object]) -> None:
-        if (suppressed_count := self._throttle.due((event, key))) is None:
+    def _log_outage(self, event: str, peer_key: bytes, level: str, fields: dict[str, object]) -> None:
+        if (suppressed_count := self._throttle.due((event, peer_key))) is None:
             return
-        logged_events = self._events_by_peer.setdefault(key, [])
+        logged_events = self._events_by_peer.setdefault(peer_key, [])
         if event not in logged_events:
             logged_events.append(event)
-        getattr(_log, level)(event, peer=key.hex(), **fields, **_suppression_fields(suppressed_count))
+        getattr(_log, level)(event, peer=peer_key.hex(), **fields, **_suppression_fields(suppressed_count))
 
 
 class DialFailure(OutageLog):
@@ -67,7 +70,7 @@ class DialFailure(OutageLog):
         self.event = ""
         self.fields: dict[str, Any] = {}
 
-    def unreached(self, event: str, key: bytes, **fields: object) -> None:
+    def unreached(self, event: str, peer_key: bytes, **fields: object) -> None:
         """Record a failed dial."""
         self.event, self.fields = event, fields
 

@@ -94,15 +94,15 @@ def read(
     named_cases = [(name_of(raw_case, index), raw_case) for index, raw_case in enumerate(raw_cases)]
     if unknown_ids := set(options.only or ()) - {name for name, _ in named_cases}:
         raise BadFolder(f"--only {min(unknown_ids)}: no such case in {options.folder}")
-    adapter = choose(metadata, adapters_by_name)
-    adapter_class = Adapter if isinstance(adapter, str) else adapter
+    adapter_or_error = choose(metadata, adapters_by_name)
+    adapter_class = Adapter if isinstance(adapter_or_error, str) else adapter_or_error
     cases = [
         read_case(options.folder, metadata, name, raw_case, adapter_class)
         for name, raw_case in named_cases
         if options.only is None or name in options.only
     ]
-    if isinstance(adapter, str):
-        cases = [replace(case, trouble=adapter) for case in cases]
+    if isinstance(adapter_or_error, str):
+        cases = [replace(case, trouble=adapter_or_error) for case in cases]
     return cases, adapter_class
 
 

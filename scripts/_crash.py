@@ -116,18 +116,18 @@ async def run(arguments: argparse.Namespace) -> Report:
 
 async def cycles(matrix: Matrix, arguments: argparse.Namespace, started_s: float) -> None:
     """Run cycles until all are done, the time is up, or a node fails to restart."""
-    for number in range(1, arguments.cycles + 1):
+    for cycle_number in range(1, arguments.cycles + 1):
         if arguments.minutes and time.monotonic() - started_s > 60 * arguments.minutes:
             return
         try:
             await matrix.cycle()
         except Exception as error:  # noqa: BLE001  # any failure must appear in the report
-            matrix.report.violated(f"cycle {number}: {type(error).__name__}: {error}")
+            matrix.report.violated(f"cycle {cycle_number}: {type(error).__name__}: {error}")
             return
-        if number % PROGRESS_EVERY == 0:
+        if cycle_number % PROGRESS_EVERY == 0:
             report = matrix.report
             print(
-                f"{number} cycles in {time.monotonic() - started_s:.0f} s: {report.kills} kills, "
+                f"{cycle_number} cycles in {time.monotonic() - started_s:.0f} s: {report.kills} kills, "
                 f"{len(report.violations)} violations",
                 file=sys.stderr,
                 flush=True,

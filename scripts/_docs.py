@@ -133,15 +133,17 @@ def regenerate_tables(text: str, path: Path) -> tuple[str, set[str]]:
     lines: list[str] = []
     table_names: set[str] = set()
     open_table = ""
-    for number, line in enumerate(text.removesuffix("\n").split("\n"), 1):
+    for line_number, line in enumerate(text.removesuffix("\n").split("\n"), 1):
         begin_marker = BEGIN.fullmatch(line)
         if begin_marker is not None:
             if open_table:
-                raise InvalidMarker(f"{relative_path}:{number}: {open_table!r} has no end before this line")
+                raise InvalidMarker(
+                    f"{relative_path}:{line_number}: {open_table!r} has no end before this line"
+                )
             open_table = begin_marker["name"]
             if open_table not in TABLES:
                 raise InvalidMarker(
-                    f"{relative_path}:{number}: no table {open_table!r}; there are {', '.join(TABLES)}"
+                    f"{relative_path}:{line_number}: no table {open_table!r}; there are {', '.join(TABLES)}"
                 )
             table_names.add(open_table)
             padding = "\n" if line.startswith("<!--") else ""

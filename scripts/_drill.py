@@ -108,22 +108,22 @@ async def run(arguments: argparse.Namespace) -> Record:
     """Run all selected scenarios in order on one network."""
     started_s = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="consilium-drill-") as work_folder:
-        record = Record(Transcript(Path(work_folder) / "network"))
+        drill_outcome = Record(Transcript(Path(work_folder) / "network"))
         try:
-            await play(arguments, Path(work_folder), record)
+            await play(arguments, Path(work_folder), drill_outcome)
         except Exception as error:  # noqa: BLE001  # the record reports any failure, such as a node crash
-            record.problems.append(f"{type(error).__name__}: {error}")
-    record.seconds = time.monotonic() - started_s
-    return record
+            drill_outcome.problems.append(f"{type(error).__name__}: {error}")
+    drill_outcome.seconds = time.monotonic() - started_s
+    return drill_outcome
 
 
-async def play(arguments: argparse.Namespace, work_folder: Path, record: Record) -> None:
+async def play(arguments: argparse.Namespace, work_folder: Path, drill_outcome: Record) -> None:
     """Create the network, start the load, run the scenarios, and verify every acknowledged transaction."""
-    scenario_names, transcript = arguments.only or list(ACTS), record.transcript
+    scenario_names, transcript = arguments.only or list(ACTS), drill_outcome.transcript
     async with AsyncExitStack() as stack:
         old_release_nodes = set(range(4)) if UPGRADE in scenario_names else set[int]()
         if old_release_nodes and await asyncio.to_thread(programs.install_older, work_folder):
-            record.older = f"commit {programs.RELEASED}"
+            drill_outcome.older = f"commit {programs.RELEASED}"
             stack.enter_context(mock.patch.object(ceremony, "first_rules", list))
         store = stack.enter_context(s3_mock())
         program = (str(work_folder / programs.OLDER), "node", "start")
@@ -135,8 +135,8 @@ async def play(arguments: argparse.Namespace, work_folder: Path, record: Record)
         )
         await stack.enter_async_context(cluster)
         readers = [
-            await stack.enter_async_context(Reader(cluster, keeper, reader))
-            for keeper, reader in ((0, 1), (2, 3))
+            await stack.enter_async_context(Reader(cluster, custodian_index, reader_index))
+            for custodian_index, reader_index in ((0, 1), (2, 3))
         ]
         outage_s = STORE_OUTAGE_FULL_S if arguments.full else STORE_OUTAGE_S
         async with Load(cluster, range(4), WRITE_PAUSE_S) as load:
@@ -146,18 +146,18 @@ async def play(arguments: argparse.Namespace, work_folder: Path, record: Record)
                     await drill.play(name)
             except Exception as error:  # noqa: BLE001  # the record must report every failure
                 transcript.acts[-1].ended_s = time.monotonic()
-                record.problems.append(f"{transcript.acts[-1].name}: {type(error).__name__}: {error}")
+                drill_outcome.problems.append(f"{transcript.acts[-1].name}: {type(error).__name__}: {error}")
         for scenario in transcript.acts:
-            scenario.judge([acknowledged_s for acknowledged_s, _ in load.acknowledged], readers)
+            scenario.count_activity([acknowledged_s for acknowledged_s, _ in load.acknowledged], readers)
             if scenario.pause_s > arguments.pause_max:
-                record.problems.append(f"{scenario.name}: commits paused for {scenario.pause_s:.1f} s")
-        record.acknowledged = len(load.acknowledged)
-        record.problems += await audit.missing(
+                drill_outcome.problems.append(f"{scenario.name}: commits paused for {scenario.pause_s:.1f} s")
+        drill_outcome.acknowledged = len(load.acknowledged)
+        drill_outcome.problems += await audit.missing(
             cluster, [transaction_id for _, transaction_id in load.acknowledged]
         )
 
 
-def show(record: Record) -> None:
+def show(drill_outcome: Record) -> None:
     """Print the outcome as a table."""
     headings = ("act", "seconds", "commits", "longest pause, s", "reads", "refused")
     rows = [
@@ -169,27 +169,27 @@ def show(record: Record) -> None:
             scenario.reads,
             scenario.reads_refused,
         )
-        for scenario in record.transcript.acts
+        for scenario in drill_outcome.transcript.acts
     ]
     console = Console(width=WIDTH)
     console.print(table("What people noticed", headings, rows))
     console.print(
-        f"{record.acknowledged} transactions acknowledged; {record.seconds:.0f} s; "
-        f"the older program: {record.older}"
+        f"{drill_outcome.acknowledged} transactions acknowledged; {drill_outcome.seconds:.0f} s; "
+        f"the older program: {drill_outcome.older}"
     )
-    for problem in record.problems:
+    for problem in drill_outcome.problems:
         console.print(f"problem: {problem}", markup=False)
 
 
 def main() -> int:
     arguments = parse()
     configure_logging("error", "console")
-    record = asyncio.run(run(arguments))
+    drill_outcome = asyncio.run(run(arguments))
     if arguments.json:
-        print(json.dumps(record.as_json(), indent=2))
+        print(json.dumps(drill_outcome.as_json(), indent=2))
     else:
-        show(record)
-    return 1 if record.problems else 0
+        show(drill_outcome)
+    return 1 if drill_outcome.problems else 0
 
 
 if __name__ == "__main__":

@@ -159,10 +159,12 @@ def _compile(python: Path, folder: Path) -> None:
 
 def _is_usable(python: Path) -> bool:
     """Return whether the environment's Python still runs and has a supported version."""
-    check = f"import sys, pip; sys.exit(not {OLDEST} <= sys.version_info[:2] <= {NEWEST})"
+    version_check = f"import sys, pip; sys.exit(not {OLDEST} <= sys.version_info[:2] <= {NEWEST})"
     if not os.access(python, os.X_OK):
         return False
-    return subprocess.run([python, "-I", "-c", check], capture_output=True, check=False).returncode == 0
+    return (
+        subprocess.run([python, "-I", "-c", version_check], capture_output=True, check=False).returncode == 0
+    )
 
 
 def _install(python: Path, locks: Sequence[Path]) -> None:
@@ -201,9 +203,9 @@ def _uv(python: Path, locks: Sequence[Path], requirements: Sequence[str]) -> boo
     return subprocess.run(command, env=_settings_of_uv(python), check=False).returncode == 0
 
 
-def _locked_lines(lock: str, name: str) -> str:
+def _locked_lines(lock_text: str, package_name: str) -> str:
     """Return a package's entry in a lock file: its version and hashes."""
-    match = re.search(rf"^{name}==(?:.*\\\n)*.*", lock, re.MULTILINE)
+    match = re.search(rf"^{package_name}==(?:.*\\\n)*.*", lock_text, re.MULTILINE)
     return match[0] + "\n" if match else ""
 
 

@@ -51,20 +51,20 @@ def source_digest() -> str:
     return hashlib.sha256(b"".join(hashlib.sha256(file.read_bytes()).digest() for file in files)).hexdigest()
 
 
-def build(destination: Path, default_target: Path) -> None:
+def build(destination: Path, default_target_folder: Path) -> None:
     """Build the extension, check that this Python can load it, and store it at `destination`. Raises CannotBuild.
 
-    cargo works in CARGO_TARGET_DIR if that is set, and otherwise in `default_target`.
+    cargo works in CARGO_TARGET_DIR if that is set, and otherwise in `default_target_folder`.
     """
     if shutil.which("cargo") is None:
         raise CargoMissing("cargo is not on PATH (https://rustup.rs provides it)")
-    target = Path(os.environ.get("CARGO_TARGET_DIR") or default_target).absolute()
+    target_folder = Path(os.environ.get("CARGO_TARGET_DIR") or default_target_folder).absolute()
     temporary_path = destination.with_suffix(f".{os.getpid()}.so")
     try:
-        target.mkdir(parents=True, exist_ok=True)
-        with (target / "consilium.lock").open("a") as lock:
+        target_folder.mkdir(parents=True, exist_ok=True)
+        with (target_folder / "consilium.lock").open("a") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            shutil.copy(_compile(target), temporary_path)
+            shutil.copy(_compile(target_folder), temporary_path)
         _run([sys.executable, "-I", "-c", LOAD, str(temporary_path)], "this Python cannot load the library")
         # Renaming keeps the old file intact for the processes that have loaded it.
         temporary_path.replace(destination)
@@ -74,10 +74,10 @@ def build(destination: Path, default_target: Path) -> None:
         temporary_path.unlink(missing_ok=True)
 
 
-def _compile(target: Path) -> Path:
+def _compile(target_folder: Path) -> Path:
     """Run cargo, and return the path of the library."""
-    options = ["--release", "--locked", "--quiet", "--target-dir", str(target)]
-    stamp, digest = target / "consilium-sources", source_digest()
+    options = ["--release", "--locked", "--quiet", "--target-dir", str(target_folder)]
+    stamp, digest = target_folder / "consilium-sources", source_digest()
     if not stamp.is_file() or stamp.read_text() != digest:
         # cargo compares modification times, so it could mistake another checkout's newer build for ours.
         stamp.unlink(missing_ok=True)
@@ -86,13 +86,13 @@ def _compile(target: Path) -> Path:
     linker = ["--", "-C", "link-arg=-undefined", "-C", "link-arg=dynamic_lookup"] if is_mac else []
     _run(["cargo", "rustc", *options, *linker], "cargo failed")
     stamp.write_text(digest)
-    return target / "release" / f"libconsilium_compiled.{'dylib' if is_mac else 'so'}"
+    return target_folder / "release" / f"libconsilium_compiled.{'dylib' if is_mac else 'so'}"
 
 
-def _run(command: list[str], failure: str) -> None:
+def _run(command: list[str], failure_message: str) -> None:
     environment = {**os.environ, **CARGO_SETTINGS}
     if subprocess.run(command, cwd=CRATE, env=environment, stdout=sys.stderr, check=False).returncode:
-        raise CannotBuild(f"{failure} (see the message above)")
+        raise CannotBuild(f"{failure_message} (see the message above)")
 
 
 def main() -> int:

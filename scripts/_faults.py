@@ -55,9 +55,11 @@ async def run(arguments: argparse.Namespace) -> list[Row]:
                     continue
                 row = await matrix.run(fault, phase)
                 rows.append(row)
-                verdict = row.failed or "holds"
+                result_text = row.failed or "holds"
                 print(
-                    f"{fault.name}, {phase}: {row.reads or 'goes on'}; {verdict}", file=sys.stderr, flush=True
+                    f"{fault.name}, {phase}: {row.reads or 'goes on'}; {result_text}",
+                    file=sys.stderr,
+                    flush=True,
                 )
     return rows
 

@@ -110,12 +110,12 @@ def run_mutants(mutants: list[Mutant], project_copies: list[Ground]) -> list[Mut
             mutant_result = run_mutant(project_copy, mutant)
         finally:
             idle_copies.put(project_copy)
-        verdict = (
+        result_text = (
             f"{mutant_result.suite}{', hung' if mutant_result.hung else ''}: {mutant_result.killer}"
             if mutant_result.suite
             else "SURVIVED"
         )
-        print(f"{describe_mutant(mutant)}\n    {verdict}", file=sys.stderr, flush=True)
+        print(f"{describe_mutant(mutant)}\n    {result_text}", file=sys.stderr, flush=True)
         return mutant_result
 
     with ThreadPoolExecutor(len(project_copies)) as pool:

@@ -163,8 +163,8 @@ class Summary:
 
 
 def run(task: Task, story: bool = False) -> Outcome:
-    seed, nodes, recovery = task
-    outcome: Outcome = (run_recovery if recovery else run_schedule)(seed, nodes, story)
+    seed, node_count, is_recovery = task
+    outcome: Outcome = (run_recovery if is_recovery else run_schedule)(seed, node_count, story)
     return outcome
 
 

@@ -76,9 +76,9 @@ def _run_changed(tiers: list[str], revision: str, arguments: list[str]) -> int:
         )
         print(f"Changed: {', '.join(reason_paths[:PATHS_SHOWN_MAX])}{more_text}\n  {reason}")
     plan = changes.paths_by_tier(selections.values())
-    plan = {tier: targets for tier, targets in plan.items() if not tiers or tier in tiers}
-    for tier, targets in plan.items():
-        print(f"Selected in the {tier} tier: {' '.join(targets) or 'all tests'}", flush=True)
+    plan = {tier: test_paths for tier, test_paths in plan.items() if not tiers or tier in tiers}
+    for tier, test_paths in plan.items():
+        print(f"Selected in the {tier} tier: {' '.join(test_paths) or 'all tests'}", flush=True)
     if not plan:
         print("No test is selected.")
         return PASSED

@@ -84,9 +84,9 @@ def council_of(arguments: argparse.Namespace) -> Council:
 
 
 def search_all(arguments: argparse.Namespace) -> dict[str, object]:
-    walk = Walk(council_of(arguments), arguments.cuts, arguments.states_max)
+    search = Walk(council_of(arguments), arguments.cuts, arguments.states_max)
     for _ in range(arguments.views):
-        depth = walk.deepen()
+        depth = search.deepen()
         coverage = "complete" if depth.complete else f"limited to {depth.states} by --states-max"
         print(
             f"{depth.views} views: {sum(depth.scenarios)} scenarios, {depth.found} states, {depth.merged} merged, "
@@ -94,41 +94,41 @@ def search_all(arguments: argparse.Namespace) -> dict[str, object]:
             file=sys.stderr,
             flush=True,
         )
-    healed_states, heal_views, _ = walk.heal(arguments.heal_max)
-    compared_count, mismatch_count = cross_check(arguments, walk)
-    for failure in walk.failures[:FAILURES_SHOWN]:
+    healed_states, heal_views, _ = search.heal(arguments.heal_max)
+    compared_count, mismatch_count = cross_check(arguments, search)
+    for failure in search.failures[:FAILURES_SHOWN]:
         report(arguments, failure.views, failure.violation)
-    last_depth = walk.depths[-1]
+    last_depth = search.depths[-1]
     return {
         "nodes": arguments.nodes,
         "twinned": arguments.twinned,
         "views": arguments.views,
         "scenarios": sum(last_depth.scenarios),
         "scenarios_by_cuts": last_depth.scenarios,
-        "violations": len(walk.failures),
+        "violations": len(search.failures),
         "heights_decided": last_depth.heights,
-        "states": [depth.found for depth in walk.depths],
-        "kept": [depth.states for depth in walk.depths],
-        "merged": [depth.merged for depth in walk.depths],
-        "halves_run": [depth.halves for depth in walk.depths],
+        "states": [depth.found for depth in search.depths],
+        "kept": [depth.states for depth in search.depths],
+        "merged": [depth.merged for depth in search.depths],
+        "halves_run": [depth.halves for depth in search.depths],
         "complete": last_depth.complete,
         "healed_states": healed_states,
         "healed_within_views": heal_views,
-        "equivocations_seen": walk.council.equivocations,
+        "equivocations_seen": search.council.equivocations,
         "plain": compared_count,
         "different": mismatch_count,
-        "result": walk.trace,
+        "result": search.trace,
     }
 
 
-def cross_check(arguments: argparse.Namespace, walk: Walk) -> tuple[int, int]:
+def cross_check(arguments: argparse.Namespace, search: Walk) -> tuple[int, int]:
     """Run scenarios without merging. Return how many ran, and how many ended in a state that the search missed."""
     rng = random.Random(arguments.seed)
-    reached_states = {state.portrait for state in walk.layer}
-    partitions = two_way(len(walk.council.keys))
-    count = arguments.plain if walk.depths[-1].complete and not walk.failures else 0
+    reached_states = {state.portrait for state in search.layer}
+    partitions = two_way(len(search.council.keys))
+    scenario_count = arguments.plain if search.depths[-1].complete and not search.failures else 0
     mismatch_count = 0
-    for _ in range(count):
+    for _ in range(scenario_count):
         cut_views = rng.sample(range(arguments.views), min(arguments.cuts, arguments.views))
         views: list[View] = [(rng.choice(partitions), Cut.WHOLE) for _ in range(arguments.views)]
         for index in cut_views:
@@ -137,7 +137,7 @@ def cross_check(arguments: argparse.Namespace, walk: Walk) -> tuple[int, int]:
         if outcome.violation is not None or outcome.portrait not in reached_states:
             mismatch_count += 1
             report(arguments, views, outcome.violation or "the search missed this scenario's final state")
-    return count, mismatch_count
+    return scenario_count, mismatch_count
 
 
 def sample_scenarios(arguments: argparse.Namespace) -> dict[str, object]:

@@ -135,9 +135,9 @@ def derive(folder: Path) -> dict[str, Any]:
             targets = sorted(
                 {
                     target.removeprefix(PROFILE)
-                    for kind in element.get("type", [])
-                    if kind["code"] == "Reference"
-                    for target in kind.get("targetProfile", [])
+                    for element_type in element.get("type", [])
+                    if element_type["code"] == "Reference"
+                    for target in element_type.get("targetProfile", [])
                 }
             )
             maximum = 0 if element["max"] == "*" else int(element["max"])

@@ -111,49 +111,51 @@ def _write(path: Path, value: Any) -> None:
     path.write_text(text + "\n", encoding="utf-8")
 
 
-def _summary(folder: Path, name: str) -> list[str]:
-    elements = _read(folder / f"StructureDefinition-{name}.json")["snapshot"]["element"]
+def _summary(folder: Path, resource_type: str) -> list[str]:
+    elements = _read(folder / f"StructureDefinition-{resource_type}.json")["snapshot"]["element"]
     paths = [element["path"].partition(".")[2] for element in elements if element.get("isSummary")]
     return [path for path in paths if path]
 
 
-def _parameters(types: set[str], rows: list[dict[str, Any]]) -> dict[str, Any]:
-    by_url = {row["url"]: row for row in rows}
+def _parameters(types: set[str], search_parameters: list[dict[str, Any]]) -> dict[str, Any]:
+    parameters_by_url = {search_parameter["url"]: search_parameter for search_parameter in search_parameters}
     table: dict[str, dict[str, Any]] = {name: {} for name in sorted({COMMON, *types})}
-    for row in rows:
-        for base in row["base"]:
-            if base in table and row["code"] not in NOT_SERVED:
-                table[base][row["code"]] = _parameter(row, base, by_url)
+    for search_parameter in search_parameters:
+        for base in search_parameter["base"]:
+            if base in table and search_parameter["code"] not in NOT_SERVED:
+                table[base][search_parameter["code"]] = _parameter(search_parameter, base, parameters_by_url)
     return table
 
 
-def _parameter(row: dict[str, Any], base: str, by_url: dict[str, Any]) -> dict[str, Any]:
-    alternatives = [part.strip() for part in row["expression"].split(" | ")]
-    base_expressions = [part for part in alternatives if re.match(rf"\(*{base}\b", part)]
+def _parameter(
+    search_parameter: dict[str, Any], resource_type: str, parameters_by_url: dict[str, Any]
+) -> dict[str, Any]:
+    alternatives = [part.strip() for part in search_parameter["expression"].split(" | ")]
+    base_expressions = [part for part in alternatives if re.match(rf"\(*{resource_type}\b", part)]
     paths: Paths = {}
     targets = set()
     for part in base_expressions:
         target = _TARGET.search(part)
         if target:
             targets.add(target["target"])
-        paths |= _compile(_TARGET.sub("", part), base)
+        paths |= _compile(_TARGET.sub("", part), resource_type)
     if not paths:
-        raise ValueError(f"{row['url']} has no expression for {base}")
-    parameter: dict[str, Any] = {"type": row["type"], "paths": paths}
+        raise ValueError(f"{search_parameter['url']} has no expression for {resource_type}")
+    parameter: dict[str, Any] = {"type": search_parameter["type"], "paths": paths}
     if targets:
         parameter["targets"] = sorted(targets)
-    if row["type"] == "composite":
-        expressions = [component["expression"] for component in row["component"]]
-        if row["url"] == SWAPPED:
+    if search_parameter["type"] == "composite":
+        expressions = [component["expression"] for component in search_parameter["component"]]
+        if search_parameter["url"] == SWAPPED:
             expressions.reverse()
         parameter["components"] = [
             _comparable_only(
                 {
-                    "type": by_url[component["definition"]]["type"],
-                    "paths": _component(expression, base, paths),
+                    "type": parameters_by_url[component["definition"]]["type"],
+                    "paths": _component(expression, resource_type, paths),
                 }
             )
-            for component, expression in zip(row["component"], expressions, strict=True)
+            for component, expression in zip(search_parameter["component"], expressions, strict=True)
         ]
         return parameter
     return _comparable_only(parameter)

@@ -112,15 +112,15 @@ def listed_codes(codes_file: Path | None) -> Shares:
     return _recall_by_topic(rows, resources, lambda row: f"{row['system']}|{row['code']}")
 
 
-def unseen_names(part: str) -> Shares:
+def unseen_names(dataset_split: str) -> Shares:
     """Measure recall by topic on sensitive entries whose codes are in no table."""
-    rows = [row for row in read_list(LISTS / "unseen_entries.tsv") if row["part"] == part]
+    rows = [row for row in read_list(LISTS / "unseen_entries.tsv") if row["part"] == dataset_split]
     return _recall_by_topic(rows, [_entry(row) for row in rows], lambda row: row["text"])
 
 
-def ordinary_entries(part: str) -> Share:
+def ordinary_entries(dataset_split: str) -> Share:
     """Measure how many non-sensitive entries, including allergies, are classified as general."""
-    rows = [row for row in read_list(LISTS / "ordinary_entries.tsv") if row["part"] == part]
+    rows = [row for row in read_list(LISTS / "ordinary_entries.tsv") if row["part"] == dataset_split]
     share = Share()
     for row, names in zip(rows, _classes([_entry(row) for row in rows]), strict=True):
         share.add(names == ("general",), f"{row['resource']}: {row['text']} ({', '.join(names)})")

@@ -238,11 +238,11 @@ class ChainStore:
         raw = self._store.get(schema.HEIGHT_OF + block_hash)
         return None if raw is None else int.from_bytes(raw, "big")
 
-    def place_of(self, transaction: bytes) -> Place | None:
+    def place_of(self, transaction_id: bytes) -> Place | None:
         """Return a transaction's height and receipt index, or None if it is unknown or predates the replay window
         before `base`.
         """
-        raw = get_without_compaction(self._store, schema.TRANSACTION + transaction)
+        raw = get_without_compaction(self._store, schema.TRANSACTION + transaction_id)
         return None if raw is None else decode_position(raw)
 
     def seen_since(self, time_ms: int) -> Iterator[SeenAt]:
@@ -264,11 +264,11 @@ class ChainStore:
         cached_set = self._validators = ValidatorSet(_validators_decoder.decode(raw))
         return cached_set
 
-    def set_changes(self, after: int, before: int) -> list[int]:
+    def set_changes(self, after_height: int, before_height: int) -> list[int]:
         """Return the heights strictly between the bounds at which the validator set changes, in ascending order."""
-        start = schema.at_height(schema.SET_CHANGE, after + 1)
+        start = schema.at_height(schema.SET_CHANGE, after_height + 1)
         heights = (schema.height_in(key) for key, _ in self._store.iterate(schema.SET_CHANGE, start=start))
-        return list(itertools.takewhile(lambda height: height < before, heights))
+        return list(itertools.takewhile(lambda height: height < before_height, heights))
 
     def history_proof(self, height: int, size: int) -> InclusionProof:
         """Prove that the header at `height` is in the history root of the header at height `size`.

@@ -84,9 +84,9 @@ class KeyFilter:
         for low_byte, high_byte, word_selector in _hash_tails(paths):
             table[word_selector & mask] |= _LOW[low_byte] | _HIGH[high_byte]
 
-    def make_room(self, keys: int) -> None:
+    def make_room(self, key_count: int) -> None:
         """Grow the filter for this many keys. Growing early duplicates fewer bits."""
-        while len(self._table) < min(keys, self._words_max):
+        while len(self._table) < min(key_count, self._words_max):
             # Both halves keep all bits, so a key is found whatever its new index bit is.
             self._table = self._table + self._table
             self._mask = len(self._table) - 1

@@ -59,7 +59,7 @@ class StoreKind(NamedTuple):
 
 
 def migrate(
-    store: KeyValue, progress: Progress = lambda completed_count, total: None, kind: str = "chain"
+    store: KeyValue, progress: Progress = lambda completed_count, total: None, store_type: str = "chain"
 ) -> list[int]:
     """Migrate a store of a type in KINDS to the current format. Return the formats that it passed through, oldest
     first.
@@ -67,15 +67,15 @@ def migrate(
     Raises Refused `store.newer_format`, `store.older_format` if there is no migration path, or `store.corrupt`.
     """
     formats: list[int] = []
-    current_format, steps = KINDS[kind]
-    tip_height = _height_of_tip(store) if kind == "chain" else 0
+    current_format, steps = KINDS[store_type]
+    tip_height = _height_of_tip(store) if store_type == "chain" else 0
     while (position := _resume_point(store, current_format)) is not None:
         source_format, resume_height = position
         step = steps.get(source_format)
         if step is None:
             raise Refused(
                 "store.older_format",
-                f"{kind}: no migration from format {source_format} to {source_format + 1}",
+                f"{store_type}: no migration from format {source_format} to {source_format + 1}",
             )
         formats.append(source_format)
         store.write(_progress_writes(source_format, resume_height), sync=True)

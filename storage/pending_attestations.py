@@ -28,26 +28,29 @@ class PendingErasures:
         """The number of pending attestations, without disk access."""
         return self._count
 
-    def add(self, erasure: bytes) -> None:
+    def add(self, erasure_id: bytes) -> None:
         """Durably record a 16-byte erasure id. This is idempotent."""
         with self._lock:
-            was_pending = self._is_pending(erasure)
-            self._store.write([(schema.ERASURE_OWED + erasure, b"")], sync=True)
+            was_pending = self._is_pending(erasure_id)
+            self._store.write([(schema.ERASURE_OWED + erasure_id, b"")], sync=True)
             self._count += 0 if was_pending else 1
 
     def pending_ids(self) -> list[bytes]:
         """Return up to OWED_READ_MAX pending erasure ids in order."""
         return [key[1:] for key, _ in self._store.iterate(schema.ERASURE_OWED, limit=OWED_READ_MAX)]
 
-    def remove(self, erasures: Sequence[bytes]) -> None:
+    def remove(self, erasure_ids: Sequence[bytes]) -> None:
         """Remove erasures that have been attested."""
         with self._lock:
-            pending_erasures = [erasure for erasure in dict.fromkeys(erasures) if self._is_pending(erasure)]
-            if pending_erasures:
+            pending_erasure_ids = [
+                erasure_id for erasure_id in dict.fromkeys(erasure_ids) if self._is_pending(erasure_id)
+            ]
+            if pending_erasure_ids:
                 self._store.write(
-                    [(schema.ERASURE_OWED + erasure, None) for erasure in pending_erasures], sync=False
+                    [(schema.ERASURE_OWED + erasure_id, None) for erasure_id in pending_erasure_ids],
+                    sync=False,
                 )
-                self._count -= len(pending_erasures)
+                self._count -= len(pending_erasure_ids)
 
-    def _is_pending(self, erasure: bytes) -> bool:
-        return self._store.get(schema.ERASURE_OWED + erasure) is not None
+    def _is_pending(self, erasure_id: bytes) -> bool:
+        return self._store.get(schema.ERASURE_OWED + erasure_id) is not None

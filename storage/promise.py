@@ -46,7 +46,7 @@ VOTES_BYTES_MAX: Final = SLOT_BYTES - _VOTES_HEAD.size - REFERENCED_MAX * 32 - _
 
 @dataclass(frozen=True, slots=True)
 class SavedVotes:
-    """The last saved votes (None if there are none), and the proposals that they reference by 32-byte name."""
+    """The last saved votes (None if there are none), and the proposals that they reference by 32-byte hash."""
 
     votes: bytes | None
     proposals: dict[bytes, bytes]
@@ -59,12 +59,12 @@ class Promises(Protocol):
         """Return the last saved entry. Raises Refused `promise.corrupt`."""
         ...
 
-    def holds(self, name: bytes) -> bool:
-        """Return whether the proposal with this name is already stored, so that it need not be written again."""
+    def holds(self, proposal_hash: bytes) -> bool:
+        """Return whether the proposal with this hash is already stored, so that it need not be written again."""
         ...
 
-    def keep(self, name: bytes, proposal: bytes) -> None:
-        """Durably store a proposal under its 32-byte name. Call this before saving votes that reference it."""
+    def keep(self, proposal_hash: bytes, proposal: bytes) -> None:
+        """Durably store a proposal under its 32-byte hash. Call this before saving votes that reference it."""
         ...
 
     def save(self, votes: bytes, named: Sequence[bytes] = ()) -> None:
@@ -84,16 +84,16 @@ class MemoryVoteLog:
     def load(self) -> SavedVotes:
         return SavedVotes(self.votes, dict(self.proposals))
 
-    def holds(self, name: bytes) -> bool:
-        return name in self.proposals
+    def holds(self, proposal_hash: bytes) -> bool:
+        return proposal_hash in self.proposals
 
-    def keep(self, name: bytes, proposal: bytes) -> None:
-        self.proposals[name] = proposal
+    def keep(self, proposal_hash: bytes, proposal: bytes) -> None:
+        self.proposals[proposal_hash] = proposal
 
     def save(self, votes: bytes, named: Sequence[bytes] = ()) -> None:
         _check_references(named, self.proposals)
         self.votes = votes
-        self.proposals = {name: self.proposals[name] for name in named}
+        self.proposals = {proposal_hash: self.proposals[proposal_hash] for proposal_hash in named}
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,43 +142,45 @@ class PromiseStore:
         if self._last_record is None:
             return SavedVotes(None, {})
         proposals = {}
-        for name in self._last_record.proposal_names:
-            slot = self._slot_of(name)
+        for proposal_hash in self._last_record.proposal_names:
+            slot = self._slot_of(proposal_hash)
             stored_proposal = None if slot is None else self._read_proposal(slot, with_bytes=True)
             if stored_proposal is None:
-                raise self._corrupt(f"the vote log references the damaged proposal {name.hex()[:16]}")
-            proposals[name] = stored_proposal[2]
+                raise self._corrupt(
+                    f"the vote log references the damaged proposal {proposal_hash.hex()[:16]}"
+                )
+            proposals[proposal_hash] = stored_proposal[2]
         return SavedVotes(self._last_record.votes, proposals)
 
-    def holds(self, name: bytes) -> bool:
-        return self._slot_of(name) is not None
+    def holds(self, proposal_hash: bytes) -> bool:
+        return self._slot_of(proposal_hash) is not None
 
-    def keep(self, name: bytes, proposal: bytes) -> None:
+    def keep(self, proposal_hash: bytes, proposal: bytes) -> None:
         """Durably store a proposal. Raises Refused `promise.oversized`, or InvariantBroken if the disk fails."""
-        if len(proposal) > PROPOSAL_BYTES_MAX or len(name) != 32:
+        if len(proposal) > PROPOSAL_BYTES_MAX or len(proposal_hash) != 32:
             raise Refused(
                 "promise.oversized",
                 f"the proposal of {len(proposal)} bytes is too large, or its hash is not 32 bytes",
             )
         with self._lock:
-            if self.holds(name):
+            if self.holds(proposal_hash):
                 return
-            referenced_names = self._last_record.proposal_names if self._last_record is not None else ()
+            referenced_hashes = self._last_record.proposal_names if self._last_record is not None else ()
             free_slots = [
                 slot
                 for slot, stored_proposal in enumerate(self._proposals)
-                if stored_proposal is None or stored_proposal[1] not in referenced_names
+                if stored_proposal is None or stored_proposal[1] not in referenced_hashes
             ]
             slot = min(free_slots, key=lambda free_slot: (self._proposals[free_slot] or (0,))[0])
             self._proposal_sequence += 1
             self._proposals[slot] = None
             head = _PROPOSAL_HEAD.pack(
-                _PROPOSAL_MAGIC, self._owner, self._proposal_sequence, len(proposal), name
+                _PROPOSAL_MAGIC, self._owner, self._proposal_sequence, len(proposal), proposal_hash
             )
             checksum = hashlib.sha256(head)
             checksum.update(proposal)
             self._write(slot + 1, [(head + checksum.digest() + proposal, 0)])
-            self._proposals[slot] = (self._proposal_sequence, name, b"")
+            self._proposals[slot] = (self._proposal_sequence, proposal_hash, b"")
 
     def save(self, votes: bytes, named: Sequence[bytes] = ()) -> None:
         """Durably save votes. Raises Refused `promise.oversized`, or InvariantBroken if the disk fails or a proposal
@@ -233,9 +235,9 @@ class PromiseStore:
             refusal = disk_errors.refusal_of(error, self.folder)
             raise refusal or disk_errors.failed(self.folder, "syncing", error) from error
 
-    def _slot_of(self, name: bytes) -> int | None:
+    def _slot_of(self, proposal_hash: bytes) -> int | None:
         for slot, stored_proposal in enumerate(self._proposals):
-            if stored_proposal is not None and stored_proposal[1] == name:
+            if stored_proposal is not None and stored_proposal[1] == proposal_hash:
                 return slot
         return None
 
@@ -258,7 +260,7 @@ class PromiseStore:
         newest_sequence = last_record.sequence if last_record is not None else 0
         torn_slot = (newest_sequence + 1) % RING_SLOTS
         for slot, record in enumerate(records_by_slot):
-            # The sequence that this slot held last, as of save `newest`.
+            # The sequence that this slot held last, as of the newest save.
             expected_sequence = newest_sequence - (newest_sequence - slot) % RING_SLOTS
             if slot == torn_slot or (record is not None and record.sequence == expected_sequence):
                 continue
@@ -302,11 +304,11 @@ class PromiseStore:
         return _VoteRecord(sequence, raw[offset + 32 * name_count : end], proposal_names)
 
     def _read_proposal(self, slot: int, *, with_bytes: bool = False) -> tuple[int, bytes, bytes] | None:
-        """Return a slot's sequence number, name and optionally its proposal, or None if it is incomplete."""
+        """Return a slot's sequence number, proposal hash and optionally its proposal, or None if it is incomplete."""
         head = self._read(slot + 1, _PROPOSAL_HEAD.size + _CHECKSUM_BYTES, 0)
         if len(head) < _PROPOSAL_HEAD.size + _CHECKSUM_BYTES:
             return None
-        magic, owner, sequence, length, name = _PROPOSAL_HEAD.unpack_from(head)
+        magic, owner, sequence, length, proposal_hash = _PROPOSAL_HEAD.unpack_from(head)
         if magic != _PROPOSAL_MAGIC or owner != self._owner or length > PROPOSAL_BYTES_MAX:
             return None
         raw = self._read(slot + 1, length, len(head))
@@ -314,21 +316,23 @@ class PromiseStore:
         checksum.update(raw)
         if len(raw) != length or checksum.digest() != head[_PROPOSAL_HEAD.size :]:
             return None
-        return sequence, name, raw if with_bytes else b""
+        return sequence, proposal_hash, raw if with_bytes else b""
 
     def _read(self, file_index: int, length: int, offset: int) -> bytes:
         try:
             return os.pread(self._descriptors[file_index], length, offset)
         except OSError as error:
             refusal = disk_errors.refusal_of(error, self.folder)
-            raise refusal or self._corrupt(f"it cannot be read: {error}") from error
+            raise refusal or self._corrupt(f"the vote log cannot be read: {error}") from error
 
     def _corrupt(self, detail: str) -> Refused:
         return Refused("promise.corrupt", f"{self.folder}: {detail}")
 
 
-def _check_references(referenced_names: Sequence[bytes], stored_names: object) -> None:
-    if len(referenced_names) > REFERENCED_MAX or any(name not in stored_names for name in referenced_names):  # type: ignore[operator]
+def _check_references(referenced_hashes: Sequence[bytes], stored_hashes: object) -> None:
+    if len(referenced_hashes) > REFERENCED_MAX or any(
+        proposal_hash not in stored_hashes for proposal_hash in referenced_hashes
+    ):  # type: ignore[operator]
         raise InvariantBroken("the votes reference too many proposals, or one that is not stored")
 
 

@@ -141,19 +141,19 @@ def subject_key(subject: bytes, height: int) -> bytes:
     return SUBJECT + subject + height.to_bytes(8, "big")
 
 
-def piece_key(stream: bytes, number: int) -> bytes:
+def piece_key(stream_id: bytes, chunk_number: int) -> bytes:
     """Return the database key of one chunk of a streamed envelope."""
-    return PIECE + stream + number.to_bytes(4, "big")
+    return PIECE + stream_id + chunk_number.to_bytes(4, "big")
 
 
-def share_key(compartment: bytes, epoch: int) -> bytes:
+def share_key(compartment_id: bytes, epoch: int) -> bytes:
     """Return the database key of the key share for one epoch of a compartment."""
-    return SHARE + compartment + epoch.to_bytes(8, "big")
+    return SHARE + compartment_id + epoch.to_bytes(8, "big")
 
 
-def release_key(transaction: bytes, operation: int, verdict: int) -> bytes:
+def release_key(transaction_id: bytes, operation_index: int, verdict_index: int) -> bytes:
     """Return the database key of the release record for one verdict of an access decision."""
-    return RELEASED + transaction + operation.to_bytes(2, "big") + verdict.to_bytes(2, "big")
+    return RELEASED + transaction_id + operation_index.to_bytes(2, "big") + verdict_index.to_bytes(2, "big")
 
 
 def history_key(position: NodePosition) -> bytes:

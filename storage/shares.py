@@ -220,7 +220,7 @@ class ShareVault:
         return any(True for _ in self._store.iterate(schema.SHARE + compartment, limit=1))
 
     def _write(self, writes: Sequence[Write], epoch_ids: Sequence[tuple[bytes, int]]) -> None:
-        """Write durably, and update the counts for the stored shares of `epochs_of`. The caller holds the lock."""
+        """Write durably, and update the counts for the stored shares of `epoch_ids`. The caller holds the lock."""
         if not writes:
             return
 

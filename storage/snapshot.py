@@ -47,10 +47,10 @@ class StateSnapshot:
         with self._reading():
             if self._root is None:
                 return None if prefix else RowsPart([])
-            ref = find(self._nodes, self._root, prefix)
-            if ref is None:
+            node_ref = find(self._nodes, self._root, prefix)
+            if node_ref is None:
                 return None
-            rows = self._rows(prefix, is_bucket=not ref.branch)
+            rows = self._rows(prefix, is_bucket=not node_ref.branch)
             if rows is not None:
                 return RowsPart(rows)
             children = children_of(self._nodes.branch(node_key(len(prefix), pack_prefix(prefix))))

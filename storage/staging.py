@@ -156,10 +156,13 @@ class Staging:
         writes: list[Write] = []
         for block in blocks:
             header = block.header
-            height = header.height.to_bytes(8, "big")
-            writes += [(schema.BLOCK + height, codec.encode(block)), (schema.HEIGHT_OF + block.hash, height)]
+            height_bytes = header.height.to_bytes(8, "big")
+            writes += [
+                (schema.BLOCK + height_bytes, codec.encode(block)),
+                (schema.HEIGHT_OF + block.hash, height_bytes),
+            ]
             if header.next_validators_hash != header.validators_hash:
-                writes.append((schema.SET_CHANGE + height, b""))
+                writes.append((schema.SET_CHANGE + height_bytes, b""))
         low, high = blocks[0].height, blocks[-1].height
         run_above = next((run for run in self._runs if run[0] == high + 1), None)
         other_runs = [run for run in self._runs if run != run_above and not low <= run[0] <= run[1] <= high]

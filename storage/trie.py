@@ -113,33 +113,37 @@ class TrieStore:
             update.root, update.branches, update.buckets, msgspec.msgpack.encode(update.moves)
         )
 
-    def branch(self, key: bytes) -> bytes:
+    def branch(self, position: bytes) -> bytes:
         """Return the branch (inner node) at a trie position. Raises InvariantBroken if it is missing."""
-        node = self._branches.get(key)
+        node = self._branches.get(position)
         if node is None:
-            dirty_branch = self.dirty.get(key, _MISSING)
-            node = dirty_branch if dirty_branch is not _MISSING else _branch_in(self._store, key)
+            dirty_branch = self.dirty.get(position, _MISSING)
+            node = dirty_branch if dirty_branch is not _MISSING else _branch_in(self._store, position)
             if node is None:
-                raise InvariantBroken(f"the state trie's branch {key.hex()} is not in the store")
-            self._branches.put_all({key: node})
+                raise InvariantBroken(f"the state trie's branch {position.hex()} is not in the store")
+            self._branches.put_all({position: node})
         return node
 
-    def bucket(self, key: bytes) -> bytes:
+    def bucket(self, position: bytes) -> bytes:
         """Return the bucket (leaf node) at a trie position, from a cache or rebuilt from the state rows.
 
         Raises InvariantBroken if the position has no rows.
         """
-        return self._buckets.get(key) or self._ring_bucket(key) or _bucket_in(self._store, key, {})
+        return (
+            self._buckets.get(position)
+            or self._ring_bucket(position)
+            or _bucket_in(self._store, position, {})
+        )
 
-    def _ring_bucket(self, key: bytes) -> bytes | None:
+    def _ring_bucket(self, position: bytes) -> bytes | None:
         """Return the bucket from the on-disk ring, if it still matches its parent's hash."""
-        node = None if self._ring is None else self._ring.get(key)
+        node = None if self._ring is None else self._ring.get(position)
         if node is None or self.root is None:
             return None
         expected_hash = self.root.hash
-        if key != trie_nodes.ROOT_KEY:
+        if position != trie_nodes.ROOT_KEY:
             expected_hash = trie_nodes.child_hash(
-                self.branch(trie_nodes.parent_key(key)), trie_nodes.slot_of(key)
+                self.branch(trie_nodes.parent_key(position)), trie_nodes.slot_of(position)
             )
         return node if sha256(node).digest() == expected_hash else None
 
@@ -179,14 +183,14 @@ class TrieStore:
         buckets: dict[bytes, bytes] = {}
         pending_nodes = [(trie_nodes.ROOT_KEY, self.root, 0, len(paths))]
         while pending_nodes:
-            key, ref, low, high = pending_nodes.pop()
-            if not ref.branch:
+            position, node_ref, low, high = pending_nodes.pop()
+            if not node_ref.branch:
                 node = BUCKET_HEAD + b"".join(pairs[low:high])
-                if sha256(node).digest() == ref.hash:
-                    buckets[key] = node
+                if sha256(node).digest() == node_ref.hash:
+                    buckets[position] = node
                 continue
-            child_positions = trie_nodes.child_keys(key)
-            for slot, child in trie_nodes.children_of(self.branch(key)):
+            child_positions = trie_nodes.child_keys(position)
+            for slot, child in trie_nodes.children_of(self.branch(position)):
                 end = bisect_right(paths, _bounds(child_positions[slot])[1], low, high)
                 if end > low:
                     pending_nodes.append((child_positions[slot], child, low, end))
@@ -209,22 +213,24 @@ class TrieStore:
             # Heights before a snapshot or migration have no moves, because both write all branches.
             latest_moves |= read_moves(height, self._store)
         children_by_parent: dict[bytes, dict[int, NodeRef]] = {}
-        for key, move in latest_moves.items():
-            parent_key = trie_nodes.parent_key(key)
+        for position, move in latest_moves.items():
+            parent_key = trie_nodes.parent_key(position)
             children = children_by_parent.get(parent_key)
             if children is None:
                 children = children_by_parent[parent_key] = dict(_children_in(self._store, parent_key))
-            _set_child(children, trie_nodes.slot_of(key), trie_nodes.moved_to(move))
+            _set_child(children, trie_nodes.slot_of(position), trie_nodes.moved_to(move))
         branches: dict[bytes, bytes | None] = {}
-        for key, children in children_by_parent.items():
+        for position, children in children_by_parent.items():
             node = trie_nodes.branch_of(sorted(children.items())) if children else None
-            ref = self.root if key == trie_nodes.ROOT_KEY else None
-            if key in latest_moves:
-                ref = trie_nodes.moved_to(latest_moves[key])
-            is_branch = ref is not None and ref.branch
-            if (node is not None) != is_branch or (node and ref and trie_nodes.branch_hash(node) != ref.hash):
-                raise InvariantBroken(f"the state trie's branch {key.hex()} does not fit its parent")
-            branches[key] = node
+            node_ref = self.root if position == trie_nodes.ROOT_KEY else None
+            if position in latest_moves:
+                node_ref = trie_nodes.moved_to(latest_moves[position])
+            is_branch = node_ref is not None and node_ref.branch
+            if (node is not None) != is_branch or (
+                node and node_ref and trie_nodes.branch_hash(node) != node_ref.hash
+            ):
+                raise InvariantBroken(f"the state trie's branch {position.hex()} does not fit its parent")
+            branches[position] = node
         return branches
 
 
@@ -265,16 +271,16 @@ class TrieAt:
             _moves_on_path(path, history.moves(move_height, snapshot)) for move_height in heights_since_copy
         ]
 
-    def branch(self, key: bytes) -> bytes:
+    def branch(self, position: bytes) -> bytes:
         """Return the branch (inner node) at a trie position at this height.
 
         Raises InvariantBroken if it is missing.
         """
-        node = self._dirty_branches.get(key, _MISSING)
+        node = self._dirty_branches.get(position, _MISSING)
         if node is _MISSING:
-            node = _branch_in(self._snapshot, key)
+            node = _branch_in(self._snapshot, position)
         if self._moves_to_revert or self._moves_to_replay:
-            child_positions = trie_nodes.child_keys(key)
+            child_positions = trie_nodes.child_keys(position)
             if node is not None and not any(
                 child_position in moves
                 for moves in (*self._moves_to_replay, *self._moves_to_revert)
@@ -291,21 +297,21 @@ class TrieAt:
                         _set_child(children, slot, trie_nodes.moved_from(moves[child_position]))
             node = trie_nodes.branch_of(sorted(children.items())) if children else None
         if node is None:
-            raise InvariantBroken(f"the state trie's branch {key.hex()} is not in the store")
+            raise InvariantBroken(f"the state trie's branch {position.hex()} is not in the store")
         return node
 
-    def bucket(self, key: bytes) -> bytes:
+    def bucket(self, position: bytes) -> bytes:
         """Rebuild the bucket (leaf node) at a trie position at this height.
 
         Raises InvariantBroken if it has no rows.
         """
         old_values: dict[bytes, bytes | None] = {}
-        low, high = _bounds(key)
+        low, high = _bounds(position)
         for later_height in self._later_heights:
             undo = self._undo(later_height, self._snapshot)
             bucket_paths = undo.paths[bisect_left(undo.paths, low) : bisect_right(undo.paths, high)]
             old_values.update({path: undo.values[path] for path in bucket_paths})
-        return _bucket_in(self._snapshot, key, old_values)
+        return _bucket_in(self._snapshot, position, old_values)
 
 
 def last_height(reader: KeyValueReader) -> int:
@@ -332,48 +338,50 @@ def _moves_on_path(path: bytes | None, moves: Moves) -> Moves:
     if path is None:
         return moves
     path_moves: dict[bytes, bytes] = {}
-    depth, key = 0, trie_nodes.ROOT_KEY
-    while depth < DEPTH_MAX and (depth == 0 or key in path_moves):
+    depth, position = 0, trie_nodes.ROOT_KEY
+    while depth < DEPTH_MAX and (depth == 0 or position in path_moves):
         path_moves.update(
             (child_position, moves[child_position])
-            for child_position in trie_nodes.child_keys(key)
+            for child_position in trie_nodes.child_keys(position)
             if child_position in moves
         )
         depth += 1
-        key = trie_nodes.node_key(depth, path)
+        position = trie_nodes.node_key(depth, path)
     return path_moves
 
 
-def _set_child(children: dict[int, NodeRef], slot: int, ref: NodeRef | None) -> None:
-    if ref is None:
+def _set_child(children: dict[int, NodeRef], slot: int, child_ref: NodeRef | None) -> None:
+    if child_ref is None:
         children.pop(slot, None)
     else:
-        children[slot] = ref
+        children[slot] = child_ref
 
 
-def _branch_in(source: KeyValueReader, key: bytes) -> bytes | None:
-    row = get_without_compaction(source, schema.BRANCH + key)
+def _branch_in(source: KeyValueReader, position: bytes) -> bytes | None:
+    row = get_without_compaction(source, schema.BRANCH + position)
     return None if row is None else BRANCH_HEAD + row
 
 
-def _children_in(source: KeyValueReader, key: bytes) -> list[tuple[int, NodeRef]]:
-    node = _branch_in(source, key)
+def _children_in(source: KeyValueReader, position: bytes) -> list[tuple[int, NodeRef]]:
+    node = _branch_in(source, position)
     return [] if node is None else trie_nodes.children_of(node)
 
 
-def _bounds(key: bytes) -> tuple[bytes, bytes]:
+def _bounds(position: bytes) -> tuple[bytes, bytes]:
     """Return the lowest and highest key hash under a trie position."""
-    packed_nibbles = key[1:]
-    highest_prefix = packed_nibbles[:-1] + bytes((packed_nibbles[-1] | 15,)) if key[0] & 1 else packed_nibbles
+    packed_nibbles = position[1:]
+    highest_prefix = (
+        packed_nibbles[:-1] + bytes((packed_nibbles[-1] | 15,)) if position[0] & 1 else packed_nibbles
+    )
     return packed_nibbles.ljust(32, b"\x00"), highest_prefix.ljust(32, b"\xff")
 
 
-def _bucket_in(source: KeyValueReader, key: bytes, old_values: Mapping[bytes, bytes | None]) -> bytes:
+def _bucket_in(source: KeyValueReader, position: bytes, old_values: Mapping[bytes, bytes | None]) -> bytes:
     """Rebuild the bucket at a position from state rows, using the earlier values in `old_values`."""
-    low, high = _bounds(key)
+    low, high = _bounds(position)
     last_row_key = schema.STATE + high
     values: dict[bytes, bytes] = {}
-    for row_key, row in source.iterate(schema.STATE + low[: key[0] >> 1], start=schema.STATE + low):
+    for row_key, row in source.iterate(schema.STATE + low[: position[0] >> 1], start=schema.STATE + low):
         if row_key > last_row_key:
             break
         path = row_key[1:]
@@ -381,5 +389,5 @@ def _bucket_in(source: KeyValueReader, key: bytes, old_values: Mapping[bytes, by
             values[path] = row[1 + row[0] :]
     values.update({path: value for path, value in old_values.items() if value is not None})
     if not values:
-        raise InvariantBroken(f"the state trie's bucket {key.hex()} has no rows in the store")
+        raise InvariantBroken(f"the state trie's bucket {position.hex()} has no rows in the store")
     return bucket_of(sorted(zip(values, VALUE_TAG.digests(list(values.values())), strict=True)))

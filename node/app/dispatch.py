@@ -67,33 +67,33 @@ def build_mesh(
 
 
 async def dispatch(
-    kernel: Kernel, services: Services, supervisor: Supervisor, peer: bytes, kind: int, body: bytes
+    kernel: Kernel, services: Services, supervisor: Supervisor, peer: bytes, message_kind: int, body: bytes
 ) -> None:
     """Dispatch a message from the mesh. Raises PeerFault or Refused if the peer is at fault."""
-    if kind in FRESHNESS_KINDS:
-        await kernel.freshness.handle(peer, kind, body)
-    elif kind in RESTART_KINDS:
-        if kind == Kind.STATUS and kernel.freshness.take_status(peer, body):
+    if message_kind in FRESHNESS_KINDS:
+        await kernel.freshness.handle(peer, message_kind, body)
+    elif message_kind in RESTART_KINDS:
+        if message_kind == Kind.STATUS and kernel.freshness.take_status(peer, body):
             return
         with own_threads(AGREEMENT):
-            await kernel.restart.handle(peer, kind, body)
-    elif kind in RECOVERY_KINDS:
+            await kernel.restart.handle(peer, message_kind, body)
+    elif message_kind in RECOVERY_KINDS:
         with own_threads(AGREEMENT):
-            await kernel.coordinator.handle(peer, kind, body)
-    elif kind in ENVELOPE_KINDS:
+            await kernel.coordinator.handle(peer, message_kind, body)
+    elif message_kind in ENVELOPE_KINDS:
         with supervisor.isolate("envelope serving", MEANT_FOR_PEERS):
-            await services.custody.handle(peer, kind, body)
-    elif kind in LETTER_KINDS:
+            await services.custody.handle(peer, message_kind, body)
+    elif message_kind in LETTER_KINDS:
         with supervisor.isolate("private data requests from peers", MEANT_FOR_PEERS):
-            services.institution.letters.handle(peer, kind, body)
-    elif kind in CALL_KINDS:
+            services.institution.letters.handle(peer, message_kind, body)
+    elif message_kind in CALL_KINDS:
         with supervisor.isolate("calls from peers", MEANT_FOR_PEERS):
-            services.calls.handle(peer, kind, body)
-    elif kind in SNAPSHOT_KINDS:
+            services.calls.handle(peer, message_kind, body)
+    elif message_kind in SNAPSHOT_KINDS:
         with supervisor.isolate("snapshot serving", MEANT_FOR_PEERS), own_threads("snapshots"):
-            await kernel.snapshots.handle(peer, kind, body)
+            await kernel.snapshots.handle(peer, message_kind, body)
     else:
-        if kind == Kind.TIP:
+        if message_kind == Kind.TIP:
             services.custody.tip_claimed(peer, codec.decode(body, Tip, LIMITS[Kind.TIP]).height)
         with own_threads(AGREEMENT):
-            await kernel.router.handle(peer, kind, body)
+            await kernel.router.handle(peer, message_kind, body)

@@ -14,7 +14,7 @@ from consilium.storage.chain import ChainStore
 def apply_erasure(database: Database, chain: ChainStore, institution: bytes, patient: bytes) -> None:
     """Erase a patient if the ledger has erased them, except where the institution's hold or retention rules apply.
 
-    It is idempotent and blocks.
+    This function is idempotent, and blocks the calling thread.
 
     Raises:
         Refused: `database.*`.
@@ -36,7 +36,7 @@ def reapply_erasures(database: Database, chain: ChainStore, institution: bytes) 
     Raises:
         Refused: `database.*`.
     """
-    patients = [key[1:] for _, key, _ in chain.state_rows() if key[:1] == keys.ERASED_PATIENT]
-    for patient in patients:
-        apply_erasure(database, chain, institution, patient)
-    return len(patients)
+    patient_ids = [key[1:] for _, key, _ in chain.state_rows() if key[:1] == keys.ERASED_PATIENT]
+    for patient_id in patient_ids:
+        apply_erasure(database, chain, institution, patient_id)
+    return len(patient_ids)

@@ -65,7 +65,7 @@ class Institution:
         peer_capabilities: Callable[[bytes], str],
     ) -> None:
         executor, store = resources.executor, resources.executor.store
-        key = resources.key.public
+        node_public_key = resources.key.public
         self._config, self._wallet, self._chain = config, resources.wallet, store
         self.database = None if resources.wallet is None else LazyDatabase(config, resources.wallet)
         self._summaries: SummaryService | None = None
@@ -94,7 +94,7 @@ class Institution:
             else RetentionExpiry(store, resources.wallet.identity, self._erase_from_database)
         )
         self.custody = Custody(
-            key=key,
+            key=node_public_key,
             wallet=resources.wallet,
             executor=executor,
             stores=resources.custody,
@@ -140,11 +140,11 @@ class Institution:
         )
         metrics.letters(lambda: self._private_data_index.totals)
         self.oversight = Oversight(
-            key=key,
+            key=node_public_key,
             tip=lambda: store.tip,
             state=lambda: store.state,
             validators=lambda: executor.context.validators,
-            reaches_quorum=lambda: reaches_quorum(executor, key, peers.connected()),
+            reaches_quorum=lambda: reaches_quorum(executor, node_public_key, peers.connected()),
             summary_service=self._summaries,
             submitter=submitter,
             on_alarms=metrics.emergencies.record_alarms,
@@ -152,10 +152,10 @@ class Institution:
         self.own_records: LocalReadService | None = None
         self._committer: ReadingsCommitter | None = None
         if resources.wallet is not None and submitter is not None:
-            institution = resources.wallet.identity
+            institution_id = resources.wallet.identity
             self.own_records = LocalReadService(
                 log=OwnReadingLog(
-                    resources.shares_disk, institution, readings.log_of(store.state, institution)
+                    resources.shares_disk, institution_id, readings.log_of(store.state, institution_id)
                 ),
                 wallet=resources.wallet,
                 chain_id=store.chain_id,

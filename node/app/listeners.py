@@ -128,7 +128,9 @@ def _build_service(
         is_first=lambda: services.calls.is_first,
         chain_id=store.chain_id,
         state=lambda: store.state,
-        kinds=lambda: [kind for contract in active_contracts().contracts for kind in contract.rooms],
+        kinds=lambda: [
+            channel_kind for contract in active_contracts().contracts for channel_kind in contract.rooms
+        ],
         clock=resources.clock,
         relays=RelayServers(config.rooms, config.folder),
         rooms_max=config.rooms.rooms_max,

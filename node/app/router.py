@@ -211,13 +211,13 @@ class Router:
         for digest in dict.fromkeys(codec.decode(body, BatchRequest, LIMITS[Kind.BATCH_REQUEST]).digests):
             batch = self._mempool.batch(digest)
             # A peer that is one block behind may lack a batch that is already committed here.
-            raw = (
+            encoded_batch = (
                 batch.raw
                 if batch is not None
                 else await asyncio.to_thread(self._executor.store.batch, digest)
             )
-            if raw is not None:
-                self._peers.send(peer, Kind.BATCH, raw)
+            if encoded_batch is not None:
+                self._peers.send(peer, Kind.BATCH, encoded_batch)
 
     async def _serve_blocks(self, peer: bytes, body: bytes) -> None:
         request = codec.decode(body, BlocksRequest, LIMITS[Kind.BLOCKS_REQUEST])

@@ -59,7 +59,7 @@ class Services:
         answer_call: Callable[[bytes], Awaitable[bytes | None]],
     ) -> None:
         config, executor, store = current_config(), resources.executor, resources.executor.store
-        key, mesh = resources.key.public, kernel.mesh
+        node_public_key, mesh = resources.key.public, kernel.mesh
         is_validator = config.node.role == "validator"
         institution_id = None if resources.wallet is None else resources.wallet.identity
 
@@ -68,13 +68,13 @@ class Services:
 
         self._resources, self._kernel, self._members = resources, kernel, members
         self.quorum_watch = QuorumWatch(
-            lambda: connected_validator_count(executor, key, mesh.connected()),
-            lambda: describe_absent_validators(executor, key, mesh.connected(), members.names),
+            lambda: connected_validator_count(executor, node_public_key, mesh.connected()),
+            lambda: describe_absent_validators(executor, node_public_key, mesh.connected(), members.names),
             validators,
             validates=is_validator,
         )
         self.duplicate_key_watch = DuplicateKeyWatch()
-        self.key_watch = node_key.KeyWatch(config, key, executor)
+        self.key_watch = node_key.KeyWatch(config, node_public_key, executor)
         self.invitations = InvitationHandler(
             config=config,
             chain_id=resources.genesis.chain_id,
@@ -84,7 +84,7 @@ class Services:
             reload=reload_peers,
         )
         self.admission = AdmissionPoller(config, resources.wallet)
-        self.validator_status = ValidatorStatusTracker(key, executor, validates=is_validator)
+        self.validator_status = ValidatorStatusTracker(node_public_key, executor, validates=is_validator)
         self.validator_status.refresh()
         self.institution = Institution(
             config,
@@ -110,7 +110,12 @@ class Services:
         self.licences = LicenceWatch(store, validators, members.all_names)
         self.checkpoints = Publisher(config, store, resources.clock)
         self.calls = InstitutionCalls(
-            key, institution_id, answer_call, kernel.peers, mesh.about_peer, lambda: validators().validators
+            node_public_key,
+            institution_id,
+            answer_call,
+            kernel.peers,
+            mesh.about_peer,
+            lambda: validators().validators,
         )
 
     def tasks(self) -> dict[str, Callable[[], Awaitable[None]]]:

@@ -88,19 +88,19 @@ def open_parts(config: Config, open_node_stores: OpenStores, stack: ExitStack) -
     vault_disk = IsolatedStore(FilteredStore(stores.vault))
     shares_disk = IsolatedStore(stores.shares, has_copies=False)
     clock = NodeClock(test_clock or wall_ms)
-    promise, logged_batches = recall(stores.promises, genesis.chain_id)
+    saved_votes, logged_batches = recall(stores.promises, genesis.chain_id)
     ring = stack.enter_context(closing(BucketRing(config.data_dir)))
     chain = ChainStore(
         stores.chain, genesis.chain_id, node_cache_bytes=config.storage.trie_cache_bytes, ring=ring
     )
     recovery_file = RecoveryFile(config.data_dir)
-    plans = recovery_file.load().plans
+    recovery_plans = recovery_file.load().plans
     try:
-        recovery.require_follows(chain, plans)
+        recovery.require_follows(chain, recovery_plans)
     except Refused as refusal:
         note_contradiction(config, f"{refusal.code}: {refusal.detail}")
         raise
-    promise = recovery.resume_vote_log(recovery_file, promise, VoteLogWriter(stores.promises))
+    saved_votes = recovery.resume_vote_log(recovery_file, saved_votes, VoteLogWriter(stores.promises))
     recovery.rewind_indexes(recovery_file, chain, AnchorIndex(vault_disk).rewind)
     return NodeResources(
         genesis=genesis,
@@ -110,9 +110,9 @@ def open_parts(config: Config, open_node_stores: OpenStores, stack: ExitStack) -
         token=load_token(config.token_path),
         wallet=wallet,
         stores=stores,
-        executor=Executor(chain, plugins.rulebook(), plans),
+        executor=Executor(chain, plugins.rulebook(), recovery_plans),
         recovery=recovery_file.load(),
-        promise=promise,
+        promise=saved_votes,
         promised=logged_batches,
         vault_disk=vault_disk,
         shares_disk=shares_disk,
@@ -132,11 +132,11 @@ def make_mempool(config: Config, resources: NodeResources) -> Mempool:
     limits = MempoolLimits(section.transactions_max, section.bytes_max)
     # Start at a unique sequence number, so that rebatching the same transactions gives a new digest.
     first_sequence = wall_ns() // 1_000
-    pool = Mempool(
+    mempool = Mempool(
         resources.key, resources.genesis.chain_id, limits, first_sequence, resources.executor.weigh
     )
-    refill(pool, resources.executor, resources.promise, resources.promised)
-    return pool
+    refill(mempool, resources.executor, resources.promise, resources.promised)
+    return mempool
 
 
 def make_replica(config: Config, resources: NodeResources) -> Replica:
@@ -182,17 +182,17 @@ def staging_folder(config: Config) -> StagingFolder:
 
 
 def refill(
-    pool: Mempool, executor: Executor, promise: Promise | None, logged_batches: Sequence[VerifiedBatch]
+    mempool: Mempool, executor: Executor, saved_votes: Promise | None, logged_batches: Sequence[VerifiedBatch]
 ) -> None:
     """Load the batches of the vote log's proposals into a new mempool, because peers that missed them will ask for
     them.
     """
     context = executor.context
-    if promise is None or promise.height < context.height:
+    if saved_votes is None or saved_votes.height < context.height:
         return
-    pool.pin(logged_batches, promise.height)
+    mempool.pin(logged_batches, saved_votes.height)
     for batch in logged_batches:
         is_batch_spent = is_spent(batch, context.parent.time_ms, executor.seen)
-        is_within_weight = pool.weight(batch) <= BATCH_WEIGHT_MAX
-        if is_within_weight and not is_batch_spent and pool.may_add(batch.author, len(batch.raw)):
-            pool.add_batch(batch, context.height)
+        is_within_weight = mempool.weight(batch) <= BATCH_WEIGHT_MAX
+        if is_within_weight and not is_batch_spent and mempool.may_add(batch.author, len(batch.raw)):
+            mempool.add_batch(batch, context.height)

@@ -55,54 +55,54 @@ class Supervisor:
         now_s = monotonic_s()
         return [
             {
-                "part": part,
+                "part": component,
                 "reason": failure.reason,
                 "times": failure.count,
                 "for_s": int(now_s - failure.since_s),
             }
-            for part, failure in sorted(self._active_failures().items())
+            for component, failure in sorted(self._active_failures().items())
         ]
 
     def _active_failures(self) -> dict[str, _Failure]:
         expired_before_s = monotonic_s() - CALL_FAILURE_TTL_S
         return {
-            part: failure
-            for part, failure in self._failures.items()
+            component: failure
+            for component, failure in self._failures.items()
             if not failure.is_transient or failure.last_s > expired_before_s
         }
 
     async def supervise(
-        self, part: str, run: Callable[[], Awaitable[None]], *, halts: bool = False, ends: bool = False
+        self, component: str, run: Callable[[], Awaitable[None]], *, halts: bool = False, ends: bool = False
     ) -> None:
         """Run a task until cancelled, restarting it after failures.
 
         With `halts`, an inconsistency stops the node. With `ends`, the task may finish normally.
         """
         failure_count = 0
-        with own_threads(part):
+        with own_threads(component):
             while True:
                 began_s = monotonic_s()
                 recovery_timer = asyncio.get_running_loop().call_later(
-                    RECOVERED_AFTER_S, self.mark_healthy, part
+                    RECOVERED_AFTER_S, self.mark_healthy, component
                 )
                 try:
                     await run()
                     if ends:
                         return
-                    raise InvariantBroken(f"the {part} stopped unexpectedly")
+                    raise InvariantBroken(f"the {component} stopped unexpectedly")
                 except Exception as error:  # noqa: BLE001 - it is logged and must not reach consensus
                     cause = sole_error(error)
                     if halts and isinstance(cause, InvariantBroken) and is_contradiction(cause):
                         raise cause from None
                     failure_count = 1 if monotonic_s() - began_s > RECOVERED_AFTER_S else failure_count + 1
                     wait_s = RESTART.delay_s(failure_count)
-                    self.record_failure(part, cause, wait_s)
+                    self.record_failure(component, cause, wait_s)
                 finally:
                     recovery_timer.cancel()
                 await asyncio.sleep(wait_s)
 
     @contextlib.contextmanager
-    def isolate(self, part: str, propagated: tuple[type[Exception], ...] = ()) -> Iterator[None]:
+    def isolate(self, component: str, propagated: tuple[type[Exception], ...] = ()) -> Iterator[None]:
         """Isolate an optional call from consensus by logging its errors.
 
         Exceptions in `propagated` propagate to the caller.
@@ -112,27 +112,27 @@ class Supervisor:
         except propagated:
             raise
         except Exception as error:  # noqa: BLE001 - as above
-            self.record_failure(part, error)
+            self.record_failure(component, error)
 
-    def record_failure(self, part: str, error: BaseException, restart_in_s: float | None = None) -> None:
+    def record_failure(self, component: str, error: BaseException, restart_in_s: float | None = None) -> None:
         """Record a failed task that restarts in `restart_in_s`, or a failed call. Logging is rate-limited."""
-        failure = self._failures.setdefault(part, _Failure(is_transient=restart_in_s is None))
+        failure = self._failures.setdefault(component, _Failure(is_transient=restart_in_s is None))
         failure.count += 1
         failure.last_s = monotonic_s()
         failure.reason = _reason(error)
-        if (suppressed_count := self._throttle.due((part, type(error)))) is not None:
+        if (suppressed_count := self._throttle.due((component, type(error)))) is not None:
             _log.error(
                 "node.part_failed",
-                part=part,
+                part=component,
                 reason=failure.reason,
                 unsaid=suppressed_count,
                 exc_info=None if isinstance(error, Refused | OSError) else error,
             )
 
-    def mark_healthy(self, part: str) -> None:
+    def mark_healthy(self, component: str) -> None:
         """Mark a component as healthy."""
-        if self._failures.pop(part, None) is not None:
-            _log.info("node.part_recovered", part=part)
+        if self._failures.pop(component, None) is not None:
+            _log.info("node.part_recovered", part=component)
 
 
 def is_contradiction(error: InvariantBroken) -> bool:

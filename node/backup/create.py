@@ -102,7 +102,7 @@ def create_backup(
             reusable_packs = _reusable_packs(repository, earlier_backups) - {*status.damaged}
             writer = PackWriter(repository, index, reusable_packs, destroyed_keys, progress)
             with journal_lock(config):  # No later segment may hold values that are older than the snapshot.
-                segment = shipper.ship(always_writes_head=True)
+                journal_segment = shipper.ship(always_writes_head=True)
                 snapshot_stack = stack.enter_context(ExitStack())
                 snapshot = snapshot_stack.enter_context(database.read())
                 snapshot.execute(POSITION.select()).all()  # The first read fixes the snapshot.
@@ -121,7 +121,7 @@ def create_backup(
             stores.save_chain(writer, chain, height)
             packs = writer.finish()
         key_store_copy = key_store.save_key_store(
-            repository, database.keys, segment, lambda _: progress(writer.items)
+            repository, database.keys, journal_segment, lambda _: progress(writer.items)
         )
         backup_number = 1 + max([*earlier_backups, int(status.newest or 0)])
         manifest = Manifest(
@@ -129,14 +129,14 @@ def create_backup(
             time_ms,
             read_genesis(config).chain_id,
             height,
-            segment,
+            journal_segment,
             packs,
             repository.seal(definitions),
         )
         repository.write(manifest_name(backup_number), manifest)
         update_status(config.data_dir, newest=str(backup_number), newest_ms=time_ms, keys=saved_keys_digest)
-        key_store.destroy_other_copies(repository, key_store_copy, segment)
-        journal.prune(repository, segment)
+        key_store.destroy_other_copies(repository, key_store_copy, journal_segment)
+        journal.prune(repository, journal_segment)
         database.keys.forget_destroyed(destroyed_keys)
         expired_backups = _expired_backups(
             repository, earlier_backups, time_ms - config.backup.keep_days * DAY_MS, status.verified
@@ -153,17 +153,19 @@ def create_backup(
         }
 
 
-def delete_backup(config: Config, backup: int) -> None:
+def delete_backup(config: Config, backup_number: int) -> None:
     """Delete one backup, and the packs that no other backup uses. The newest backup cannot be deleted."""
     with backup_lock(config), open_repository(config) as repository:
         repository.identity()
-        backups = repository.backups()
-        if backup not in backups:
-            raise Refused("backup.missing", f"{repository.target} has no backup {backup}")
-        if backup == backups[-1]:
-            raise Refused("cli.bad_value", f"backup {backup} is the newest one; create another one first")
-        _delete(repository, [backup])
-        if read_status(config.data_dir).verified == str(backup):
+        backup_numbers = repository.backups()
+        if backup_number not in backup_numbers:
+            raise Refused("backup.missing", f"{repository.target} has no backup {backup_number}")
+        if backup_number == backup_numbers[-1]:
+            raise Refused(
+                "cli.bad_value", f"backup {backup_number} is the newest one; create another one first"
+            )
+        _delete(repository, [backup_number])
+        if read_status(config.data_dir).verified == str(backup_number):
             update_status(config.data_dir, verified="", verified_ms=0)
 
 
@@ -184,21 +186,21 @@ def _expired_backups(
 ) -> list[int]:
     """Return the backups that are older than `before_ms`, except the newest verified backup."""
     expired_backups = []
-    for backup in earlier_backups:
-        manifest = repository.read_intact(manifest_name(backup), Manifest, {})
+    for backup_number in earlier_backups:
+        manifest = repository.read_intact(manifest_name(backup_number), Manifest, {})
         if manifest is not None and manifest.time_ms >= before_ms:
             break
-        if manifest is not None and str(backup) != verified_backup:
-            expired_backups.append(backup)
+        if manifest is not None and str(backup_number) != verified_backup:
+            expired_backups.append(backup_number)
     return expired_backups
 
 
-def _delete(repository: Repository, backups: Collection[int]) -> None:
+def _delete(repository: Repository, backup_numbers: Collection[int]) -> None:
     """Delete manifests, and then all unused packs. If a manifest is damaged, its packs are unknown and all are kept."""
-    repository.target.delete([manifest_name(backup) for backup in backups])
+    repository.target.delete([manifest_name(backup_number) for backup_number in backup_numbers])
     unused_packs = {*repository.target.names(PACKS)}
-    for backup in repository.backups():
-        manifest = repository.read_intact(manifest_name(backup), Manifest, {})
+    for backup_number in repository.backups():
+        manifest = repository.read_intact(manifest_name(backup_number), Manifest, {})
         if manifest is None:
             return
         unused_packs -= {pack_use.name for pack_use in manifest.packs}

@@ -138,16 +138,16 @@ def restore_files(reader: PackReader, section: Section, roots: dict[str, Path]) 
         files.sync_folder(folder)
 
 
-def _walk(folder: Path, visited_folders: set[Path], excluded: set[Path]) -> Iterator[Path]:
+def _walk(folder: Path, visited_folders: set[Path], excluded_paths: set[Path]) -> Iterator[Path]:
     """Yield the regular files below a folder. It follows symbolic links, and enters each folder once."""
     for name in sorted(files.names_in(folder)):
         path = folder / name
-        if path in excluded or name in files.NAMES_OF_DISKS:
+        if path in excluded_paths or name in files.NAMES_OF_DISKS:
             continue
         if path.is_dir():
             if path.resolve() not in visited_folders:
                 visited_folders.add(path.resolve())
-                yield from _walk(path, visited_folders, excluded)
+                yield from _walk(path, visited_folders, excluded_paths)
         elif path.is_file() and not _is_transient(path):
             yield path
 
@@ -164,8 +164,8 @@ def _patient_of(path: Path, owners: Owners) -> bytes | None:
     return bytes.fromhex(match[1]) if match and owners.is_patient(bytes.fromhex(match[1])) else None
 
 
-def _save_file(writer: PackWriter, config: Config, name: Path, path: Path, owners: Owners) -> None:
-    patient, key = _patient_of(path, owners), None
+def _save_file(writer: PackWriter, config: Config, relative_path: Path, path: Path, owners: Owners) -> None:
+    patient_id, patient_key = _patient_of(path, owners), None
     try:
         # A file that only its group shares with the owner becomes private, because the group may not exist later.
         mode = path.stat().st_mode
@@ -175,11 +175,16 @@ def _save_file(writer: PackWriter, config: Config, name: Path, path: Path, owner
             while (content := file.read(CHUNK_BYTES)) or not offset:
                 if not offset and content.startswith((backup_format.MAGIC, RECOVERY_PREFIX.encode())):
                     return  # An older backup would preserve erased data, and the recovery key belongs offline.
-                chunk_id = msgspec.msgpack.encode((os.fsencode(name), mode, offset))
+                chunk_id = msgspec.msgpack.encode((os.fsencode(relative_path), mode, offset))
                 if not writer.keep(writer.fingerprint(chunk_id), content):
-                    if patient is not None and (key := key or owners.of_file(patient)) is None:
+                    if (
+                        patient_id is not None
+                        and (patient_key := patient_key or owners.of_file(patient_id)) is None
+                    ):
                         return
-                    writer.add((os.fsencode(name), mode, offset, content), key, is_chunk=offset > 0)
+                    writer.add(
+                        (os.fsencode(relative_path), mode, offset, content), patient_key, is_chunk=offset > 0
+                    )
                 offset += len(content) or 1
     except FileNotFoundError:
         return  # Its owner has deleted it since the folder was listed.

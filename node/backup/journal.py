@@ -95,7 +95,7 @@ class Shipper:
                 position = snapshot.execute(POSITION.select()).one()
                 change_markers, changes, is_partial = self._read_changes(snapshot)
                 row_counts = written_rows(snapshot)
-            segment: int = position.segment
+            segment_number: int = position.segment
             is_idle = not change_markers and not position.has_gap
             is_outdated = (
                 row_counts != self._head.written_rows and time_ms - self._head.time_ms >= COUNTS_EVERY_MS
@@ -105,13 +105,13 @@ class Shipper:
             # If the target's disk has been unmounted, the writes would succeed in the empty mount point.
             self._repository.require_owner(self._database.keys.database_id)
             if is_idle:
-                self._write_head(Head(segment, time_ms, row_counts))
+                self._write_head(Head(segment_number, time_ms, row_counts))
                 break
-            segment += 1
-            self._write_segment(segment, changes, follows_gap=position.has_gap, is_partial=is_partial)
-            self._write_head(Head(segment, time_ms, row_counts))
-            self._acknowledge(change_markers, segment, is_partial=is_partial)
-        return segment
+            segment_number += 1
+            self._write_segment(segment_number, changes, follows_gap=position.has_gap, is_partial=is_partial)
+            self._write_head(Head(segment_number, time_ms, row_counts))
+            self._acknowledge(change_markers, segment_number, is_partial=is_partial)
+        return segment_number
 
     def _write_head(self, head: Head) -> None:
         self._repository.write(JOURNAL_HEAD, head)
@@ -139,9 +139,9 @@ class Shipper:
             for marker in snapshot.execute(query.where(condition))
         ]
         changes: list[Change] = []
-        size = 0
+        segment_bytes = 0
         for index, marker in enumerate(change_markers):
-            if index == SEGMENT_CHANGES_MAX or size >= PACK_BYTES:
+            if index == SEGMENT_CHANGES_MAX or segment_bytes >= PACK_BYTES:
                 return change_markers[:index], changes, True
             if (table := self._tables.get(marker.source)) is None:
                 continue  # Its application has been removed. The next backup includes the table.
@@ -149,35 +149,40 @@ class Shipper:
             key = dict(zip(key_columns, journal.primary_key_of(table, marker.row_key), strict=True))
             row = snapshot.execute(table.select().filter_by(**key)).first()
             changes.append((table.name, key, False) if row is None else (table.name, row._asdict(), True))
-            size += len(encode(changes[-1]))
+            segment_bytes += len(encode(changes[-1]))
         return change_markers, changes, False
 
     def _write_segment(
-        self, number: int, changes: Sequence[Change], *, follows_gap: bool, is_partial: bool
+        self, segment_number: int, changes: Sequence[Change], *, follows_gap: bool, is_partial: bool
     ) -> None:
         items: list[Item] = []
-        patients: set[bytes] = set()
+        patient_refs: set[bytes] = set()
         for change in changes:
-            name, values, exists = change
-            raw = encode(change)
+            table_name, values, exists = change
+            encoded_change = encode(change)
             if not exists or values.get(PATIENT) is None:
-                items.append((False, False, raw))
-            elif key := key_of_rows(self._database, self._tables[name], PatientRef(values[PATIENT])):
-                items.append((True, False, key.encrypt(raw)))
-                patients.add(values[PATIENT])
+                items.append((False, False, encoded_change))
+            elif key := key_of_rows(self._database, self._tables[table_name], PatientRef(values[PATIENT])):
+                items.append((True, False, key.encrypt(encoded_change)))
+                patient_refs.add(values[PATIENT])
         repository = self._repository
-        if patients:
+        if patient_refs:
             with self._database.keys.backend.connection() as connection:
-                rows = connection.execute(PATIENT_KEYS.select().where(PATIENT_KEYS.c.patient.in_(patients)))
+                rows = connection.execute(
+                    PATIENT_KEYS.select().where(PATIENT_KEYS.c.patient.in_(patient_refs))
+                )
                 keys = {PATIENT_KEYS.name: [row._asdict() for row in rows]}
             repository.write(
-                journal_keys_name(number), KeyPart(number, True, len(patients), repository.seal(keys))
+                journal_keys_name(segment_number),
+                KeyPart(segment_number, True, len(patient_refs), repository.seal(keys)),
             )
-        versions = {name: self._versions[name] for name, _, _ in changes}
-        segment = Segment(follows_gap, is_partial, bool(patients), versions, repository.seal(items))
-        repository.write(segment_name(number), segment)
+        versions = {table_name: self._versions[table_name] for table_name, _, _ in changes}
+        segment = Segment(follows_gap, is_partial, bool(patient_refs), versions, repository.seal(items))
+        repository.write(segment_name(segment_number), segment)
 
-    def _acknowledge(self, change_markers: Sequence[sa.Row[Any]], segment: int, *, is_partial: bool) -> None:
+    def _acknowledge(
+        self, change_markers: Sequence[sa.Row[Any]], segment_number: int, *, is_partial: bool
+    ) -> None:
         """Delete the shipped change markers, except those whose rows have changed again."""
         delete_statement = CHANGES.delete().where(
             *(column == sa.bindparam(f"{column.name}_") for column in CHANGES.c)
@@ -192,7 +197,9 @@ class Shipper:
                     ],
                 )
             rounds = POSITION.c.rounds + (0 if is_partial else 1)
-            transaction.execute(POSITION.update().values(segment=segment, rounds=rounds, has_gap=False))
+            transaction.execute(
+                POSITION.update().values(segment=segment_number, rounds=rounds, has_gap=False)
+            )
 
 
 def written_rows(transaction: DatabaseTransaction) -> dict[str, int]:
@@ -264,12 +271,14 @@ class JournalReader:
             yield segment, self._read(journal_keys_name(number), KeyPart) if has_keys else None
         self._note_missing(previous_number + 1, head.segment if head else 0)
 
-    def _note_missing(self, first: int, last: int) -> None:
-        if first <= last:
-            self.damage[segment_name(first)] = f"the journal's segments {first} to {last} are missing"
+    def _note_missing(self, first_number: int, last_number: int) -> None:
+        if first_number <= last_number:
+            self.damage[segment_name(first_number)] = (
+                f"the journal's segments {first_number} to {last_number} are missing"
+            )
 
-    def _read(self, name: str, kind: type[_T]) -> _T | None:
-        return self.repository.read_intact(name, kind, self.damage)
+    def _read(self, object_name: str, object_type: type[_T]) -> _T | None:
+        return self.repository.read_intact(object_name, object_type, self.damage)
 
 
 def replay(
@@ -281,9 +290,9 @@ def replay(
 ) -> int:
     """Apply every usable journal segment, including those after a gap, and return the number of changes."""
     repository, applied_count = reader.repository, 0
-    for segment, keys in reader.segments():
-        if keys is not None:
-            load_keys(repository, database.keys.backend, keys)
+    for segment, key_part in reader.segments():
+        if key_part is not None:
+            load_keys(repository, database.keys.backend, key_part)
         changes = []
         for is_encrypted, _, raw in repository.unseal(segment.sealed, list[Item]):
             key = database.keys.by_id(key_id_of(raw)) if is_encrypted else None
@@ -346,11 +355,11 @@ def _repeat_erasures(
         return
     for schema in stored_schemas:
         database.prepare(schema, legacy_paths=())  # A restore that fails must not have destroyed any file.
-    for account in erased_accounts:
+    for encrypted_account in erased_accounts:
         try:
             with database.read() as transaction:
-                patient = transaction.decrypt(account)
-            database.erase(patient, stored_schemas)
+                patient_id = transaction.decrypt(encrypted_account)
+            database.erase(patient_id, stored_schemas)
         except Refused as refusal:
             if refusal.code not in ("database.wallet_outdated", "database.erased", "database.damaged"):
                 raise
@@ -373,9 +382,9 @@ def last_segment(repository: Repository) -> int:
     return max([*_segments(repository), head.segment if head else 0])
 
 
-def segment_name(number: int) -> str:
+def segment_name(segment_number: int) -> str:
     """Return the name of a segment's object."""
-    return f"{JOURNAL}/{number:012d}"
+    return f"{JOURNAL}/{segment_number:012d}"
 
 
 def _segments(repository: Repository) -> list[int]:

@@ -43,9 +43,9 @@ class KeyPart(msgspec.Struct, frozen=True):
     sealed: bytes
 
 
-def journal_keys_name(segment: int) -> str:
+def journal_keys_name(segment_number: int) -> str:
     """Return the name of the object with a journal segment's keys."""
-    return f"{KEYS}/journal-{segment:012d}"
+    return f"{KEYS}/journal-{segment_number:012d}"
 
 
 def save_key_store(repository: Repository, key_store: KeyStore, last_segment: int, progress: Progress) -> int:
@@ -180,10 +180,10 @@ def _is_finished(repository: Repository, copy_number: int, part_number: int) -> 
 def _read_either(
     repository: Repository, copy_number: int, part_number: int, damage: dict[str, str]
 ) -> KeyPart | None:
-    primary, spare = (
+    primary_part, spare_part = (
         repository.read_intact(name, KeyPart, damage) for name in _part_names(copy_number, part_number)
     )
-    return primary or spare
+    return primary_part or spare_part
 
 
 def _part_names(copy_number: int, part_number: int) -> tuple[str, str]:

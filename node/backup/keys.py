@@ -81,8 +81,10 @@ def load_backup_key(path: Path) -> BackupKeys:
     return BackupKeys(raw[:KEY_BYTES], raw[KEY_BYTES:])
 
 
-def _parse(path: Path, text: str, prefix: str, size: int) -> bytes:
-    match = re.fullmatch(f"{prefix}([0-9a-fA-F]{{{2 * size}}})", "".join(text.split()))
+def _parse(path: Path, text: str, prefix: str, key_bytes: int) -> bytes:
+    match = re.fullmatch(f"{prefix}([0-9a-fA-F]{{{2 * key_bytes}}})", "".join(text.split()))
     if match is None:
-        raise Refused("backup.wrong_key", f"{path}: expected `{prefix}` and {2 * size} hexadecimal digits")
+        raise Refused(
+            "backup.wrong_key", f"{path}: expected `{prefix}` and {2 * key_bytes} hexadecimal digits"
+        )
     return bytes.fromhex(match[1])

@@ -36,10 +36,10 @@ def list_missing(
 def _find_missing(
     stores: Stores, state: StateReader, institution: bytes, progress: Callable[[int], None]
 ) -> Iterator[dict[str, Any]]:
-    for scanned_count, (key, identifier) in enumerate(stores.vault.iterate(schema.ANCHORED), 1):
+    for scanned_count, (key, record_id) in enumerate(stores.vault.iterate(schema.ANCHORED), 1):
         if scanned_count % PROGRESS_RECORDS == 0:
             progress(scanned_count)
-        record = records.RECORDS.get(state, identifier)
+        record = records.RECORDS.get(state, record_id)
         if record is None or record.envelope != key[1:] or records.is_erased(state, record):
             continue
         epoch = records.EPOCHS.get(state, record.compartment, records.epoch_bytes(record.epoch))
@@ -60,7 +60,7 @@ def _find_missing(
         if bundle is not None and bundle.complete:
             yield {
                 "patient": patient.hex(),
-                "record": identifier.hex(),
+                "record": record_id.hex(),
                 "time_ms": record.anchored_ms,
                 "lacks": missing_parts,
                 "other_holders": len(holders) - 1,

@@ -52,8 +52,8 @@ class Owners:
 
     def of_envelope(self, digest: bytes) -> Key | None:
         """Return the key for an envelope."""
-        identifier = self._vault.get(schema.ANCHORED + digest) or b""
-        record = records.RECORDS.get(self._state, identifier) if identifier else None
+        record_id = self._vault.get(schema.ANCHORED + digest) or b""
+        record = records.RECORDS.get(self._state, record_id) if record_id else None
         if record is None:
             return self._of_item(schema.ENVELOPE_SIZE + digest)
         patient = records.patient_of(self._state, record)
@@ -61,18 +61,20 @@ class Owners:
 
     def of_share(self, row_key: bytes) -> Key | None:
         """Return the key for a row of the share store."""
-        compartment, epoch = row_key[1:-8], int.from_bytes(row_key[-8:], "big")
-        stored_compartment = records.COMPARTMENTS.get(self._state, compartment)
+        compartment_id, epoch_number = row_key[1:-8], int.from_bytes(row_key[-8:], "big")
+        stored_compartment = records.COMPARTMENTS.get(self._state, compartment_id)
         if stored_compartment is None:
             return self._of_item(row_key)
         return self._of_patient(
             stored_compartment.patient,
-            lambda: tombstones.shares_erased(self._state, stored_compartment.patient, compartment, epoch),
+            lambda: tombstones.shares_erased(
+                self._state, stored_compartment.patient, compartment_id, epoch_number
+            ),
         )
 
-    def is_patient(self, identity: bytes) -> bool:
+    def is_patient(self, identity_id: bytes) -> bool:
         """Return whether an id is that of a patient on the ledger."""
-        return records.PATIENTS.get(self._state, identity) is not None
+        return records.PATIENTS.get(self._state, identity_id) is not None
 
     def of_file(self, patient: bytes) -> Key | None:
         """Return the key for a file about a patient."""
@@ -95,11 +97,11 @@ class Owners:
     def _of_patient(self, patient: bytes, is_erased: Callable[[], bool]) -> Key | None:
         if is_erased():
             return None
-        keys, ref = self._database.keys, self._database.patient_ref(patient)
-        if (key := keys.of_patient(ref)) is not None:
+        keys, patient_ref = self._database.keys, self._database.patient_ref(patient)
+        if (key := keys.of_patient(patient_ref)) is not None:
             return key
         with self._database.write():  # An erasure destroys the key under this lock.
-            return None if is_erased() else keys.require(ref)
+            return None if is_erased() else keys.require(patient_ref)
 
     def _of_item(self, row_key: bytes) -> Key:
         with self._database.write() as transaction:

@@ -117,10 +117,10 @@ class PackWriter:
             or index_entry[_ENTRY.size :] in self._destroyed
         ):
             return False
-        _, pack, *location = _ENTRY.unpack_from(index_entry)
-        if pack not in self._uses_by_pack and pack_name(pack) not in self._reusable:
+        _, pack_id, *location = _ENTRY.unpack_from(index_entry)
+        if pack_id not in self._uses_by_pack and pack_name(pack_id) not in self._reusable:
             return False
-        self._mark_used(pack, *location)
+        self._mark_used(pack_id, *location)
         return True
 
     def add(self, value: object, key: Key | None = None, *, is_chunk: bool = False) -> None:
@@ -137,13 +137,13 @@ class PackWriter:
         """Write the last pack, drop the index entries that this backup does not use, and return its packs."""
         self._flush()
         uses_by_pack = {
-            pack: PackUse(pack, section, size, self._live_sizes[pack], bytes(live_bitmap))
-            for pack, (section, size, live_bitmap) in self._uses_by_pack.items()
+            pack_id: PackUse(pack_id, section, size, self._live_sizes[pack_id], bytes(live_bitmap))
+            for pack_id, (section, size, live_bitmap) in self._uses_by_pack.items()
         }
         stale_deletions: list[Write] = []
         for scanned_count, (name, index_entry) in enumerate(self._index.iterate(b""), 1):
-            _, pack, _, _, position, _ = _ENTRY.unpack_from(index_entry)
-            if pack not in uses_by_pack or not uses_by_pack[pack].has(position):
+            _, pack_id, _, _, position, _ = _ENTRY.unpack_from(index_entry)
+            if pack_id not in uses_by_pack or not uses_by_pack[pack_id].has(position):
                 stale_deletions.append((name, None))
             if scanned_count % PACK_ITEMS_MAX == 0:
                 self._index.write(stale_deletions, sync=False)
@@ -152,23 +152,25 @@ class PackWriter:
         self._index.write(stale_deletions, sync=True)
         return list(uses_by_pack.values())
 
-    def _mark_used(self, pack: bytes, item_count: int, pack_size: int, position: int, size: int) -> None:
-        if pack not in self._uses_by_pack:
-            self._uses_by_pack[pack] = self._section, pack_size, bytearray((item_count + 7) // 8)
-        self._live_sizes[pack] += size
-        self._uses_by_pack[pack][2][position >> 3] |= 1 << (position & 7)
+    def _mark_used(
+        self, pack_id: bytes, item_count: int, pack_size: int, position: int, item_size: int
+    ) -> None:
+        if pack_id not in self._uses_by_pack:
+            self._uses_by_pack[pack_id] = self._section, pack_size, bytearray((item_count + 7) // 8)
+        self._live_sizes[pack_id] += item_size
+        self._uses_by_pack[pack_id][2][position >> 3] |= 1 << (position & 7)
 
     def _flush(self) -> None:
         if not self._items:
             return
-        pack, item_count = secrets.token_bytes(16), len(self._items)
-        self._repository.write(pack_name(pack), Pack(self._repository.seal(self._items)))
-        writes: list[Write] = []
+        pack_id, item_count = secrets.token_bytes(16), len(self._items)
+        self._repository.write(pack_name(pack_id), Pack(self._repository.seal(self._items)))
+        index_writes: list[Write] = []
         for position, (name, fingerprint, key_id) in enumerate(self._entries):
             location = item_count, self._bytes, position, len(self._items[position][2])
-            writes.append((name, _ENTRY.pack(fingerprint, pack, *location) + key_id))
-            self._mark_used(pack, *location)
-        self._index.write(writes, sync=False)
+            index_writes.append((name, _ENTRY.pack(fingerprint, pack_id, *location) + key_id))
+            self._mark_used(pack_id, *location)
+        self._index.write(index_writes, sync=False)
         self._items, self._entries, self._bytes = [], [], 0
         self._progress(self.items)
 
@@ -192,9 +194,9 @@ class PackReader:
         self.erased: Counter[Section] = Counter()
         self.skipped: list[tuple[Section, str]] = []
 
-    def read(self, section: Section, kind: Any) -> Iterator[list[Any]]:
+    def read(self, section: Section, item_type: Any) -> Iterator[list[Any]]:
         """Yield a section's items, one pack at a time and in no particular order."""
-        decoder = msgspec.msgpack.Decoder(kind)
+        decoder = msgspec.msgpack.Decoder(item_type)
         for pack_use in self._manifest.packs:
             if pack_use.section == section:
                 items = [decoder.decode(raw) for raw in self._plaintexts(pack_use)]

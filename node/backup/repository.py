@@ -112,14 +112,14 @@ def _plain_name(value: object) -> str:
     return "".join(value)
 
 
-def pack_name(pack: bytes) -> str:
+def pack_name(pack_id: bytes) -> str:
     """Return the name of a pack's object."""
-    return f"{PACKS}/{pack.hex()}"
+    return f"{PACKS}/{pack_id.hex()}"
 
 
-def manifest_name(backup: int) -> str:
+def manifest_name(backup_id: int) -> str:
     """Return the name of a backup's manifest."""
-    return f"{MANIFESTS}/{backup:08d}"
+    return f"{MANIFESTS}/{backup_id:08d}"
 
 
 class Repository:
@@ -139,7 +139,7 @@ class Repository:
         self.target.put(name, _HEADER + self._signing.sign(_digest_to_sign(name, body)) + body)
         self.written_bytes += _BODY_START + len(body)
 
-    def read(self, name: str, kind: type[_T]) -> _T:
+    def read(self, name: str, object_type: type[_T]) -> _T:
         """Return an object. Raises Refused `backup.missing` or `backup.damaged`."""
         raw = self.target.get(name)
         if raw is None:
@@ -152,12 +152,12 @@ class Repository:
             raise Refused("backup.newer_version", f"{self.target} has format version {raw[len(MAGIC)]}")
         if not raw.startswith(_HEADER) or not is_signed:
             raise Refused("backup.damaged", f"{name} in {self.target} does not match its signature")
-        return msgspec.msgpack.decode(body, type=kind)
+        return msgspec.msgpack.decode(body, type=object_type)
 
-    def read_intact(self, name: str, kind: type[_T], damage: dict[str, str]) -> _T | None:
+    def read_intact(self, name: str, object_type: type[_T], damage: dict[str, str]) -> _T | None:
         """Return an object. If it is damaged or missing, add the error to `damage` and return None."""
         try:
-            return self.read(name, kind)
+            return self.read(name, object_type)
         except Refused as refusal:
             if not is_damage(refusal):
                 raise
@@ -168,9 +168,9 @@ class Repository:
         """Encode a value, and encrypt it to the recovery key."""
         return self.keys.encrypt(encode(value))
 
-    def unseal(self, sealed: bytes, kind: type[_T]) -> _T:
+    def unseal(self, ciphertext: bytes, value_type: type[_T]) -> _T:
         """Decrypt and decode the output of `seal`. This needs the recovery key."""
-        return msgspec.msgpack.decode(self.keys.decrypt(sealed), type=kind)
+        return msgspec.msgpack.decode(self.keys.decrypt(ciphertext), type=value_type)
 
     def identity(self) -> Identity:
         """Return the target's identity. Raises Refused `backup.unreachable`, `backup.wrong_key` or `backup.damaged`."""
@@ -200,9 +200,9 @@ class Repository:
         matches = map(_MANIFEST_NAME.fullmatch, self.target.names(MANIFESTS))
         return sorted(int(match[1]) for match in matches if match)
 
-    def manifest(self, backup: int) -> Manifest:
+    def manifest(self, backup_id: int) -> Manifest:
         """Return a backup's manifest."""
-        return self.read(manifest_name(backup), Manifest)
+        return self.read(manifest_name(backup_id), Manifest)
 
 
 def is_damage(refusal: Refused) -> bool:

@@ -63,12 +63,12 @@ class Restore:
         skips_journal: bool = False,
     ) -> None:
         self._database_id = key_store.database_id_of(repository)
-        backups = repository.backups()
-        if not backups:
+        backup_ids = repository.backups()
+        if not backup_ids:
             raise Refused("backup.missing", f"{repository.target} has no backup yet")
         self._repository, self._distrusts_journal = repository, distrusts_journal
         self._skips_journal = skips_journal
-        self._manifest = repository.manifest(backups[-1] if backup_id is None else backup_id)
+        self._manifest = repository.manifest(backup_ids[-1] if backup_id is None else backup_id)
         self._reader = PackReader(repository, self._manifest, progress, skips_damaged=skips_damaged)
         self._notes: list[str] = []
         self._missing_envelopes: list[bytes] = []
@@ -280,8 +280,8 @@ def _require_empty(backend: Backend) -> None:
             raise Refused("backup.not_empty", f"{existing_files[0]} exists")
         return
     with backend.connection() as connection:
-        if names := sa.inspect(connection).get_table_names(backend.schema):
-            raise Refused("backup.not_empty", f"{backend.name} has the table {names[0]}")
+        if table_names := sa.inspect(connection).get_table_names(backend.schema):
+            raise Refused("backup.not_empty", f"{backend.name} has the table {table_names[0]}")
 
 
 def _clear_database(backend: Backend) -> None:

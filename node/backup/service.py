@@ -108,20 +108,20 @@ class BackupService:
         up.
         """
         self._is_current = is_current
-        marker = self._config.data_dir / backup_status.RESTORED_FILE
+        marker_path = self._config.data_dir / backup_status.RESTORED_FILE
 
         async def has_caught_up() -> bool:
             return is_current()
 
         async def reapply_if_requested() -> Pause | None:
-            if (marker_version := await asyncio.to_thread(_version_of, marker)) is None:
+            if (marker_version := await asyncio.to_thread(_version_of, marker_path)) is None:
                 return None
             await asyncio.to_thread(reapply_erasures)
             await CAUGHT_UP_POLL.poll(has_caught_up)
             await asyncio.to_thread(reapply_erasures)
-            if await asyncio.to_thread(_version_of, marker) != marker_version:
+            if await asyncio.to_thread(_version_of, marker_path) != marker_version:
                 return Pause(0)  # Another process has imported more files meanwhile.
-            await asyncio.to_thread(marker.unlink)
+            await asyncio.to_thread(marker_path.unlink)
             _log.info("backup.erasures_reapplied")
             return None
 
@@ -216,26 +216,28 @@ class BackupService:
     ) -> web.StreamResponse:
         """Run the work in a thread and stream its progress. The work stops if the client disconnects."""
         response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
-        pace = _Pace()
+        progress_throttle = _ProgressThrottle()
         with own_threads("backups"):
-            job = asyncio.create_task(self._outcome(work, pace))
+            job = asyncio.create_task(self._outcome(work, progress_throttle))
         try:
             with suppress(TimeoutError, ConnectionError):
                 await response.prepare(request)
                 is_done = False
                 while not is_done:
                     is_done = bool((await asyncio.wait([job], timeout=PROGRESS_EVERY_S))[0])
-                    line = job.result() if is_done else {"done": pace.done}
+                    line = job.result() if is_done else {"done": progress_throttle.done}
                     async with asyncio.timeout(PIECE_TIMEOUT_S):
                         await response.write(msgspec.json.encode(line) + b"\n")
                 await response.write_eof()
         finally:
-            pace.cancelled.set()
+            progress_throttle.cancelled.set()
             job.cancel()
         return response
 
     async def _outcome(
-        self, work: Callable[[Config, Callable[[int], None]], dict[str, Any]], pace: _Pace
+        self,
+        work: Callable[[Config, Callable[[int], None]], dict[str, Any]],
+        progress_throttle: _ProgressThrottle,
     ) -> dict[str, Any]:
         try:
             # The operator may have set a new target or key. Replacing the configuration reopens the journal.
@@ -245,7 +247,7 @@ class BackupService:
             self._config = msgspec.structs.replace(self._config, backup=new_config.backup)
             if new_config.backup.target:
                 self._reconfigured.set()
-            return {"result": await asyncio.to_thread(work, self._config, pace)}
+            return {"result": await asyncio.to_thread(work, self._config, progress_throttle)}
         except Refused as refusal:
             failure = refusal
         except InvariantBroken as invariant_error:
@@ -256,7 +258,7 @@ class BackupService:
         return {"error": {"code": failure.code, "detail": failure.detail}}
 
 
-class _Pace:
+class _ProgressThrottle:
     """A progress callback that leaves at least half of the interpreter's time to consensus, and can cancel the work."""
 
     def __init__(self) -> None:

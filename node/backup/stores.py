@@ -49,49 +49,51 @@ def save_chain(writer: PackWriter, chain: KeyValueReader, height: int) -> None:
             writer.add(
                 [
                     row
-                    for kind in _BLOCK_CONTENTS
-                    for row in chain.iterate(schema.at_height(kind, block_height))
+                    for key_prefix in _BLOCK_CONTENTS
+                    for row in chain.iterate(schema.at_height(key_prefix, block_height))
                 ]
             )
-    for kind in _BLOCK_CONTENTS:
+    for key_prefix in _BLOCK_CONTENTS:
         _save_rows(
             writer,
-            itertools.takewhile(lambda row: schema.height_in(row[0]) < first_height, chain.iterate(kind)),
+            itertools.takewhile(
+                lambda row: schema.height_in(row[0]) < first_height, chain.iterate(key_prefix)
+            ),
         )
-        _save_rows(writer, chain.iterate(kind, start=schema.at_height(kind, height)))
+        _save_rows(writer, chain.iterate(key_prefix, start=schema.at_height(key_prefix, height)))
     _save_rows(writer, _rows_except(chain, _BLOCK_CONTENTS))
 
 
 def save_vault(writer: PackWriter, vault: KeyValueReader, owners: Owners) -> None:
     """Add a snapshot of the vault, without the chunks of unfinished uploads."""
     writer.begin(Section.VAULT)
-    for name, metadata in vault.iterate(schema.ENVELOPE_SIZE):
-        digest = name[1:]
+    for row_key, metadata in vault.iterate(schema.ENVELOPE_SIZE):
+        digest = row_key[1:]
         get_owner_key = cache(partial(owners.of_envelope, digest))
-        if not writer.keep(name, metadata) and (key := get_owner_key()) is not None:
-            writer.add([(name, metadata), *vault.iterate(schema.ENVELOPE + digest)], key)
-        for piece in row_in(metadata).piece_keys():
-            if not writer.keep(piece, digest) and (key := get_owner_key()) is not None:
-                writer.add(list(vault.iterate(piece)), key, is_chunk=True)
+        if not writer.keep(row_key, metadata) and (key := get_owner_key()) is not None:
+            writer.add([(row_key, metadata), *vault.iterate(schema.ENVELOPE + digest)], key)
+        for piece_key in row_in(metadata).piece_keys():
+            if not writer.keep(piece_key, digest) and (key := get_owner_key()) is not None:
+                writer.add(list(vault.iterate(piece_key)), key, is_chunk=True)
     _save_rows(writer, _rows_except(vault, (schema.ENVELOPE_SIZE, schema.ENVELOPE, schema.PIECE)))
 
 
 def save_shares(writer: PackWriter, shares: KeyValueReader, owners: Owners) -> None:
     """Add a snapshot of the share store."""
     writer.begin(Section.SHARES)
-    for name, share in itertools.chain(shares.iterate(schema.SHARE), shares.iterate(schema.STAGED_SHARE)):
+    for row_key, share in itertools.chain(shares.iterate(schema.SHARE), shares.iterate(schema.STAGED_SHARE)):
         if (
-            not writer.keep(name, share)
-            and (key := owners.of_share(schema.SHARE + name[1:SHARE_KEY_BYTES])) is not None
+            not writer.keep(row_key, share)
+            and (key := owners.of_share(schema.SHARE + row_key[1:SHARE_KEY_BYTES])) is not None
         ):
-            writer.add([(name, share)], key)
-    for name, handed_key in shares.iterate(schema.HANDED_KEY):
+            writer.add([(row_key, share)], key)
+    for row_key, handed_key in shares.iterate(schema.HANDED_KEY):
         if (
             handed_key
-            and not writer.keep(name, handed_key)
-            and (key := owners.of_envelope(name[1:])) is not None
+            and not writer.keep(row_key, handed_key)
+            and (key := owners.of_envelope(row_key[1:])) is not None
         ):
-            writer.add([(name, handed_key)], key)
+            writer.add([(row_key, handed_key)], key)
     _save_rows(writer, _rows_except(shares, (schema.SHARE, schema.STAGED_SHARE, schema.HANDED_KEY)))
 
 
@@ -117,7 +119,9 @@ def _save_rows(writer: PackWriter, rows: Iterable[tuple[bytes, bytes]]) -> None:
             writer.add([row])
 
 
-def _rows_except(store: KeyValueReader, kinds: tuple[bytes, ...]) -> Iterator[tuple[bytes, bytes]]:
+def _rows_except(
+    store: KeyValueReader, excluded_prefixes: tuple[bytes, ...]
+) -> Iterator[tuple[bytes, bytes]]:
     for first_byte in range(256):
-        if (kind := bytes((first_byte,))) not in kinds:
-            yield from store.iterate(kind)
+        if (key_prefix := bytes((first_byte,))) not in excluded_prefixes:
+            yield from store.iterate(key_prefix)

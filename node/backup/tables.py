@@ -149,8 +149,8 @@ def _save_rows(writer: PackWriter, snapshot: DatabaseTransaction, table: sa.Tabl
     for page in snapshot.pages(table):
         for row in page:
             values = list(row)
-            name = encode((table.name, [values[position] for position in key_positions]))
-            if writer.keep(writer.fingerprint(name), layout + encode(values)):
+            encoded_row_key = encode((table.name, [values[position] for position in key_positions]))
+            if writer.keep(writer.fingerprint(encoded_row_key), layout + encode(values)):
                 continue
             patient = row._mapping.get(PATIENT)
             if not isinstance(patient, bytes):
@@ -173,10 +173,10 @@ def _stored_tables(
             raise Refused("codec.newer_version", f"another program has upgraded the store {schema.name}")
     tables = {schema.name: schema.tables for schema in schemas}
     for name in sa.inspect(snapshot.connection).get_table_names():
-        owners = [store for store in stores if name.startswith(f"{store}_")]
-        if owners and name not in declared_tables:
+        matching_stores = [store for store in stores if name.startswith(f"{store}_")]
+        if matching_stores and name not in declared_tables:
             reflected_table = sa.Table(name, sa.MetaData(), autoload_with=snapshot.connection)
-            tables.setdefault(max(owners, key=len), []).append(reflected_table)
+            tables.setdefault(max(matching_stores, key=len), []).append(reflected_table)
     return [(row, tables.get(name, [])) for name, row in stores.items()]
 
 

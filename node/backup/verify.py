@@ -82,10 +82,10 @@ def list_backups(repository: Repository) -> list[dict[str, Any]]:
     """Return each backup's id, time and height. A backup whose manifest is damaged has no time or height."""
     repository.identity()
     rows = []
-    for number in repository.backups():
-        manifest = repository.read_intact(manifest_name(number), Manifest, {})
+    for backup_id in repository.backups():
+        manifest = repository.read_intact(manifest_name(backup_id), Manifest, {})
         time_ms, height = (manifest.time_ms, manifest.height) if manifest else (None, None)
-        rows.append({"backup": number, "time_ms": time_ms, "height": height})
+        rows.append({"backup": backup_id, "time_ms": time_ms, "height": height})
     return rows
 
 

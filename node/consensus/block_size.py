@@ -30,11 +30,11 @@ class BlockSizeTarget:
     def __init__(self) -> None:
         self._transaction_cost_s: float | None = None
 
-    def committed(self, transactions: int, seconds: float) -> None:
+    def committed(self, transaction_count: int, duration_s: float) -> None:
         """Record the time taken to execute and write a block."""
-        if transactions < SAMPLE_TRANSACTIONS_MIN:
+        if transaction_count < SAMPLE_TRANSACTIONS_MIN:
             return
-        measured_cost_s = seconds / transactions
+        measured_cost_s = duration_s / transaction_count
         previous_cost_s = (
             self._transaction_cost_s if self._transaction_cost_s is not None else measured_cost_s
         )

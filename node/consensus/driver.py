@@ -112,9 +112,9 @@ class Driver:
         self._synchroniser = synchroniser
         self._evidence = evidence
         self._timers: dict[TimerKind, asyncio.TimerHandle] = {}
-        self._seal_timer: asyncio.TimerHandle | None = None
-        self._sealed_s = 0.0
-        self._commit_took_s = 0.0
+        self._batch_timer: asyncio.TimerHandle | None = None
+        self._last_batch_s = 0.0
+        self._commit_duration_s = 0.0
         self._proposal_delay = ProposalDelay()
         self._build_timer: asyncio.TimerHandle | None = None
         self._batch_fetcher = BatchFetcher(mempool, outlet, self._batches_held)
@@ -131,12 +131,12 @@ class Driver:
 
     def work_arrived(self) -> None:
         """Schedule the batching of newly admitted transactions."""
-        if self._seal_timer is None:
+        if self._batch_timer is None:
             loop = asyncio.get_running_loop()
-            delay_s = max(self._seal_delay_s, min(SEAL_DELAY_S_MAX, SEAL_SHARE * self._commit_took_s))
+            delay_s = max(self._seal_delay_s, min(SEAL_DELAY_S_MAX, SEAL_SHARE * self._commit_duration_s))
             batched_count = self._mempool.transaction_count - self._mempool.pending_count
             earliest_s = loop.time() + (delay_s / 2 if batched_count >= BACKLOG_TRANSACTIONS else 0.0)
-            self._seal_timer = loop.call_at(max(earliest_s, self._sealed_s + delay_s), self._seal)
+            self._batch_timer = loop.call_at(max(earliest_s, self._last_batch_s + delay_s), self._seal)
 
     def batch_arrived(self) -> None:
         """Handle a batch that was added to the mempool, because a proposal may be waiting for it."""
@@ -202,7 +202,7 @@ class Driver:
         """Cancel all timers and pending work."""
         for kind in list(self._timers):
             self._cancel_timer(kind)
-        for timer in (self._seal_timer, self._build_timer):
+        for timer in (self._batch_timer, self._build_timer):
             if timer is not None:
                 timer.cancel()
         self._batch_fetcher.clear()
@@ -224,8 +224,8 @@ class Driver:
         decision: Decide | None = None
         for effect in effects:
             match effect:
-                case Persist(promise):
-                    await in_thread(self._vote_log.keep, promise, self._mempool.batch)
+                case Persist(votes):
+                    await in_thread(self._vote_log.keep, votes, self._mempool.batch)
                 case Broadcast(message):
                     self._count_view_change(message)
                     self._outlet.broadcast(Kind.CONSENSUS, encode_message(message), Lane.VOTES)
@@ -241,8 +241,8 @@ class Driver:
                     self._batch_fetcher.start(effect)
                 case Decide():
                     decision = effect
-                case CatchUp(height, hint):
-                    self._synchroniser.hint(hint, height)
+                case CatchUp(height, source_peer):
+                    self._synchroniser.hint(source_peer, height)
                 case SendDecided(peer, height):
                     self._lagging_peers.reply(peer, height)
                 case Report(fault):
@@ -258,9 +258,9 @@ class Driver:
         previous_contracts, loop = self._executor.contracts, asyncio.get_running_loop()
         began_s = loop.time()
         commits = await in_thread(self._executor.commit_all, decisions)
-        self._commit_took_s = loop.time() - began_s
+        self._commit_duration_s = loop.time() - began_s
         for decision, commit in zip(decisions, commits, strict=False):
-            header, pool = decision.block.header, self._mempool
+            header, mempool = decision.block.header, self._mempool
             postponed_ids = commit.outcome.postponed
             included_ids = [
                 transaction.id
@@ -268,10 +268,10 @@ class Driver:
                 for transaction in batch.transactions
                 if transaction.id not in postponed_ids
             ]
-            pool.committed(
+            mempool.committed(
                 decision.block.batches, included_ids, header.height, header.time_ms, self._executor.seen
             )
-            pool.readmit_postponed(decision.batches, postponed_ids, header.time_ms)
+            mempool.readmit_postponed(decision.batches, postponed_ids, header.time_ms)
             self._on_commit(commit)
         if self._executor.contracts is not previous_contracts:
             self._mempool.weigh_anew(self._executor.context.parent.time_ms)
@@ -318,14 +318,14 @@ class Driver:
         self._inbox.signal(("built", height, view), ProposalBuilt(height, view, batches))
 
     def _seal(self) -> None:
-        if self._seal_timer is not None:
-            self._seal_timer.cancel()
-            self._seal_timer = None
+        if self._batch_timer is not None:
+            self._batch_timer.cancel()
+            self._batch_timer = None
         for _ in range(SEALS_AT_ONCE_MAX):
             batch = self._mempool.seal(self._executor.context.height)
             if batch is None:
                 break
-            self._sealed_s = asyncio.get_running_loop().time()
+            self._last_batch_s = asyncio.get_running_loop().time()
             self._outlet.broadcast(Kind.BATCH, batch.raw, Lane.BULK)
         else:
             self.work_arrived()

@@ -26,7 +26,7 @@ TRIES_MAX: Final = 5
 TURN_S: Final = 0.5
 """The delay per position in the reporting order."""
 PAUSE_S: Final = 2.0
-FINAL: Final = (
+FINAL_CODES: Final = (
     OK,
     "evidence.invalid",
     "governance.evidence_known",
@@ -96,15 +96,17 @@ class EvidenceReporter:
             await self._submit(evidence)
 
     async def _submit(self, evidence: Evidence) -> None:
-        code = ""
+        result_code = ""
         async for _ in self._retry.schedule():
             if await asyncio.to_thread(self._is_on_ledger, evidence):
                 return
             report = operation("governance.report_evidence", ballot.ReportEvidence(evidence))
-            code = await self._submitter.submit(report)
-            if code in FINAL:
+            result_code = await self._submitter.submit(report)
+            if result_code in FINAL_CODES:
                 break
-        _log.info("evidence.reported", validator=evidence.validator.hex(), height=evidence.height, code=code)
+        _log.info(
+            "evidence.reported", validator=evidence.validator.hex(), height=evidence.height, code=result_code
+        )
 
     def _is_on_ledger(self, evidence: Evidence) -> bool:
         """Return whether the ledger already has this evidence, or has reached its limit of faults for this validator.
@@ -118,10 +120,10 @@ class EvidenceReporter:
         fault_key_parts = (evidence.validator, evidence.height.to_bytes(8, "big"), bytes((evidence.kind,)))
         return ballot.PROVED_FAULTS.get(state, *fault_key_parts) is not None
 
-    def _reporting_position(self, accused: bytes) -> int:
+    def _reporting_position(self, accused_key: bytes) -> int:
         """Return how many other validators report before this node does."""
         reporter_keys = sorted(
-            key for key in (*self._executor.context.validators.keys, self._key) if key != accused
+            key for key in (*self._executor.context.validators.keys, self._key) if key != accused_key
         )
-        first_index = sum(1 for key in reporter_keys if key < accused)
+        first_index = sum(1 for key in reporter_keys if key < accused_key)
         return (reporter_keys.index(self._key) - first_index) % len(reporter_keys)

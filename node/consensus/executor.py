@@ -56,13 +56,13 @@ class SeenWindow:
         self._ids: dict[bytes, None] = {}
         self._blocks: deque[tuple[int, tuple[bytes, ...]]] = deque()
 
-    def add(self, time_ms: int, ids: Sequence[bytes]) -> None:
+    def add(self, time_ms: int, transaction_ids: Sequence[bytes]) -> None:
         """Add a block's transaction ids, and drop those that have left the validity window."""
-        self._ids.update(dict.fromkeys(ids))
-        self._blocks.append((time_ms, tuple(ids)))
+        self._ids.update(dict.fromkeys(transaction_ids))
+        self._blocks.append((time_ms, tuple(transaction_ids)))
         while self._blocks and self._blocks[0][0] + VALIDITY_MAX_MS <= time_ms:
-            for identifier in self._blocks.popleft()[1]:
-                self._ids.pop(identifier, None)
+            for transaction_id in self._blocks.popleft()[1]:
+                self._ids.pop(transaction_id, None)
 
     @property
     def ids(self) -> KeysView[bytes]:
@@ -229,17 +229,17 @@ class Executor:
         tip = self.store.tip
         return codec.encode(messages.Tip(tip.height, tip.block_hash))
 
-    def encoded_blocks(self, first: int, count: int) -> bytes | None:
-        """Return an encoded `Blocks` message starting at height `first`, or None if there is nothing to send.
+    def encoded_blocks(self, first_height: int, count: int) -> bytes | None:
+        """Return an encoded `Blocks` message starting at `first_height`, or None if there is nothing to send.
 
         The message is empty if that height was pruned, so that the requester tries another peer immediately.
         """
-        if max(1, first) < self.store.lowest_whole:
+        if max(1, first_height) < self.store.lowest_whole:
             return codec.encode(Blocks([]))
         blocks: list[DecidedBlock] = []
         total_bytes = 0
-        last_height = min(self.store.tip.height, first + min(count, BLOCKS_PER_RESPONSE_MAX) - 1)
-        for height in range(max(self.store.lowest_whole, first), last_height + 1):
+        last_height = min(self.store.tip.height, first_height + min(count, BLOCKS_PER_RESPONSE_MAX) - 1)
+        for height in range(max(self.store.lowest_whole, first_height), last_height + 1):
             try:
                 certificate = self.store.certificate(height)
                 batches = self.store.batches(height)

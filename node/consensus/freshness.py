@@ -120,8 +120,8 @@ class Freshness:
         self._pending_by_nonce: dict[bytes, _PendingRequest] = {}
         self._next_check: asyncio.Task[CompletedFreshnessCheck | None] | None = None
         self._check_tasks: set[asyncio.Task[CompletedFreshnessCheck | None]] = set()
-        self._asked_s = float("-inf")
-        self._block_s = self._loop.time()
+        self._last_request_s = float("-inf")
+        self._last_block_s = self._loop.time()
         self._client_slots = asyncio.Semaphore(WITNESSED_MAX)
         self._requesters_by_nonce: dict[bytes, bytes] = {}
         """The nonces of forwarded requests, mapped to the peer that sent them."""
@@ -184,7 +184,7 @@ class Freshness:
 
     def committed(self) -> None:
         """Wake pending checks after a new block."""
-        self._block_s = self._loop.time()
+        self._last_block_s = self._loop.time()
         for pending_request in self._pending_by_nonce.values():
             pending_request.changed.set()
 
@@ -201,7 +201,7 @@ class Freshness:
     @property
     def idle_ms(self) -> int:
         """The time since the last block, or since startup."""
-        return int((self._loop.time() - self._block_s) * 1000)
+        return int((self._loop.time() - self._last_block_s) * 1000)
 
     def status(self) -> dict[str, Any]:
         """Return the `clock` section of `NodeApi.status`.
@@ -264,10 +264,10 @@ class Freshness:
             self._supports_requests(peer) for peer in self._validators() if peer in connected_peers
         )
         spacing_s = SPACING_S if all_support_requests else FIRST_RELEASE_SPACING_S
-        await asyncio.sleep(max(0.0, self._asked_s + spacing_s - self._loop.time()))
+        await asyncio.sleep(max(0.0, self._last_request_s + spacing_s - self._loop.time()))
         self._next_check = None
-        self._asked_s = self._loop.time()
-        pending_request = _PendingRequest(secrets.token_bytes(NONCE_BYTES), self._asked_s)
+        self._last_request_s = self._loop.time()
+        pending_request = _PendingRequest(secrets.token_bytes(NONCE_BYTES), self._last_request_s)
         self._pending_by_nonce[pending_request.nonce] = pending_request
         try:
             while (remaining_s := pending_request.asked_s + TIMEOUT_S - self._loop.time()) > 0:
@@ -311,8 +311,8 @@ class Freshness:
             if self._supports_requests(peer):
                 self._outlet.send(peer, Kind.NEWEST_REQUEST, request, Lane.VOTES)
             elif peer in unanswered_validators:
-                status = codec.encode(StatusRequest(pending_request.nonce))
-                self._outlet.send(peer, Kind.STATUS_REQUEST, status, Lane.VOTES)
+                status_request = codec.encode(StatusRequest(pending_request.nonce))
+                self._outlet.send(peer, Kind.STATUS_REQUEST, status_request, Lane.VOTES)
 
     def _validators(self) -> list[bytes]:
         """Return the keys of the other validators of this height and the next."""

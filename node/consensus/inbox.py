@@ -71,9 +71,9 @@ class Inbox:
         """Signal that a peer is working at this height."""
         self.signal(("peer", peer), PeerHeight(peer, height))
 
-    def vote_from(self, floor: int) -> None:
+    def vote_from(self, floor_height: int) -> None:
         """Signal that the replica may vote from this height on."""
-        self.signal(("floor",), VoteFloor(floor))
+        self.signal(("floor",), VoteFloor(floor_height))
 
     def signal(self, name: Signal, signal_input: Input) -> None:
         """Queue a local signal, replacing any pending signal with the same name."""

@@ -19,8 +19,8 @@ GRACE_PERIOD_S: Final = 10.0
 class ReplacedKeyGrace:
     """Tracks replaced keys during their grace period. Times are monotonic seconds."""
 
-    def __init__(self, members: Iterable[bytes]) -> None:
-        self._members = list(members)
+    def __init__(self, member_keys: Iterable[bytes]) -> None:
+        self._members = list(member_keys)
         self._deadlines_s: dict[bytes, float] = {}
 
     def admitted_peers(

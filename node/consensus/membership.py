@@ -58,9 +58,9 @@ def members(executor: Executor, configured_peers: Sequence[ConfiguredPeer]) -> d
     return addresses_by_key
 
 
-def reaches_quorum(executor: Executor, key: bytes, connected: frozenset[bytes]) -> bool:
+def reaches_quorum(executor: Executor, own_key: bytes, connected_keys: frozenset[bytes]) -> bool:
     """Return whether the node with this key and its connected validators together form a quorum."""
-    return connected_validator_count(executor, key, connected) >= executor.context.validators.quorum
+    return connected_validator_count(executor, own_key, connected_keys) >= executor.context.validators.quorum
 
 
 def validators_needed(validators: ValidatorSet, *, validates: bool) -> int:
@@ -71,26 +71,26 @@ def validators_needed(validators: ValidatorSet, *, validates: bool) -> int:
     return validators.quorum if validates else 1
 
 
-def connected_validator_count(executor: Executor, key: bytes, connected: frozenset[bytes]) -> int:
+def connected_validator_count(executor: Executor, own_key: bytes, connected_keys: frozenset[bytes]) -> int:
     """Return how many validators of the current height are connected, including this node."""
     return sum(
         1
         for validator_key in executor.context.validators.keys
-        if validator_key == key or validator_key in connected
+        if validator_key == own_key or validator_key in connected_keys
     )
 
 
 def describe_absent_validators(
-    executor: Executor, key: bytes, connected: frozenset[bytes], names: Mapping[bytes, str]
+    executor: Executor, own_key: bytes, connected_keys: frozenset[bytes], names_by_key: Mapping[bytes, str]
 ) -> str:
     """Return a phrase that lists the disconnected validators, by institution name if it is known."""
     absent_keys = [
         validator_key
         for validator_key in executor.context.validators.keys
-        if validator_key != key and validator_key not in connected
+        if validator_key != own_key and validator_key not in connected_keys
     ]
     labels = [
-        names.get(validator_key) or f"node {validator_key.hex()[:KEY_PREFIX_CHARS]}…"
+        names_by_key.get(validator_key) or f"node {validator_key.hex()[:KEY_PREFIX_CHARS]}…"
         for validator_key in absent_keys
     ]
     if len(labels) > LISTED_NAMES_MAX:
@@ -99,13 +99,13 @@ def describe_absent_validators(
 
 
 def quorum_wait_message(
-    absent_names: str, reachable: int, validators: ValidatorSet, *, validates: bool = True
+    absent_names: str, reachable_count: int, validators: ValidatorSet, *, validates: bool = True
 ) -> str:
     """Return a message that says which validators the node is waiting for."""
     validator_count = len(validators.validators)
     return SENTENCES["node.waiting"].format(
         whom=absent_names,
-        reachable=reachable,
+        reachable=reachable_count,
         validators=validator_count,
         needed=validators_needed(validators, validates=validates),
     )

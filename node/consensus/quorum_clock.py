@@ -61,10 +61,10 @@ class QuorumClock:
         """The host clock's offset from the monotonic clock. It changes if the host clock jumps."""
         return self._host_ms() - self._monotonic_ms()
 
-    def record(self, validator: bytes, time_ms: int, requested_s: float) -> None:
+    def record(self, validator_key: bytes, time_ms: int, requested_s: float) -> None:
         """Record a validator's clock, assuming that it was read halfway through the round trip."""
         read_ms = int((requested_s + self._monotonic_s()) * 500)
-        self._readings[validator] = _Reading(time_ms - read_ms, self._test_ahead_ms())
+        self._readings[validator_key] = _Reading(time_ms - read_ms, self._test_ahead_ms())
 
     def recompute(
         self, validators: ValidatorSet, known_keys: Collection[bytes], *, counts_itself: bool

@@ -35,8 +35,8 @@ class QuorumWatch:
         *,
         validates: bool = True,
     ) -> None:
-        self._reachable = reachable
-        self._absent = absent
+        self._count_reachable = reachable
+        self._describe_absent = absent
         self._validators = validators
         self._clock = clock
         self._validates = validates
@@ -45,7 +45,7 @@ class QuorumWatch:
 
     def check(self) -> None:
         """Check the quorum and log any change. Call this about once a second."""
-        reachable_count, validators = self._reachable(), self._validators()
+        reachable_count, validators = self._count_reachable(), self._validators()
         needed_count = validators_needed(validators, validates=self._validates)
         log_fields = {
             "reachable": reachable_count,
@@ -61,4 +61,4 @@ class QuorumWatch:
             self._waiting_since_s = self._clock()
         if reachable_count != self._logged_count and self._clock() - self._waiting_since_s >= WARNING_DELAY_S:
             self._logged_count = reachable_count
-            _log.warning("node.waiting", whom=self._absent(), **log_fields)
+            _log.warning("node.waiting", whom=self._describe_absent(), **log_fields)

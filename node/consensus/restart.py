@@ -114,10 +114,10 @@ class Restart:
 
     def status(self) -> dict[str, Any]:
         """Return whether this validator votes and the condition of its vote log at startup, for `NodeApi.status`."""
-        verdict = self.verdict
+        check_result = self.verdict
         return {
-            "memory": None if verdict is None else verdict.memory.value,
-            "from_height": None if verdict is None else verdict.floor,
+            "memory": None if check_result is None else check_result.memory.value,
+            "from_height": None if check_result is None else check_result.floor,
             "silent": self.silent,
         }
 
@@ -132,7 +132,7 @@ class Restart:
             return ""
         if self.verdict is None:
             quorum = context.validators.quorum
-            intact_count = sum(answer.has_vote_log for answer in self._answers.values())
+            intact_count = sum(peer_status.has_vote_log for peer_status in self._answers.values())
             return (
                 f"just started: {intact_count} of {quorum} validators with an intact vote log, including this "
                 "one, have answered"
@@ -153,7 +153,7 @@ class Restart:
         """Whether `remembers` is true, and no peer has reported a vote that is missing from this validator's vote
         log.
         """
-        reported_votes = [vote for answer in self._answers.values() for vote in answer.votes]
+        reported_votes = [vote for peer_status in self._answers.values() for vote in peer_status.votes]
         return self.remembers and (
             self.verdict is not None or all(covers(self._vote_log, vote) for vote in reported_votes)
         )
@@ -165,7 +165,7 @@ class Restart:
         await asyncio.Event().wait()
 
     async def _run_check(self) -> None:
-        while (verdict := await self._compute_verdict()) is None or self._should_wait_longer():
+        while (check_result := await self._compute_verdict()) is None or self._should_wait_longer():
             self._response_received.clear()
             self._request_statuses()
             try:
@@ -173,16 +173,18 @@ class Restart:
                     await self._response_received.wait()
             except TimeoutError:
                 pass
-        self.verdict = verdict
-        _log.info("restart.memory", memory=verdict.memory.value, floor=verdict.floor, top=verdict.top)
+        self.verdict = check_result
+        _log.info(
+            "restart.memory", memory=check_result.memory.value, floor=check_result.floor, top=check_result.top
+        )
         if self._vote_log is None:
             # Write an empty vote log entry now. Otherwise a validator that never got to vote would look as if it
             # had lost its disk at the next start, and would abstain.
-            empty_vote_log = no_promise(verdict.floor, self._executor.context.generation)
+            empty_vote_log = no_promise(check_result.floor, self._executor.context.generation)
             await asyncio.to_thread(self._persister.keep, empty_vote_log, no_known_batch)
-        self._inbox.vote_from(verdict.floor)
-        if self._submitter is not None and verdict.memory in (VoteLogState.STALE, VoteLogState.LOST):
-            await self._report_lost_vote_log(verdict, self._submitter)
+        self._inbox.vote_from(check_result.floor)
+        if self._submitter is not None and check_result.memory in (VoteLogState.STALE, VoteLogState.LOST):
+            await self._report_lost_vote_log(check_result, self._submitter)
 
     # Sending status requests
 
@@ -199,11 +201,13 @@ class Restart:
         validator_keys = dict.fromkeys(
             key for validators in self._executor.coming_validators() for key in validators.keys
         )
-        connected = self._sender.connected()
+        connected_keys = self._sender.connected()
         pending_peers = []
         for peer in validator_keys:
-            answer = self._answers.get(peer)
-            if peer in connected and (answer is None or (include_uncounted and not answer.has_vote_log)):
+            peer_status = self._answers.get(peer)
+            if peer in connected_keys and (
+                peer_status is None or (include_uncounted and not peer_status.has_vote_log)
+            ):
                 pending_peers.append(peer)
         return pending_peers
 
@@ -228,27 +232,29 @@ class Restart:
         context = self._executor.context
         if not context.admits(status.header.height, certified_in(status.certificate)):
             return  # A recovery discarded the peer's tip.
-        answer = await asyncio.to_thread(
+        verified_status = await asyncio.to_thread(
             verify_status, status, self._key, context.chain_id, self._trusted_validator_sets()
         )
         self._synchroniser.hint(peer, status.header.height)
-        if answer is not None:
-            answer = VerifiedStatus(answer.tip, self._current_votes(answer.votes), answer.has_vote_log)
-            self._answers[peer] = answer.merged_with(self._answers.get(peer))
+        if verified_status is not None:
+            verified_status = VerifiedStatus(
+                verified_status.tip, self._current_votes(verified_status.votes), verified_status.has_vote_log
+            )
+            self._answers[peer] = verified_status.merged_with(self._answers.get(peer))
             self._response_received.set()
 
     async def _compute_verdict(self) -> Verdict | None:
         status = await asyncio.to_thread(self._build_status, self._nonce, self._key, [])
         # The requester always counts itself, because the safety argument treats it as one of the faulty nodes.
         self._answers[self._key] = VerifiedStatus(status.header.height, self._current_votes(status.said))
-        verdict = judge(self._vote_log, self._answers, self._executor.coming_validators())
-        if any(answer.votes for answer in self._answers.values()):
-            return verdict
+        check_result = judge(self._vote_log, self._answers, self._executor.coming_validators())
+        if any(peer_status.votes for peer_status in self._answers.values()):
+            return check_result
         # A quorum that knew no block and no vote from this validator is conclusive. Blocks decided during the grace
         # period say nothing about its vote log.
-        if verdict is not None and verdict.memory is VoteLogState.FOUNDING:
-            self._founding_verdict = verdict
-        return self._founding_verdict or verdict
+        if check_result is not None and check_result.memory is VoteLogState.FOUNDING:
+            self._founding_verdict = check_result
+        return self._founding_verdict or check_result
 
     def _current_votes(self, votes: Iterable[Said]) -> tuple[Said, ...]:
         """Drop the votes of generations that a recovery has ended."""
@@ -265,12 +271,12 @@ class Restart:
             store.validators(store.header(store.tip.height).validators_hash),
         )
 
-    async def _report_lost_vote_log(self, verdict: Verdict, submitter: InstitutionSubmitter) -> None:
+    async def _report_lost_vote_log(self, check_result: Verdict, submitter: InstitutionSubmitter) -> None:
         returned_operation = operation("governance.returned", ballot.Returned(self._key))
-        while (context := self._executor.context).height < verdict.floor:
-            if context.height > verdict.top and self._key in context.validators:
+        while (context := self._executor.context).height < check_result.floor:
+            if context.height > check_result.top and self._key in context.validators:
                 code = await submitter.submit(returned_operation)
-                _log.info("restart.returned", code=code, floor=verdict.floor)
+                _log.info("restart.returned", code=code, floor=check_result.floor)
             await asyncio.sleep(RETURN_PAUSE_S)
 
     # Answering status requests

@@ -62,7 +62,7 @@ class RuleWatch:
         self._check_count = self._next_warning_check = 0
         self._reported_upgrades: set[tuple[Rules, int]] = set()
         """The upgrades already reported, with their times, so that a re-proposed upgrade is reported again."""
-        self._is_silent = False
+        self._has_stopped_voting = False
         self._active_rules: tuple[Rules, ...] = ()
         self.missing: list[Switch | Switched] = []
         """The approved versions that this program lacks, as of the last check, in order of activation."""
@@ -126,9 +126,9 @@ class RuleWatch:
             )
 
     def _abstain(self, upgrade: Switch | Switched) -> None:
-        if not self._is_silent:
+        if not self._has_stopped_voting:
             _log.error("rules.stops_voting", name=upgrade.name, version=upgrade.version)
-        self._is_silent = True
+        self._has_stopped_voting = True
         self._stop_voting()  # Repeat on every check, because the restart check may re-enable voting.
 
     async def _report_support(self, upgrade: Switch) -> None:

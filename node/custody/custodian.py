@@ -97,7 +97,9 @@ class ShareStore(Protocol):
 
 
 class Received(Protocol):
-    """What a custodian has received from other custodians (`node.custody.resharing`). `ShareVault` implements it."""
+    """The store of key shares and header keys that a custodian has received from other custodians
+    (`node.custody.resharing`). `ShareVault` implements this protocol.
+    """
 
     def candidates(self, compartment: bytes, epoch: int) -> list[bytes]: ...
 
@@ -158,14 +160,14 @@ class ShareCache:
         return self._shares.get((compartment, epoch))
 
     def remember(
-        self, compartment: bytes, epoch: int, parcel: ShareParcel, deposit: tuple[bytes, bytes] = (b"", b"")
+        self, compartment: bytes, epoch: int, share: ShareParcel, deposit: tuple[bytes, bytes] = (b"", b"")
     ) -> None:
         """Cache a share, evicting the oldest if the cache is full. `deposit` is what `deposited` compares."""
         with self._lock:
             if len(self._shares) >= SHARES_CACHED_MAX:
                 oldest_epoch_id = next(iter(self._shares))
                 del self._shares[oldest_epoch_id], self._deposits[oldest_epoch_id]
-            self._shares[compartment, epoch], self._deposits[compartment, epoch] = parcel, deposit
+            self._shares[compartment, epoch], self._deposits[compartment, epoch] = share, deposit
 
     def forget(self, compartment: bytes, epoch: int) -> None:
         """Remove an erased share from the cache."""
@@ -216,7 +218,7 @@ class Custodian:
         self._share_cache = ShareCache() if share_cache is None else share_cache
         self._require_current = require_current or self._require_recent
 
-    def deposit(self, *parcels: bytes) -> None:
+    def deposit(self, *encrypted_shares: bytes) -> None:
         """Store key shares, if the chain assigns them to this institution and they match the committed polynomials.
 
         They are durable on return. A share of a sharing that has since been replaced is accepted and discarded. A
@@ -224,24 +226,29 @@ class Custodian:
         `sharing.verify_key_share`.
         """
         new_shares = [
-            (parcel, *verified_share)
-            for parcel in parcels
-            if (verified_share := self._verify_deposit(parcel)) is not None
+            (encrypted_share, *verified_share)
+            for encrypted_share in encrypted_shares
+            if (verified_share := self._verify_deposit(encrypted_share)) is not None
         ]
         if new_shares:
             self._shares.put_shares(
-                {(share.key.compartment, share.key.epoch): parcel for parcel, share, _ in new_shares}
+                {
+                    (share.key.compartment, share.key.epoch): encrypted_share
+                    for encrypted_share, share, _ in new_shares
+                }
             )
-        for parcel, share, public_key in new_shares:
-            self._share_cache.remember(share.key.compartment, share.key.epoch, share, (parcel, public_key))
+        for encrypted_share, share, public_key in new_shares:
+            self._share_cache.remember(
+                share.key.compartment, share.key.epoch, share, (encrypted_share, public_key)
+            )
 
-    def _verify_deposit(self, parcel: bytes) -> tuple[ShareParcel, bytes] | None:
+    def _verify_deposit(self, encrypted_share: bytes) -> tuple[ShareParcel, bytes] | None:
         """Verify a deposit. If its share must be stored, return it and the public key that it was encrypted to."""
-        if len(parcel) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
+        if len(encrypted_share) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
             raise Refused(
                 "codec.oversized", f"an encrypted key share may have at most {PARCEL_BYTES_MAX} bytes"
             )
-        plaintext, key_pair = boxes.open_sealed_with_pair(self._wallet.encryption, parcel)
+        plaintext, key_pair = boxes.open_sealed_with_pair(self._wallet.encryption, encrypted_share)
         deposited_share = wallet_shares.decode_deposit(plaintext)
         if isinstance(deposited_share, wallet_shares.WalletShare):
             self._stage(deposited_share)
@@ -289,10 +296,12 @@ class Custodian:
         self._received_store.stage([StagedShare(*epoch_id, WALLET, expires_ms, ciphertext)])
         self._suspect_share(*epoch_id)
 
-    def _matches_share(self, ciphertext: bytes | None, parcel: ShareParcel) -> bool:
-        """Return whether a stored share is undamaged and equal to `parcel`."""
+    def _matches_share(self, ciphertext: bytes | None, expected_share: ShareParcel) -> bool:
+        """Return whether a stored key share is undamaged and equal to `expected_share`."""
         try:
-            return boxes.open_sealed(self._wallet.encryption, ciphertext or b"") == codec.encode(parcel)
+            return boxes.open_sealed(self._wallet.encryption, ciphertext or b"") == codec.encode(
+                expected_share
+            )
         except Refused:
             return False
 
@@ -334,7 +343,7 @@ class Custodian:
         return self._journal_and_encrypt(page, transaction, operation, decision, now_ms)
 
     def release_file(
-        self, transaction: bytes, operation: int, signature: bytes, identifier: bytes
+        self, transaction: bytes, operation: int, signature: bytes, record_id: bytes
     ) -> ReleasedFile:
         """Release one record whose envelope is streamed in chunks. Raises the same errors as `release`.
 
@@ -342,41 +351,44 @@ class Custodian:
         the chunks against the anchor.
         """
         decision, state, now_ms = self._validate_request(transaction, operation, signature)
-        record, is_erased = records.known_record(state, identifier)
-        problem = Refused(
-            "access.not_allowed", f"the access decision does not cover record {identifier.hex()}"
+        record, is_erased = records.known_record(state, record_id)
+        last_refusal = Refused(
+            "access.not_allowed", f"the access decision does not cover record {record_id.hex()}"
         )
-        for index, verdict in enumerate(decision.verdicts):
-            if record is None or not access.opens(verdict, record, identifier):
+        for verdict_index, verdict in enumerate(decision.verdicts):
+            if record is None or not access.opens(verdict, record, record_id):
                 continue
             denial_code = access.still_stands(state, decision, verdict, now_ms)
             if denial_code is not None:
-                problem = Refused(denial_code)
+                last_refusal = Refused(denial_code)
                 continue
             if is_erased:
-                raise Refused("erasure.erased", f"record {identifier.hex()}")
+                raise Refused("erasure.erased", f"record {record_id.hex()}")
             page = Page()
             if not self._is_custodian_of(record, page.custody_by_epoch):
-                raise Refused("custodian.not_ours", f"record {identifier.hex()}")
+                raise Refused("custodian.not_ours", f"record {record_id.hex()}")
             head, size = self._read_head(record)
-            context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
+            context = Context(self._chain_id, record_id, record.compartment, record.epoch, record.author)
             conditions = self._conditions(state, decision, verdict, now_ms)
             if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
                 continue
-            partial = make_partial(self._load_share(record.compartment, record.epoch), head, context)
+            partial_decryption = make_partial(
+                self._load_share(record.compartment, record.epoch), head, context
+            )
             indexed_ids = enumerate(islice(self._record_ids(verdict), RELEASED_RECORDS_MAX))
             position = next(
-                (position for position, record_id in indexed_ids if record_id == identifier), None
+                (position for position, indexed_record_id in indexed_ids if indexed_record_id == record_id),
+                None,
             )
             if position is None:
                 continue
-            page.add(index, position, record.epoch, RecordPartial(identifier, partial), b"")
+            page.add(verdict_index, position, record.epoch, RecordPartial(record_id, partial_decryption), b"")
             released_page = self._journal_and_encrypt(page, transaction, operation, decision, now_ms)
             return ReleasedFile(released_page.sealed_partials, record.envelope, size)
-        raise problem
+        raise last_refusal
 
     def _validate_request(
-        self, transaction: bytes, operation: int, signature: bytes
+        self, transaction_id: bytes, operation_index: int, signature: bytes
     ) -> tuple[Decision, StateReader, int]:
         """Validate a release request, and return its decision, the state to check it against, and the time."""
         tip = self._ledger.tip()
@@ -384,8 +396,10 @@ class Custodian:
         now_ms = self._clock_ms() if agreed_ms is None else agreed_ms
         if agreed_ms is None:  # Otherwise a quorum has already confirmed the ledger view and the time.
             self._require_current(tip.height)
-        decision = self._decision(transaction, operation)
-        if not verify(decision.key, release_digest(self._chain_id, transaction, operation), signature):
+        decision = self._decision(transaction_id, operation_index)
+        if not verify(
+            decision.key, release_digest(self._chain_id, transaction_id, operation_index), signature
+        ):
             raise Refused("custodian.bad_signature")
         if not any(verdict.allow for verdict in decision.verdicts):
             raise Refused(
@@ -399,11 +413,11 @@ class Custodian:
         return decision, state, now_ms
 
     def _journal_and_encrypt(
-        self, page: Page, transaction: bytes, operation: int, decision: Decision, now_ms: int
+        self, page: Page, transaction_id: bytes, operation_index: int, decision: Decision, now_ms: int
     ) -> Released:
         """Journal a page, and return it encrypted for the requester."""
-        self._journal.note(list(page.notes(transaction, operation, decision, now_ms)))
-        release = Release(RELEASE_VERSION, transaction, tuple(page.partials))
+        self._journal.note(list(page.notes(transaction_id, operation_index, decision, now_ms)))
+        release = Release(RELEASE_VERSION, transaction_id, tuple(page.partials))
         encrypted_release = seal_release(release, decision.ephemeral)
         return Released(encrypted_release, tuple(page.envelopes), tuple(page.withheld), page.next)
 
@@ -428,69 +442,75 @@ class Custodian:
             # A clock that is this far behind the chain cannot distinguish an old tip from a fresh one.
             raise Refused("custodian.stale", f"the newest block is {(now_ms - tip.time_ms) // 1000} s old")
 
-    def _decision(self, transaction: bytes, operation: int) -> Decision:
-        raw = self._ledger.certified(access.decision_key(transaction, operation))
+    def _decision(self, transaction_id: bytes, operation_index: int) -> Decision:
+        raw = self._ledger.certified(access.decision_key(transaction_id, operation_index))
         if raw is None:
-            raise Refused("custodian.no_decision", f"{transaction.hex()} operation {operation}")
+            raise Refused("custodian.no_decision", f"{transaction_id.hex()} operation {operation_index}")
         return access.DECISIONS.decode(raw)
 
     def _fill_page(self, page: Page, decision: Decision, state: StateReader, now_ms: int, start: int) -> None:
         first_verdict, offset = decode_position(start)
-        for index, verdict in enumerate(decision.verdicts[first_verdict:], first_verdict):
+        for verdict_index, verdict in enumerate(decision.verdicts[first_verdict:], first_verdict):
             start_position, offset = offset, 0
             if not verdict.allow:
                 continue
             denial_code = access.still_stands(state, decision, verdict, now_ms)
             if denial_code is not None:
-                page.withhold(index, None, Refused(denial_code))
+                page.withhold(verdict_index, None, Refused(denial_code))
                 continue
             try:
-                if not self._add_verdict(page, index, start_position, decision, state, now_ms):
+                if not self._add_verdict(page, verdict_index, start_position, decision, state, now_ms):
                     break
             except Refused as refusal:
-                page.withhold(index, None, refusal)
+                page.withhold(verdict_index, None, refusal)
 
     def _add_verdict(
-        self, page: Page, index: int, start_position: int, decision: Decision, state: StateReader, now_ms: int
+        self,
+        page: Page,
+        verdict_index: int,
+        start_position: int,
+        decision: Decision,
+        state: StateReader,
+        now_ms: int,
     ) -> bool:
         """Add a verdict's records to the page from position `start_position`. Return False if the page is full.
 
         Raises Refused if the whole verdict cannot be served here.
         """
-        verdict = decision.verdicts[index]
+        verdict = decision.verdicts[verdict_index]
         record_ids = islice(self._record_ids(verdict), start_position, RELEASED_RECORDS_MAX)
         try:
             conditions = self._conditions(state, decision, verdict, now_ms)
         except Refused:
             # Only the patient's custodians get the conditions, so their absence elsewhere is not an error.
-            stored_records = (records.RECORDS.get(state, identifier) for identifier in record_ids)
+            stored_records = (records.RECORDS.get(state, record_id) for record_id in record_ids)
             if any(
                 record is not None and self._is_custodian_of(record, page.custody_by_epoch)
                 for record in stored_records
             ):
                 raise
             return True
-        for position, identifier in enumerate(record_ids, start_position):
-            fits = not page.is_full()
-            if fits:
+        for position, record_id in enumerate(record_ids, start_position):
+            has_room = not page.is_full()
+            if has_room:
                 page.examined_count += 1
                 try:
-                    fits = self._add_record(
-                        page, index, position, identifier, decision, state, now_ms, conditions
+                    has_room = self._add_record(
+                        page, verdict_index, position, record_id, decision, state, now_ms, conditions
                     )
                 except Refused as refusal:
-                    page.withhold(index, identifier, refusal)
-            if not fits:
-                page.next = encode_position(index, position)
+                    page.withhold(verdict_index, record_id, refusal)
+            if not has_room:
+                page.next = encode_position(verdict_index, position)
                 return False
         return True
 
     def _add_record(
         self,
         page: Page,
-        index: int,
+        verdict_index: int,
         position: int,
-        identifier: bytes,
+        record_id: bytes,
         decision: Decision,
         state: StateReader,
         now_ms: int,
@@ -500,19 +520,19 @@ class Custodian:
 
         Raises Refused if the record cannot be released.
         """
-        if _is_held_elsewhere(state, identifier, page.custody_by_epoch):
+        if _is_held_elsewhere(state, record_id, page.custody_by_epoch):
             return True
-        verdict = decision.verdicts[index]
-        record, is_erased = records.known_record(state, identifier)
-        if record is None or not access.opens(verdict, record, identifier):
+        verdict = decision.verdicts[verdict_index]
+        record, is_erased = records.known_record(state, record_id)
+        if record is None or not access.opens(verdict, record, record_id):
             return True
         if not self._is_custodian_of(record, page.custody_by_epoch):
             return True
         if is_erased and verdict.records is None:
             return True  # A compartment-wide verdict silently omits erased records.
         if is_erased:
-            raise Refused("erasure.erased", f"record {identifier.hex()}")
-        context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
+            raise Refused("erasure.erased", f"record {record_id.hex()}")
+        context = Context(self._chain_id, record_id, record.compartment, record.epoch, record.author)
         try:
             envelope = self._read_envelope(record.envelope, page.envelope_bytes_max)
         except Refused as refusal:
@@ -523,7 +543,7 @@ class Custodian:
                     return True
             raise
         if envelope is None or envelope_digest(envelope) != record.envelope:
-            raise Refused("vault.unknown", f"the envelope of record {identifier.hex()} is missing")
+            raise Refused("vault.unknown", f"the envelope of record {record_id.hex()} is missing")
         if not page.has_room(len(envelope)):
             return False
         head = parse_anchored(envelope, context, record.anchor).head
@@ -532,8 +552,10 @@ class Custodian:
         epoch_id = record.compartment, record.epoch
         if epoch_id not in page.shares:
             page.shares[epoch_id] = self._load_share(*epoch_id)
-        partial = make_partial(page.shares[epoch_id], head, context, with_proof=page.proofs)
-        page.add(index, position, record.epoch, RecordPartial(identifier, partial), envelope)
+        partial_decryption = make_partial(page.shares[epoch_id], head, context, with_proof=page.proofs)
+        page.add(
+            verdict_index, position, record.epoch, RecordPartial(record_id, partial_decryption), envelope
+        )
         return True
 
     def _read_envelope(self, digest: bytes, bytes_max: int) -> bytes | None:
@@ -571,8 +593,8 @@ class Custodian:
         header = open_header_as_custodian(
             head, context, self._wallet.encryption, self._handed_key(record.envelope)
         )
-        facts = facts_of(context.author, header.fields)
-        return access.permits_record(state, decision, verdict, now_ms, facts, conditions)
+        record_facts = facts_of(context.author, header.fields)
+        return access.permits_record(state, decision, verdict, now_ms, record_facts, conditions)
 
     def _conditions(
         self, state: StateReader, decision: Decision, verdict: Verdict, now_ms: int
@@ -585,12 +607,12 @@ class Custodian:
         if not consents_by_digest:
             return None
         conditions_by_digest: dict[bytes, Conditions] = {}
-        for digest, consents in consents_by_digest.items():
+        for digest, consent_ids in consents_by_digest.items():
             raw = self._envelopes.get(digest)
             if raw is None:
                 raise Refused("custodian.no_conditions", digest.hex())
             conditions_by_digest[digest] = open_conditions(
-                raw, digest, self._chain_id, consents, self._wallet.encryption, self._handed_key(digest)
+                raw, digest, self._chain_id, consent_ids, self._wallet.encryption, self._handed_key(digest)
             )
         return conditions_by_digest
 
@@ -617,19 +639,21 @@ class Custodian:
 
     def _load_share(self, compartment: bytes, epoch: int) -> ShareParcel:
         """Return the share of the certified sharing, which may still be staged right after a re-sharing."""
-        key, index = self._assignment(compartment, epoch)
+        key, custodian_index = self._assignment(compartment, epoch)
         cached_share = self._share_cache.get(compartment, epoch)
         if cached_share is not None and cached_share.key == key:
             return cached_share
         stored_share = self._shares.share(compartment, epoch)  # This also checks that the share may be used.
-        parcels = (
+        encrypted_shares = (
             [stored_share]
             if self._received_store is None
             else self._received_store.candidates(compartment, epoch)
         )
-        for parcel in filter(None, parcels):
+        for encrypted_share in filter(None, encrypted_shares):
             try:
-                decrypted_share = sharing.decrypt_key_share(parcel, self._wallet.encryption, key, index)
+                decrypted_share = sharing.decrypt_key_share(
+                    encrypted_share, self._wallet.encryption, key, custodian_index
+                )
             except Refused as refusal:
                 if refusal.code in ("sealing.bad_share", "sealing.wrong_key"):
                     continue  # It belongs to another generation, or it is damaged.
@@ -672,7 +696,7 @@ class Custodian:
 
 
 def _is_held_elsewhere(
-    state: StateReader, identifier: bytes, custody_by_epoch: dict[tuple[bytes, int], bool]
+    state: StateReader, record_id: bytes, custody_by_epoch: dict[tuple[bytes, int], bool]
 ) -> bool:
     """Return whether a record is in a compartment already known to be held elsewhere.
 
@@ -681,5 +705,5 @@ def _is_held_elsewhere(
     """
     if all(custody_by_epoch.values()):
         return False
-    record = records.RECORDS.get(state, identifier)
+    record = records.RECORDS.get(state, record_id)
     return record is not None and custody_by_epoch.get((record.compartment, record.epoch)) is False

@@ -82,21 +82,22 @@ class DependencyScans:
 
     async def _count_unfetched(self) -> int:
         """Return how many of this node's envelopes are not durable yet, and are missing on one of their custodians."""
-        count, cursor = 0, b""
+        unfetched_count, cursor = 0, b""
         while page := await asyncio.to_thread(self._index.anchored, cursor, RECORDS_PER_CALL_MAX):
             cursor = page[-1][0]
             custodian_counts = await in_vault_thread(self._custodian_counts, page)
             durabilities = await self._durability.of(list(custodian_counts)) if custodian_counts else []
-            under_replicated = {
+            under_replicated_ids = {
                 durability.record
                 for durability in durabilities
                 if durability.status == ANCHORED and durability.holders < custodian_counts[durability.record]
             }
             # The custodians can never fetch an envelope that is damaged here.
-            count += await in_vault_thread(
-                self._count_intact, [digest for digest, record in page if record in under_replicated]
+            unfetched_count += await in_vault_thread(
+                self._count_intact,
+                [digest for digest, record_id in page if record_id in under_replicated_ids],
             )
-        return count
+        return unfetched_count
 
     def _count_intact(self, digests: list[bytes]) -> int:
         return sum(is_intact(self._vault, digest) for digest in digests)
@@ -104,9 +105,11 @@ class DependencyScans:
     def _custodian_counts(self, page: list[tuple[bytes, bytes]]) -> dict[bytes, int]:
         """Return the number of custodians of each record in the page whose envelope this node holds."""
         lookup = HolderLookup(self._chain.state)
-        held_records = ((record, lookup.of(record)) for digest, record in page if self._vault.has(digest))
+        held_records = (
+            (record_id, lookup.of(record_id)) for digest, record_id in page if self._vault.has(digest)
+        )
         return {
-            record: len(holders.placement.custodians)
-            for record, holders in held_records
+            record_id: len(holders.placement.custodians)
+            for record_id, holders in held_records
             if holders is not None
         }

@@ -80,9 +80,9 @@ class Durability:
 
         await periodically(REFRESH_S, refresh, wait_first=True)
 
-    async def of(self, identifiers: Sequence[bytes]) -> list[RecordDurability]:
+    async def of(self, record_ids: Sequence[bytes]) -> list[RecordDurability]:
         """Ask the custodians of at most HOLDINGS_RECORDS_MAX records what they hold."""
-        network, holders_by_record, erased_ids = await self._calls.run(self._read_records, identifiers)
+        network, holders_by_record, erased_ids = await self._calls.run(self._read_records, record_ids)
         institutions = {
             institution for holders in holders_by_record.values() for institution in holders.institutions
         } & network.active
@@ -94,14 +94,14 @@ class Durability:
         )
         holdings_by_institution = dict(zip(institutions, replies, strict=True))
 
-        def durability(identifier: bytes) -> RecordDurability:
-            if identifier not in holders_by_record:
+        def durability(record_id: bytes) -> RecordDurability:
+            if record_id not in holders_by_record:
                 return RecordDurability(
-                    Hex16(identifier), ERASED if identifier in erased_ids else UNKNOWN, 0, 0
+                    Hex16(record_id), ERASED if record_id in erased_ids else UNKNOWN, 0, 0
                 )
-            holders = holders_by_record[identifier]
+            holders = holders_by_record[record_id]
             holdings = {
-                institution: holdings_by_institution[institution].get(identifier)
+                institution: holdings_by_institution[institution].get(record_id)
                 for institution in holders.institutions
                 if institution in holdings_by_institution
             }
@@ -115,36 +115,36 @@ class Durability:
                 holding is not None and holding.size is None for holding in holdings.values()
             )
             return RecordDurability(
-                Hex16(identifier),
+                Hex16(record_id),
                 DURABLE if holder_count >= needed_count else ANCHORED,
                 holder_count,
                 needed_count,
                 is_lost,
             )
 
-        return [durability(identifier) for identifier in identifiers]
+        return [durability(record_id) for record_id in record_ids]
 
     def status(self) -> dict[str, Any]:
         """Describe the replication of the records that belong on this node. This needs no disk access."""
-        network, verification, under_replicated = (
+        network, verification, under_replicated_count = (
             self._network,
             self._replicator.verification,
             self._count_under_replicated(),
         )
-        missing_count, total = self._replicator.missing, verification.placements.total()
+        missing_count, record_count = self._replicator.missing, verification.placements.total()
         return {
             "factor": network.factor,
             "members": len(network.members),
             "replicated": network.is_replicated,
-            "records": total,
-            "under_replicated": max(missing_count, min(total, under_replicated + missing_count)),
+            "records": record_count,
+            "under_replicated": max(missing_count, min(record_count, under_replicated_count + missing_count)),
             "missing": missing_count,
-            "overdue": bool(under_replicated or missing_count)
+            "overdue": bool(under_replicated_count or missing_count)
             and monotonic_s() - self._fully_replicated_s >= OVERDUE_S,
             "fetched": self._replicator.repair.fetched,
             "verified_ms": verification.finished_ms,
             "verification_s": verification.duration_s,
-            "note": "; ".join(_notes(network, under_replicated, missing_count)),
+            "note": "; ".join(_notes(network, under_replicated_count, missing_count)),
         }
 
     def _count_under_replicated(self) -> int:
@@ -156,12 +156,16 @@ class Durability:
         network = self._network
         if network.factor < replication.FACTOR_MIN:
             return 0
-        reachable = network.active & {self._institution, *self._replicator.transfer.connected().values()}
+        reachable_institutions = network.active & {
+            self._institution,
+            *self._replicator.transfer.connected().values(),
+        }
         return sum(
             count
             for (custodians, threshold), count in self._replicator.verification.placements.items()
             if network.is_replicated or threshold >= replication.THRESHOLD_MIN
-            if len(reachable.intersection(custodians)) < replication.holders_needed(threshold, network.factor)
+            if len(reachable_institutions.intersection(custodians))
+            < replication.holders_needed(threshold, network.factor)
         )
 
     def _read_network(self) -> _Network:
@@ -177,18 +181,18 @@ class Durability:
             ),
         )
 
-    def _read_records(
-        self, identifiers: Sequence[bytes]
-    ) -> tuple[_Network, dict[bytes, Holders], set[bytes]]:
-        """Return the network, the visible records and the erased ones. An incomplete bundle's records are neither."""
+    def _read_records(self, record_ids: Sequence[bytes]) -> tuple[_Network, dict[bytes, Holders], set[bytes]]:
+        """Return the network's replication settings, the holders of each visible record, and the ids of the erased
+        records. The records of an incomplete bundle are neither visible nor erased.
+        """
         state = self._chain.state
         lookup, holders_by_record, erased_ids = HolderLookup(state), {}, set()
-        for identifier in identifiers:
-            record, is_erased = records.known_record(state, identifier)
+        for record_id in record_ids:
+            record, is_erased = records.known_record(state, record_id)
             if is_erased:
-                erased_ids.add(identifier)
-            elif record is not None and (holders := lookup.of(identifier)) is not None:
-                holders_by_record[identifier] = holders
+                erased_ids.add(record_id)
+            elif record is not None and (holders := lookup.of(record_id)) is not None:
+                holders_by_record[record_id] = holders
         return self._read_network(), holders_by_record, erased_ids
 
     async def _query_holdings(
@@ -229,7 +233,7 @@ class Durability:
             return None
 
 
-def _notes(network: _Network, under_replicated: int, missing_count: int) -> list[str]:
+def _notes(network: _Network, under_replicated_count: int, missing_count: int) -> list[str]:
     notes = []
     if network.factor < replication.FACTOR_MIN:
         notes.append("records are not replicated: the factor is 1, by vote or before protocol version 5")
@@ -238,8 +242,8 @@ def _notes(network: _Network, under_replicated: int, missing_count: int) -> list
         notes.append(
             f"records are not replicated: that needs 3 custodian institutions, and the network has {member_count}"
         )
-    if under_replicated:
-        notes.append(f"{under_replicated} records have too few reachable custodians")
+    if under_replicated_count:
+        notes.append(f"{under_replicated_count} records have too few reachable custodians")
     if missing_count:
         notes.append(f"{missing_count} envelopes are missing or damaged on this node")
     return notes

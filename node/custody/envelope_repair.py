@@ -85,7 +85,7 @@ class EnvelopeRepair:
         other_validators: Callable[[], set[bytes]],
     ) -> None:
         self._other_validators = other_validators
-        self._lost: set[bytes] = set()
+        self._lost_record_ids: set[bytes] = set()
         self._state = state
         self._vault = vault
         self._transfer = transfer
@@ -107,19 +107,22 @@ class EnvelopeRepair:
     @property
     def untried(self) -> int:
         """The number of queued envelopes that wait for their first attempt in a batch."""
-        return sum(not pending.failures and not pending.stream_peers for pending in self._queue.values())
+        return sum(
+            not queued_envelope.failures and not queued_envelope.stream_peers
+            for queued_envelope in self._queue.values()
+        )
 
     @property
     def lost(self) -> int:
         """The number of queued envelopes that no validator has. They stay queued, because a backup may have them."""
-        return len(self._lost)
+        return len(self._lost_record_ids)
 
-    def is_lost(self, record: bytes) -> bool:
+    def is_lost(self, record_id: bytes) -> bool:
         """Return whether waiting will not bring a record's envelope. This blocks, and any thread may call it."""
-        if record in self._lost:
+        if record_id in self._lost_record_ids:
             return True
         state = self._state()
-        holders = HolderLookup(state).of(record) if _is_replaced(state, record) else None
+        holders = HolderLookup(state).of(record_id) if _is_replaced(state, record_id) else None
         return holders is not None and not self._vault.has(holders.digest)
 
     def is_queued(self, digest: bytes) -> bool:
@@ -130,11 +133,19 @@ class EnvelopeRepair:
         """Queue envelopes for fetching."""
         now_s = monotonic_s()
         for holders in missing_records:
-            if (pending := self._queue.get(holders.digest)) is not None:
-                pending.holders = holders
+            if (queued_envelope := self._queue.get(holders.digest)) is not None:
+                queued_envelope.holders = holders
                 continue
             if len(self._queue) >= QUEUED_MAX:
-                self._dequeue([next(queued for queued in self._queue.values() if not queued.is_in_progress)])
+                self._dequeue(
+                    [
+                        next(
+                            oldest_envelope
+                            for oldest_envelope in self._queue.values()
+                            if not oldest_envelope.is_in_progress
+                        )
+                    ]
+                )
                 self.dropped += 1
             self._queue[holders.digest] = _QueuedEnvelope(holders, now_s)
             self._changed.set()
@@ -151,22 +162,24 @@ class EnvelopeRepair:
 
     async def drain(self) -> None:
         """Make one attempt for every queued envelope, whether it is due or not."""
-        idle_envelopes = [pending for pending in self._queue.values() if not pending.is_in_progress]
+        idle_envelopes = [
+            queued_envelope for queued_envelope in self._queue.values() if not queued_envelope.is_in_progress
+        ]
         for start in range(0, len(idle_envelopes), HOLDINGS_RECORDS_MAX):
             await self._attempt(idle_envelopes[start : start + HOLDINGS_RECORDS_MAX], math.inf)
-        for pending in idle_envelopes:
-            if pending.stream_peers:
-                await self._attempt([pending], math.inf)
+        for queued_envelope in idle_envelopes:
+            if queued_envelope.stream_peers:
+                await self._attempt([queued_envelope], math.inf)
 
     async def _work(self, *, is_streaming: bool) -> None:
         while True:
             now_s = monotonic_s()
             due_envelopes = (
-                pending
-                for pending in (self._streaming if is_streaming else self._queue).values()
-                if pending.due_s <= now_s
-                and not pending.is_in_progress
-                and bool(pending.stream_peers) == is_streaming
+                queued_envelope
+                for queued_envelope in (self._streaming if is_streaming else self._queue).values()
+                if queued_envelope.due_s <= now_s
+                and not queued_envelope.is_in_progress
+                and bool(queued_envelope.stream_peers) == is_streaming
             )
             if batch := list(islice(due_envelopes, 1 if is_streaming else HOLDINGS_RECORDS_MAX)):
                 fetched_before = self.fetched
@@ -181,8 +194,8 @@ class EnvelopeRepair:
 
     async def _attempt(self, batch: Sequence[_QueuedEnvelope], now_s: float) -> None:
         """Try to fetch a batch, or one envelope that waits to be streamed, and schedule the failures for a retry."""
-        for pending in batch:
-            pending.is_in_progress, pending.denied_by = True, set()
+        for queued_envelope in batch:
+            queued_envelope.is_in_progress, queued_envelope.denied_by = True, set()
         try:
             if len(batch) == 1 and batch[0].stream_peers:
                 await self._stream(batch[0])
@@ -193,33 +206,39 @@ class EnvelopeRepair:
                 raise
             _log.debug("vault.not_stored", reason=str(refusal))
         finally:
-            unfetched = [pending for pending in batch if self._queue.get(pending.holders.digest) is pending]
-            self._note_losses(unfetched)
-            for pending in unfetched:
-                pending.is_in_progress = False
-                if pending.stream_peers:
-                    self._streaming[pending.holders.digest] = pending
+            unfetched_envelopes = [
+                queued_envelope
+                for queued_envelope in batch
+                if self._queue.get(queued_envelope.holders.digest) is queued_envelope
+            ]
+            self._note_losses(unfetched_envelopes)
+            for queued_envelope in unfetched_envelopes:
+                queued_envelope.is_in_progress = False
+                if queued_envelope.stream_peers:
+                    self._streaming[queued_envelope.holders.digest] = queued_envelope
                     self._changed.set()
                 else:
-                    self._streaming.pop(pending.holders.digest, None)
-                    pending.failures += 1
-                    pending.due_s = monotonic_s() + BACKOFF.delay_s(pending.failures)
+                    self._streaming.pop(queued_envelope.holders.digest, None)
+                    queued_envelope.failures += 1
+                    queued_envelope.due_s = monotonic_s() + BACKOFF.delay_s(queued_envelope.failures)
 
     def _note_losses(self, attempted_envelopes: Sequence[_QueuedEnvelope]) -> None:
         other_validators, now_s = self._other_validators(), monotonic_s()
-        for pending in attempted_envelopes:
-            is_denied = not pending.stream_peers and other_validators <= pending.denied_by
-            pending.denied_since_s = min(pending.denied_since_s, now_s) if is_denied else math.inf
-            if now_s - pending.denied_since_s >= LOST_AFTER_S:
-                self._lost.add(pending.holders.identifier)
+        for queued_envelope in attempted_envelopes:
+            is_denied = not queued_envelope.stream_peers and other_validators <= queued_envelope.denied_by
+            queued_envelope.denied_since_s = (
+                min(queued_envelope.denied_since_s, now_s) if is_denied else math.inf
+            )
+            if now_s - queued_envelope.denied_since_s >= LOST_AFTER_S:
+                self._lost_record_ids.add(queued_envelope.holders.identifier)
             else:
-                self._lost.discard(pending.holders.identifier)
+                self._lost_record_ids.discard(queued_envelope.holders.identifier)
 
     async def _fetch_batch(self, batch: Sequence[_QueuedEnvelope], now_s: float) -> None:
-        if retried_envelopes := [pending for pending in batch if pending.failures]:
+        if retried_envelopes := [queued_envelope for queued_envelope in batch if queued_envelope.failures]:
             self._dequeue(await in_vault_thread(self._find_obsolete, retried_envelopes))
         institutions_by_peer = self._transfer.connected()
-        counts_by_author = Counter(pending.holders.record.author for pending in batch)
+        counts_by_author = Counter(queued_envelope.holders.record.author for queued_envelope in batch)
         self._silent_until_s = {
             peer_key: until_s for peer_key, until_s in self._silent_until_s.items() if until_s > monotonic_s()
         }
@@ -233,36 +252,38 @@ class EnvelopeRepair:
         for is_holder in (True, False):
             for peer in ordered_peers:
                 peer_batch = [
-                    pending
-                    for pending in batch
-                    if pending.holders.digest in self._queue
-                    and pending.holders.includes(institutions_by_peer[peer]) == is_holder
+                    queued_envelope
+                    for queued_envelope in batch
+                    if queued_envelope.holders.digest in self._queue
+                    and queued_envelope.holders.includes(institutions_by_peer[peer]) == is_holder
                 ]
                 if self._transfer.supports_batches(peer):
                     await self._fetch_from_peer(peer, peer_batch)
                 elif is_holder:
-                    for pending in peer_batch:
-                        if now_s - pending.added_s >= EARLIER_RELEASE_DELAY_S:
-                            pending.stream_peers.append(peer)
+                    for queued_envelope in peer_batch:
+                        if now_s - queued_envelope.added_s >= EARLIER_RELEASE_DELAY_S:
+                            queued_envelope.stream_peers.append(peer)
 
     async def _fetch_from_peer(self, peer: bytes, batch: Sequence[_QueuedEnvelope]) -> None:
         """Store the small envelopes that one peer has, and note which large ones it has."""
         while batch:
             holdings = await self._transfer.ask(
-                peer, [pending.holders for pending in batch], with_envelopes=True
+                peer, [queued_envelope.holders for queued_envelope in batch], with_envelopes=True
             )
             if not holdings:
                 self._silent_until_s[peer] = monotonic_s() + SILENT_PEER_S
                 return
             holding_pairs = list(zip(batch, holdings, strict=False))
             batch = batch[len(holdings) :]
-            for pending, holding in holding_pairs:
+            for queued_envelope, holding in holding_pairs:
                 if holding.size is None:
-                    pending.denied_by.add(peer)
+                    queued_envelope.denied_by.add(peer)
                 elif not holding.envelope:
-                    pending.stream_peers.append(peer)
+                    queued_envelope.stream_peers.append(peer)
             received_envelopes = [
-                (pending, holding.envelope) for pending, holding in holding_pairs if holding.envelope
+                (queued_envelope, holding.envelope)
+                for queued_envelope, holding in holding_pairs
+                if holding.envelope
             ]
             if not received_envelopes:
                 continue
@@ -272,36 +293,38 @@ class EnvelopeRepair:
                     peer, Refused("vault.damaged", "an envelope in a batch has the wrong digest")
                 )
                 return
-            self._dequeue([pending for pending, _ in received_envelopes])
+            self._dequeue([queued_envelope for queued_envelope, _ in received_envelopes])
             self.fetched += stored_count
             _log.debug("vault.fetched", envelopes=stored_count, peer=peer.hex())
 
     def _store(self, received_envelopes: Sequence[tuple[_QueuedEnvelope, bytes]]) -> int | None:
         """Store the envelopes that are not erased, and return their number, or None if a digest is wrong."""
         if any(
-            envelope_digest(envelope) != pending.holders.digest for pending, envelope in received_envelopes
+            envelope_digest(envelope) != queued_envelope.holders.digest
+            for queued_envelope, envelope in received_envelopes
         ):
             return None
         lookup = HolderLookup(self._state())
         unerased_envelopes = [
-            (pending.holders.digest, envelope)
-            for pending, envelope in received_envelopes
-            if not lookup.is_erased(pending.holders) and not self._vault.erased(pending.holders.digest)
+            (queued_envelope.holders.digest, envelope)
+            for queued_envelope, envelope in received_envelopes
+            if not lookup.is_erased(queued_envelope.holders)
+            and not self._vault.erased(queued_envelope.holders.digest)
         ]
         self._vault.put_many(unerased_envelopes)
         return len(unerased_envelopes)
 
-    async def _stream(self, pending: _QueuedEnvelope) -> None:
-        peers, pending.stream_peers = pending.stream_peers, []
-        if await in_vault_thread(self._find_obsolete, [pending]):
-            self._dequeue([pending])
+    async def _stream(self, queued_envelope: _QueuedEnvelope) -> None:
+        peers, queued_envelope.stream_peers = queued_envelope.stream_peers, []
+        if await in_vault_thread(self._find_obsolete, [queued_envelope]):
+            self._dequeue([queued_envelope])
             return
         for peer in peers:
             try:
-                if await self._transfer.stream(peer, pending.holders):
-                    self._dequeue([pending])
+                if await self._transfer.stream(peer, queued_envelope.holders):
+                    self._dequeue([queued_envelope])
                     self.fetched += 1
-                    _log.info("vault.fetched", digest=pending.holders.digest.hex(), peer=peer.hex())
+                    _log.info("vault.fetched", digest=queued_envelope.holders.digest.hex(), peer=peer.hex())
                     return
             except Refused as refusal:
                 if refusal.code in ("vault.unavailable", "vault.deleted"):
@@ -315,28 +338,31 @@ class EnvelopeRepair:
         """
         state = self._state()
         return [
-            pending
-            for pending in batch
-            if self._vault.erased(pending.holders.digest)
-            or self._has_arrived(pending)
-            or (pending.failures >= REPLACED_ATTEMPTS_MAX and _is_replaced(state, pending.holders.identifier))
+            queued_envelope
+            for queued_envelope in batch
+            if self._vault.erased(queued_envelope.holders.digest)
+            or self._has_arrived(queued_envelope)
+            or (
+                queued_envelope.failures >= REPLACED_ATTEMPTS_MAX
+                and _is_replaced(state, queued_envelope.holders.identifier)
+            )
         ]
 
-    def _has_arrived(self, pending: _QueuedEnvelope) -> bool:
-        size = self._vault.size(pending.holders.digest)
-        pending.was_absent |= size is None
+    def _has_arrived(self, queued_envelope: _QueuedEnvelope) -> bool:
+        size = self._vault.size(queued_envelope.holders.digest)
+        queued_envelope.was_absent |= size is None
         if size is None or size > PIECE_BYTES:  # A large damaged envelope is not read again at every attempt.
-            return size is not None and pending.was_absent
-        return is_intact(self._vault, pending.holders.digest)
+            return size is not None and queued_envelope.was_absent
+        return is_intact(self._vault, queued_envelope.holders.digest)
 
     def _dequeue(self, finished_envelopes: Iterable[_QueuedEnvelope]) -> None:
-        for pending in finished_envelopes:
-            pending.stream_peers = []
-            self._queue.pop(pending.holders.digest, None)
-            self._streaming.pop(pending.holders.digest, None)
-            self._lost.discard(pending.holders.identifier)
+        for queued_envelope in finished_envelopes:
+            queued_envelope.stream_peers = []
+            self._queue.pop(queued_envelope.holders.digest, None)
+            self._streaming.pop(queued_envelope.holders.digest, None)
+            self._lost_record_ids.discard(queued_envelope.holders.identifier)
 
 
-def _is_replaced(state: StateReader, record: bytes) -> bool:
-    version = corrections.VERSIONS.get(state, record)
+def _is_replaced(state: StateReader, record_id: bytes) -> bool:
+    version = corrections.VERSIONS.get(state, record_id)
     return version is not None and version.later is not None

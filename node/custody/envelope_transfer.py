@@ -152,21 +152,21 @@ class EnvelopeTransfer:
         # The partial data may have come from another peer, so retry from the start before blaming this one.
         return await self._stream_rest(peer, holders.digest, holders.identifier)
 
-    async def _stream_rest(self, peer: bytes, digest: bytes, identifier: bytes) -> bool:
+    async def _stream_rest(self, peer: bytes, digest: bytes, record_id: bytes) -> bool:
         """Fetch the rest of an envelope from one peer. A partial download is kept for the next attempt."""
-        async with entered(lambda: self._vault.resume(digest), in_vault_thread) as incoming:
-            chunk_index, size = incoming.size // PIECE_BYTES, None
+        async with entered(lambda: self._vault.resume(digest), in_vault_thread) as incoming_envelope:
+            chunk_index, size = incoming_envelope.size // PIECE_BYTES, None
             while size is None or chunk_index * PIECE_BYTES < size:
-                reply = await self._request_chunk(peer, EnvelopeRequest(digest, identifier, chunk_index))
+                reply = await self._request_chunk(peer, EnvelopeRequest(digest, record_id, chunk_index))
                 if reply is None or reply.size is None:
                     return False
                 expected_bytes = min(PIECE_BYTES, reply.size - chunk_index * PIECE_BYTES)
                 if (size is not None and size != reply.size) or len(reply.data) != expected_bytes:
                     raise Refused("vault.damaged", f"the chunks of {digest.hex()[:16]} are inconsistent")
                 size = reply.size
-                await in_vault_thread(incoming.write, reply.data)
+                await in_vault_thread(incoming_envelope.write, reply.data)
                 chunk_index += 1
-            await in_vault_thread(incoming.finish)
+            await in_vault_thread(incoming_envelope.finish)
             return True
 
     async def _request_chunk(self, peer: bytes, request: EnvelopeRequest) -> EnvelopePiece | None:
@@ -213,7 +213,7 @@ class EnvelopeTransfer:
             raise Refused("vault.behind")
         lookup = HolderLookup(self._state())
         sizes_and_holders = [
-            self._size_and_holders(lookup, identifier, digest) for identifier, digest in record_digests
+            self._size_and_holders(lookup, record_id, digest) for record_id, digest in record_digests
         ]
         intact_digests = self._find_intact(
             {holders.digest: size for size, holders in sizes_and_holders if holders is not None}
@@ -230,14 +230,14 @@ class EnvelopeTransfer:
             holdings.append(Holding(size, has_share_by_epoch[epoch_id], b""))
         return holdings
 
-    def _find_intact(self, sizes: Mapping[bytes, int]) -> set[bytes]:
+    def _find_intact(self, sizes_by_digest: Mapping[bytes, int]) -> set[bytes]:
         """Return those of the indexed envelopes that the store really has, and report the others for repair.
 
         The smallest are read and verified, up to VERIFIED_BYTES_MAX. The others must be present with the right size,
         and must not be waiting for repair.
         """
-        digests = sorted(sizes, key=sizes.__getitem__)
-        cumulative_sizes = accumulate(sizes[digest] for digest in digests)
+        digests = sorted(sizes_by_digest, key=sizes_by_digest.__getitem__)
+        cumulative_sizes = accumulate(sizes_by_digest[digest] for digest in digests)
 
         def check(digest: bytes, cumulative_size: int) -> bool:
             if cumulative_size <= VERIFIED_BYTES_MAX:
@@ -278,8 +278,8 @@ class EnvelopeTransfer:
         lookup, deadline_s = HolderLookup(self._state()), monotonic_s() + SERVING_S_MAX
         holdings: list[Holding] = []
         total_bytes = 0
-        for identifier, digest in record_digests:
-            size, holders = self._size_and_holders(lookup, identifier, digest)
+        for record_id, digest in record_digests:
+            size, holders = self._size_and_holders(lookup, record_id, digest)
             if holders is None or not holders.includes(institution):
                 holdings.append(_ABSENT)
             elif size > PIECE_BYTES:
@@ -293,11 +293,11 @@ class EnvelopeTransfer:
         return holdings
 
     def _size_and_holders(
-        self, lookup: HolderLookup, identifier: bytes, digest: bytes
+        self, lookup: HolderLookup, record_id: bytes, digest: bytes
     ) -> tuple[int, Holders | None]:
         """Return an envelope's size and holders. The holders are None if this node cannot serve it."""
         size = self._vault.size(digest) if self._is_current() else None
-        holders = None if size is None else lookup.of(identifier)
+        holders = None if size is None else lookup.of(record_id)
         if size is None or holders is None or holders.digest != digest or lookup.is_erased(holders):
             return 0, None
         return size, holders

@@ -148,7 +148,7 @@ class Eraser:
         state, cursor = self._chain.state, b""
         while page := self._index.anchored(cursor, INDEX_PAGE):
             cursor = page[-1][0]
-            digest_records = [(digest, records.RECORDS.get(state, identifier)) for digest, identifier in page]
+            digest_records = [(digest, records.RECORDS.get(state, record_id)) for digest, record_id in page]
             self.destroy(
                 [digest for digest, record in digest_records if record and records.is_erased(state, record)]
             )
@@ -156,8 +156,8 @@ class Eraser:
     def _erased_digests(self, patient: bytes) -> Iterator[bytes]:
         """Yield the digests of the patient's erased records that this node may hold."""
         state = self._chain.state
-        for identifier in self._record_ids(patient):
-            record = records.RECORDS.get(state, identifier)
+        for record_id in self._record_ids(patient):
+            record = records.RECORDS.get(state, record_id)
             if record is None or record.envelope == tombstones.BLANK or not records.is_erased(state, record):
                 continue
             if records.patient_of(state, record) == patient:
@@ -287,9 +287,9 @@ class Eraser:
         self._pending_erasures.remove(attested_ids)
         return [erasure_id for erasure_id in pending_ids if erasure_id not in attested_ids]
 
-    def _covers_any(self, erasure: bytes, digests: frozenset[bytes]) -> bool:
+    def _covers_any(self, erasure_id: bytes, digests: frozenset[bytes]) -> bool:
         """Return whether an erasure may cover one of these envelopes."""
-        erasure_state = ERASURES.get(self._chain.state, erasure)
+        erasure_state = ERASURES.get(self._chain.state, erasure_id)
         if erasure_state is None:
             return True
         if erasure_state.records is None:
@@ -306,7 +306,7 @@ class Eraser:
                 return True
             return not digests.isdisjoint([*self._erased_digests(erasure_state.patient), *condition_digests])
         for erasure_event in self._erasure_events(erasure_state.patient):
-            if erasure_event.erasure == erasure:
+            if erasure_event.erasure == erasure_id:
                 return not digests.isdisjoint(erasure_event.envelopes)
         # The event precedes the chain's base snapshot, so only the index can rule an envelope out.
         return any(self._index.record_of(digest) in (None, *erasure_state.records) for digest in digests)
@@ -316,8 +316,8 @@ class Eraser:
             if event.kind == CARRIED.name:
                 yield codec.decode(event.data, Erased, EVENT_BYTES_MAX)
 
-    def _erase_patients(self, erasures: Sequence[bytes]) -> None:
-        for erasure_state in (ERASURES.get(self._chain.state, erasure_id) for erasure_id in erasures):
+    def _erase_patients(self, erasure_ids: Sequence[bytes]) -> None:
+        for erasure_state in (ERASURES.get(self._chain.state, erasure_id) for erasure_id in erasure_ids):
             is_whole_patient = (
                 erasure_state is not None
                 and erasure_state.records is None
@@ -326,8 +326,8 @@ class Eraser:
             if erasure_state is not None and is_whole_patient and self._erase_patient is not None:
                 self._erase_patient(erasure_state.patient)
 
-    def _needs_attestation(self, erasure: bytes) -> bool:
-        erasure_state = ERASURES.get(self._chain.state, erasure)
+    def _needs_attestation(self, erasure_id: bytes) -> bool:
+        erasure_state = ERASURES.get(self._chain.state, erasure_id)
         return erasure_state is not None and self._institution in erasure_state.missing
 
     async def run(self) -> None:
@@ -361,13 +361,13 @@ class Eraser:
             self._note_problem(self._undeleted)
         if self._submitter is None:
             return
-        for erasure in completed_erasures:
-            code = await self._submitter.submit(operation("erasure.attest", AttestErasure(erasure)))
+        for erasure_id in completed_erasures:
+            code = await self._submitter.submit(operation("erasure.attest", AttestErasure(erasure_id)))
             if code in ATTESTED_CODES:
-                await asyncio.to_thread(self._pending_erasures.remove, [erasure])
-                _log.info("erasure.attested", erasure=erasure.hex())
+                await asyncio.to_thread(self._pending_erasures.remove, [erasure_id])
+                _log.info("erasure.attested", erasure=erasure_id.hex())
             else:
-                _log.warning("erasure.not_attested", erasure=erasure.hex(), code=code)
+                _log.warning("erasure.not_attested", erasure=erasure_id.hex(), code=code)
                 return
 
     def _note_problem(self, refusal: Refused) -> None:

@@ -31,8 +31,8 @@ class ErasureGuard:
 
     def is_erased(self, digest: bytes) -> bool:
         """Return whether the state marks this envelope's record as erased."""
-        identifier = self.index.record_of(digest)
-        record = records.RECORDS.get(self.state(), identifier) if identifier is not None else None
+        record_id = self.index.record_of(digest)
+        record = records.RECORDS.get(self.state(), record_id) if record_id is not None else None
         return record is not None and records.is_erased(self.state(), record)
 
     def require_servable(self, digest: bytes) -> None:

@@ -46,9 +46,9 @@ class HolderLookup:
         self._placements: dict[tuple[bytes, int], Placement] = {}
         self._erased: dict[tuple[bytes, int, bytes], bool] = {}
 
-    def of(self, identifier: bytes) -> Holders | None:
+    def of(self, record_id: bytes) -> Holders | None:
         """Return a record's holders, or None if the chain has no such record."""
-        raw = self._state.get(keys.RECORD + identifier)
+        raw = self._state.get(keys.RECORD + record_id)
         if raw is None:
             return None
         record = _record_decoder.decode(raw)
@@ -59,14 +59,14 @@ class HolderLookup:
             placement = self._placements[epoch_id] = (
                 Placement((), 1) if epoch is None else Placement(tuple(epoch.custodians), epoch.threshold)
             )
-        return Holders(identifier, record, placement)
+        return Holders(record_id, record, placement)
 
     def is_erased(self, holders: Holders) -> bool:
         """Return whether the ledger has erased the record."""
         record = holders.record
         if record.also or record.envelope == tombstones.BLANK:
             return records.is_erased(self._cached_state, record)
-        # Nothing else decides for a record that is in one compartment and was not erased individually.
+        # These three fields determine the result for a single-compartment record that was not erased individually.
         cache_key = record.compartment, record.epoch, record.author
         is_erased = self._erased.get(cache_key)
         if is_erased is None:

@@ -90,7 +90,7 @@ class SessionSpeaker(SessionSubmitter):
 
 
 @dataclass(slots=True)
-class _View:
+class _ProvenState:
     """The state that one certified header commits to, as far as it was proved. Implements `custodian.Ledger`."""
 
     header: Header
@@ -141,7 +141,7 @@ class ReceiptCustodian:
         genesis: Genesis,
         nodes: Sequence[StateSource],
         institution: bytes,
-        build: Callable[[_View], Custodian],
+        build: Callable[[_ProvenState], Custodian],
         trusted: TrustedHeader | None = None,
     ) -> None:
         if len(nodes) < TIPS_MIN:
@@ -189,7 +189,7 @@ class ReceiptCustodian:
                     future.cancel()
                     raise Refused("rpc.timeout", "no node returned the state proofs in time") from None
 
-            custodian = self._build(_View(header, fetch, agreed_ms))
+            custodian = self._build(_ProvenState(header, fetch, agreed_ms))
             return await in_vault_thread(
                 custodian.release, transaction, operation, signature, start, envelope_bytes_max, proofs
             )
@@ -201,8 +201,8 @@ class ReceiptCustodian:
         attempts = Retry(first_s=POLL_INTERVAL_S, within_s=NODE_TIMEOUT_S).schedule()
         header = await self._tip()
         responses = await self._witnesses()
-        heights = {key: response.height for key, response in responses.items()}
-        quorum_height = needed_height(heights, (self._validators,))
+        heights_by_validator = {key: response.height for key, response in responses.items()}
+        quorum_height = needed_height(heights_by_validator, (self._validators,))
         if quorum_height is None:
             if not self._must_be_confirmed:
                 return header, None

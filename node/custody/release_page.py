@@ -71,25 +71,25 @@ class Page:
         return not self.envelopes or self._bytes + size <= PAGE_BYTES_MAX
 
     def add(
-        self, verdict_index: int, offset: int, epoch: int, partial: RecordPartial, envelope: bytes
+        self, verdict_index: int, offset: int, epoch: int, partial_decryption: RecordPartial, envelope: bytes
     ) -> None:
-        """Release a record."""
-        self.partials.append(partial)
+        """Add a record's partial decryption and envelope to the page."""
+        self.partials.append(partial_decryption)
         self.envelopes.append(envelope)
         self._bytes += len(envelope)
         self._offsets_by_verdict.setdefault(verdict_index, (epoch, []))[1].append(offset)
 
-    def withhold(self, verdict_index: int, record: bytes | None, refusal: Refused) -> None:
+    def withhold(self, verdict_index: int, record_id: bytes | None, refusal: Refused) -> None:
         """Record why a verdict, or one of its records, is not released."""
-        self.withheld.append(Withheld(verdict_index, record, refusal.code, refusal.detail))
+        self.withheld.append(Withheld(verdict_index, record_id, refusal.code, refusal.detail))
 
     def notes(
-        self, transaction: bytes, operation: int, decision: Decision, now_ms: int
+        self, transaction_id: bytes, operation_index: int, decision: Decision, now_ms: int
     ) -> Iterator[ReleaseNote]:
         """Yield the journal entries to write before the page is sent."""
         for verdict_index, (epoch, offsets) in self._offsets_by_verdict.items():
             yield ReleaseNote(
-                ReleaseKey(transaction, operation, verdict_index),
+                ReleaseKey(transaction_id, operation_index, verdict_index),
                 epoch,
                 tuple(offsets),
                 now_ms,

@@ -282,10 +282,10 @@ class Replicator:
         announced.
         """
         validators = self._validators()
-        tips = {peer: tip for peer, tip in self._tips.items() if peer in validators}
+        heights_by_peer = {peer: height for peer, height in self._tips.items() if peer in validators}
         if self._key in validators:
-            tips[self._key] = followed_height
-        sorted_heights = sorted(tips.values(), reverse=True)
+            heights_by_peer[self._key] = followed_height
+        sorted_heights = sorted(heights_by_peer.values(), reverse=True)
         return sorted_heights[validators.f] if len(sorted_heights) >= validators.quorum else None
 
     @property
@@ -349,18 +349,18 @@ class Replicator:
         findings = self.verification.examine(lookup, assigned_records, reads_content=False)
         return Findings(findings.assigned, [*gained_records, *findings.missing])
 
-    def _gained_records(self, lookup: HolderLookup, reshared: sharings.Reshared) -> list[Holders]:
+    def _gained_records(self, lookup: HolderLookup, reshare_event: sharings.Reshared) -> list[Holders]:
         """Return the records whose envelopes this institution lacks after re-sharing has made it a custodian."""
-        compartment = records.COMPARTMENTS.get(self._chain.state, reshared.compartment)
-        if compartment is None or self._institution not in reshared.added:
+        compartment = records.COMPARTMENTS.get(self._chain.state, reshare_event.compartment)
+        if compartment is None or self._institution not in reshare_event.added:
             return []
         record_ids = LedgerReader(self._chain, self._index).records_in(
-            compartment.patient, reshared.compartment
+            compartment.patient, reshare_event.compartment
         )
         epoch_records = (
             holders
             for holders in map(lookup.of, record_ids)
-            if holders is not None and holders.record.epoch == reshared.epoch
+            if holders is not None and holders.record.epoch == reshare_event.epoch
         )
         return self.verification.examine(lookup, epoch_records, reads_content=False).missing
 

@@ -165,7 +165,7 @@ class Verification:
             elif holders.includes(self._institution):
                 findings.assigned.append(holders)
                 is_intact = self._vault.has(holders.digest) and (
-                    not reads_content or self._is_whole(holders.digest)
+                    not reads_content or self._verify_envelope(holders.digest)
                 )
                 if not is_intact and not self._vault.erased(holders.digest):
                     findings.missing.append(holders)
@@ -193,8 +193,8 @@ class Verification:
         next_cursor = page[-1][0] if len(page) == STEP_DIGESTS else b""
         lookup, remaining_bytes = HolderLookup(self._state()), STEP_BYTES
         record_holders, erased_digests = [], []
-        for digest, identifier in page:
-            holders = lookup.of(identifier)
+        for digest, record_id in page:
+            holders = lookup.of(record_id)
             if holders is not None and holders.digest == digest:
                 record_holders.append(holders)
             elif holders is not None and lookup.is_erased(holders) and not self._vault.erased(digest):
@@ -210,8 +210,8 @@ class Verification:
         self._eraser.destroy(erased_digests)
         return self.examine(lookup, record_holders, reads_content=self._reads_content), next_cursor
 
-    def _is_whole(self, digest: bytes) -> bool:
-        whole = is_intact(self._vault, digest)
-        if not whole:
+    def _verify_envelope(self, digest: bytes) -> bool:
+        is_undamaged = is_intact(self._vault, digest)
+        if not is_undamaged:
             _log.error("vault.damaged", digest=digest.hex())
-        return whole
+        return is_undamaged

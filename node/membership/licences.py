@@ -63,8 +63,8 @@ class LicenceWatch:
     async def scan(self) -> None:
         """Find the existing licences."""
         self._cursor = Place(self._chain.tip.height, EVENT_INDEX_LAST)
-        for licence, subject in await search(self._chain, self._licences_in):
-            self._licences.setdefault(subject, set()).add(licence)
+        for licence_id, subject in await search(self._chain, self._licences_in):
+            self._licences.setdefault(subject, set()).add(licence_id)
 
     def check(self) -> None:
         """Read the licences that were issued since the last call, and check all members. Blocks on disk I/O."""
@@ -93,9 +93,9 @@ class LicenceWatch:
         """Return why the member's newest licence is invalid if it has no valid one, or an empty string."""
         state, time_ms = self._chain.state, self._chain.tip.time_ms
         problems = []
-        for licence in self._licences.get(member, ()):
-            credential = credentials.CREDENTIALS.get(state, licence)
-            problem = credentials.problem_of(state, licence, member, credentials.LICENCE, time_ms)
+        for licence_id in self._licences.get(member, ()):
+            credential = credentials.CREDENTIALS.get(state, licence_id)
+            problem = credentials.problem_of(state, licence_id, member, credentials.LICENCE, time_ms)
             if problem is None:
                 return ""
             problems.append(

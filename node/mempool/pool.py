@@ -114,8 +114,8 @@ class Mempool:
         """The `valid_until` of each held transaction, by id. An object per transaction would slow down admission."""
         self._reference_counts: dict[bytes, int] = {}
         """The reference count of each transaction that is held more than once."""
-        self._wanted: OrderedDict[bytes, int] = OrderedDict()
-        self._wanted_before: OrderedDict[bytes, None] = OrderedDict()
+        self._request_counts: OrderedDict[bytes, int] = OrderedDict()
+        self._earlier_requests: OrderedDict[bytes, None] = OrderedDict()
         self._decided: OrderedDict[bytes, None] = OrderedDict()
         self._pinned: dict[bytes, VerifiedBatch] = {}
         self._pinned_height = 0
@@ -186,7 +186,7 @@ class Mempool:
             )
         is_guest = False
         if not self._has_room(batch.author, len(batch.raw)):
-            if batch.digest not in self._wanted:
+            if batch.digest not in self._request_counts:
                 raise Refused(
                     "mempool.author_full", f"{self._author(batch.author).batches} batches are waiting"
                 )
@@ -200,8 +200,8 @@ class Mempool:
         """Drop a peer's newest batches until an older, forwarded one fits."""
         author_digests = [
             digest
-            for digest, pooled in self._batches.items()
-            if pooled.batch.author == author and digest not in self._wanted
+            for digest, pooled_batch in self._batches.items()
+            if pooled_batch.batch.author == author and digest not in self._request_counts
         ]
         while author_digests and author != self.key and not self._has_room(author, batch_bytes, parts):
             self._drop_batch(author_digests.pop())
@@ -223,32 +223,34 @@ class Mempool:
 
     def batch(self, digest: bytes) -> VerifiedBatch | None:
         """Return the batch with this digest, or None if the pool does not have it."""
-        pooled = self._batches.get(digest)
-        return pooled.batch if pooled is not None else self._pinned.get(digest)
+        pooled_batch = self._batches.get(digest)
+        return pooled_batch.batch if pooled_batch is not None else self._pinned.get(digest)
 
     def weigh_anew(self, tip_time_ms: int) -> None:
         """Recompute weights after a protocol upgrade and drop what is too heavy.
 
         Dropped local batches become pending again.
         """
-        for identifier, transaction in list(self._pending.items()):
+        for transaction_id, transaction in list(self._pending.items()):
             if weight_of(transaction.value, self._weigh) > TRANSACTION_WEIGHT_MAX:
-                self._drop_pending(identifier)
-        for digest, pooled in list(self._batches.items()):
-            pooled.weight = batch_weight(pooled.batch.transactions, self._weigh)
-            if pooled.weight > BATCH_WEIGHT_MAX:
+                self._drop_pending(transaction_id)
+        for digest, pooled_batch in list(self._batches.items()):
+            pooled_batch.weight = batch_weight(pooled_batch.batch.transactions, self._weigh)
+            if pooled_batch.weight > BATCH_WEIGHT_MAX:
                 self._drop_batch(digest)
-                if pooled.batch.author == self.key:
-                    self._admit_first(pooled.batch.transactions, tip_time_ms)
+                if pooled_batch.batch.author == self.key:
+                    self._admit_first(pooled_batch.batch.transactions, tip_time_ms)
 
     def weight(self, batch: VerifiedBatch) -> int:
         """Return a batch's static weight, which is cached for batches in the pool."""
-        pooled = self._batches.get(batch.digest)
-        return pooled.weight if pooled is not None else batch_weight(batch.transactions, self._weigh)
+        pooled_batch = self._batches.get(batch.digest)
+        return (
+            pooled_batch.weight if pooled_batch is not None else batch_weight(batch.transactions, self._weigh)
+        )
 
     def holds(self, raw: bytes) -> bool:
         """Return whether a batch with exactly these bytes is held, without hashing them."""
-        return any(pooled.batch.raw == raw for pooled in self._batches.values())
+        return any(pooled_batch.batch.raw == raw for pooled_batch in self._batches.values())
 
     def missing(self, digests: Iterable[bytes]) -> list[bytes]:
         """Return the digests whose batches are not in the pool."""
@@ -257,9 +259,9 @@ class Mempool:
     def want(self, digests: Iterable[bytes]) -> None:
         """Mark batches as needed by a proposal, so that any peer may supply them."""
         for digest in digests:
-            self._wanted[digest] = self._wanted.pop(digest, -1) + 1
-            if len(self._wanted) > WANTED_MAX:
-                self._unwant(next(iter(self._wanted)))
+            self._request_counts[digest] = self._request_counts.pop(digest, -1) + 1
+            if len(self._request_counts) > WANTED_MAX:
+                self._unwant(next(iter(self._request_counts)))
 
     def unwant(self, digests: Iterable[bytes]) -> None:
         """Unmark the batches of an abandoned proposal."""
@@ -268,15 +270,15 @@ class Mempool:
 
     def request_count(self, digest: bytes) -> int:
         """Return how many times the batch was requested before its latest request."""
-        return self._wanted.get(digest, 0)
+        return self._request_counts.get(digest, 0)
 
     def is_wanted(self, digest: bytes) -> bool:
         """Return whether a proposal is waiting for this batch."""
-        return digest in self._wanted
+        return digest in self._request_counts
 
     def was_wanted(self, digest: bytes) -> bool:
         """Return whether a proposal recently needed the batch, so that a late response is not a fault."""
-        return digest in self._wanted_before
+        return digest in self._earlier_requests
 
     def was_decided(self, digest: bytes) -> bool:
         """Return whether a recent block included this batch."""
@@ -288,25 +290,29 @@ class Mempool:
         The backoff matters because batches wait a second or two under load, and resending does not speed them up.
         """
         local_batches = [
-            pooled for pooled in self._batches.values() if pooled.batch.author == self._key.public
+            pooled_batch
+            for pooled_batch in self._batches.values()
+            if pooled_batch.batch.author == self._key.public
         ]
-        for position, pooled in enumerate(local_batches):
-            pooled.ticks = pooled.ticks + 1 if position < OVERDUE_MAX else -1
+        for position, pooled_batch in enumerate(local_batches):
+            pooled_batch.ticks = pooled_batch.ticks + 1 if position < OVERDUE_MAX else -1
         return [
-            pooled.batch
-            for pooled in local_batches
-            if pooled.ticks >= OVERDUE_TICKS and pooled.ticks & (pooled.ticks - 1) == 0
+            pooled_batch.batch
+            for pooled_batch in local_batches
+            if pooled_batch.ticks >= OVERDUE_TICKS and pooled_batch.ticks & (pooled_batch.ticks - 1) == 0
         ]
 
     def choose(self, transactions_max: int = BLOCK_TRANSACTIONS_MAX) -> list[bytes]:
         """Return the batch digests for the next block (`packing.filled_block`)."""
-        weighted_batches = ((pooled.batch, pooled.weight) for pooled in self._batches.values())
+        weighted_batches = (
+            (pooled_batch.batch, pooled_batch.weight) for pooled_batch in self._batches.values()
+        )
         return filled_block(weighted_batches, self._led_at, transactions_max)
 
     def committed(
         self,
-        batches: Sequence[bytes],
-        transactions: Iterable[bytes],
+        batch_digests: Sequence[bytes],
+        transaction_ids: Iterable[bytes],
         height: int,
         tip_time_ms: int,
         included_ids: Container[bytes],
@@ -317,20 +323,20 @@ class Mempool:
         all included (`included_ids`) or expired.
         """
         oldest_by_author = self._oldest()
-        for digest in batches:
+        for digest in batch_digests:
             self._drop_batch(digest)
             self._decided[digest] = None
         while len(self._decided) > DECIDED_MAX:
             self._decided.popitem(last=False)
-        for identifier in filter(self._pending.__contains__, transactions):
-            self._drop_pending(identifier)
-        for digest, pooled in list(self._batches.items()):
-            if pooled.is_guest or is_spent(pooled.batch, tip_time_ms, included_ids):
+        for transaction_id in filter(self._pending.__contains__, transaction_ids):
+            self._drop_pending(transaction_id)
+        for digest, pooled_batch in list(self._batches.items()):
+            if pooled_batch.is_guest or is_spent(pooled_batch.batch, tip_time_ms, included_ids):
                 self._drop_batch(digest)
         for author, oldest_batch in oldest_by_author.items():
             if oldest_batch.batch.digest not in self._batches and author in self._authors:
                 self._authors[author].served_at = height
-        for digest in list(self._wanted):
+        for digest in list(self._request_counts):
             self._unwant(digest)
         if height >= self._pinned_height:
             self._pinned = {}
@@ -358,8 +364,8 @@ class Mempool:
             for transaction_id, transaction in self._pending.items()
             if transaction.value.valid_until <= tip_time_ms
         ]
-        for identifier in expired_ids:
-            self._drop_pending(identifier)
+        for transaction_id in expired_ids:
+            self._drop_pending(transaction_id)
         return expired_ids
 
     def waiting_since(self, height: int, heights: int) -> bytes | None:
@@ -415,13 +421,13 @@ class Mempool:
         """The total size of the pending transactions and the batches, in bytes."""
         return self._pending_bytes + sum(author.batch_bytes for author in self._authors.values())
 
-    def knows(self, identifier: bytes) -> bool:
+    def knows(self, transaction_id: bytes) -> bool:
         """Return whether a transaction with this id is pending or in a batch."""
-        return identifier in self._expiry_by_id
+        return transaction_id in self._expiry_by_id
 
-    def valid_until(self, identifier: bytes) -> int | None:
+    def valid_until(self, transaction_id: bytes) -> int | None:
         """Return a transaction's expiry as a block time in milliseconds, or None if it is not in the pool."""
-        return self._expiry_by_id.get(identifier)
+        return self._expiry_by_id.get(transaction_id)
 
     # Internal bookkeeping
 
@@ -435,16 +441,16 @@ class Mempool:
     def _oldest(self) -> dict[bytes, _PooledBatch]:
         """Return each author's oldest batch."""
         oldest_by_author: dict[bytes, _PooledBatch] = {}
-        for pooled in self._batches.values():
-            oldest_by_author.setdefault(pooled.batch.author, pooled)
+        for pooled_batch in self._batches.values():
+            oldest_by_author.setdefault(pooled_batch.batch.author, pooled_batch)
         return oldest_by_author
 
     def _unwant(self, digest: bytes) -> None:
-        if self._wanted.pop(digest, None) is None:
+        if self._request_counts.pop(digest, None) is None:
             return
-        self._wanted_before[digest] = None
-        if len(self._wanted_before) > WANTED_BEFORE_MAX:
-            self._wanted_before.popitem(last=False)
+        self._earlier_requests[digest] = None
+        if len(self._earlier_requests) > WANTED_BEFORE_MAX:
+            self._earlier_requests.popitem(last=False)
 
     def _author(self, author: bytes) -> _Author:
         """Return an author's usage, for reading only."""
@@ -472,10 +478,10 @@ class Mempool:
             self._hold(transaction)
 
     def _drop_batch(self, digest: bytes) -> None:
-        pooled = self._batches.pop(digest, None)
-        if pooled is None:
+        pooled_batch = self._batches.pop(digest, None)
+        if pooled_batch is None:
             return
-        batch, usage = pooled.batch, self._authors[pooled.batch.author]
+        batch, usage = pooled_batch.batch, self._authors[pooled_batch.batch.author]
         usage.batches -= 1
         usage.batch_bytes -= len(batch.raw)
         usage.transactions -= len(batch.transactions)
@@ -485,11 +491,11 @@ class Mempool:
         for transaction in batch.transactions:
             release(transaction.id)
 
-    def _drop_pending(self, identifier: bytes) -> None:
-        transaction = self._pending.pop(identifier, None)
+    def _drop_pending(self, transaction_id: bytes) -> None:
+        transaction = self._pending.pop(transaction_id, None)
         if transaction is not None:
             self._pending_bytes -= len(transaction.raw)
-            self._release(identifier)
+            self._release(transaction_id)
 
     def _hold(self, transaction: Verified[Transaction]) -> None:
         if transaction.id in self._expiry_by_id:
@@ -497,9 +503,9 @@ class Mempool:
         else:
             self._expiry_by_id[transaction.id] = transaction.value.valid_until
 
-    def _release(self, identifier: bytes) -> None:
-        reference_count = self._reference_counts.pop(identifier, 1)
+    def _release(self, transaction_id: bytes) -> None:
+        reference_count = self._reference_counts.pop(transaction_id, 1)
         if reference_count == 1:
-            del self._expiry_by_id[identifier]
+            del self._expiry_by_id[transaction_id]
         elif reference_count > 2:
-            self._reference_counts[identifier] = reference_count - 1
+            self._reference_counts[transaction_id] = reference_count - 1

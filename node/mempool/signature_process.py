@@ -32,10 +32,10 @@ def answer_all(request_stream: BinaryIO, response_stream: BinaryIO) -> None:
         count = int.from_bytes(count_prefix, "big")
         if not 1 <= count <= CLAIMS_MAX:
             raise ValueError(f"a request must have 1 to {CLAIMS_MAX} signatures, but has {count}")
-        claims = request_stream.read(count * CLAIM_BYTES)
-        if len(claims) < count * CLAIM_BYTES:
+        signature_claims = request_stream.read(count * CLAIM_BYTES)
+        if len(signature_claims) < count * CLAIM_BYTES:
             return
-        response_stream.write(verify_claims(claims))
+        response_stream.write(verify_claims(signature_claims))
         response_stream.flush()
 
 

@@ -69,12 +69,14 @@ ANSWERS: Final = b"\x00\x01"
 _log = structlog.get_logger("consilium.checking")
 
 
-class _Lost(Exception):
+class _VerifierLost(Exception):
     """The verifier process exited before responding."""
 
 
 class _VerifyRequest(NamedTuple):
-    """A group of claims and the future for their results, one byte each as in `crypto.verify_claims`."""
+    """A group of signature claims (key, digest and signature), and the future for their results, one byte each as in
+    `crypto.verify_claims`.
+    """
 
     claims: bytes
     answer: asyncio.Future[bytes]
@@ -100,7 +102,7 @@ class _Process(asyncio.Protocol):
         self.lost = asyncio.Event()
 
     def ask(self, piece: _VerifyRequest) -> None:
-        """Send a request. Its future gets the result or a `_Lost` error."""
+        """Send a request to the verifier process. Its future gets the result or a `_VerifierLost` error."""
         if self._transport is None or self.lost.is_set():
             _fail_request(piece)
             return
@@ -163,7 +165,7 @@ class _DecodeBudget:
 
     async def decode(self, raw_transactions: Sequence[bytes], chain_id: bytes) -> list[Opened | Refused]:
         """Decode raw transactions within the budget, and return each one or its error."""
-        decoded: list[Opened | Refused] = []
+        decoded_transactions: list[Opened | Refused] = []
         for raw in raw_transactions:
             while self._spent_bytes >= DECODED_PER_TURN_BYTES:  # noqa: ASYNC110 - it waits for a turn of the loop
                 await asyncio.sleep(0)
@@ -171,10 +173,10 @@ class _DecodeBudget:
                 asyncio.get_running_loop().call_soon(self._reset)
             self._spent_bytes += len(raw) + DECODE_OVERHEAD_BYTES
             try:
-                decoded.append(open_transaction(raw, chain_id))
+                decoded_transactions.append(open_transaction(raw, chain_id))
             except Refused as refusal:
-                decoded.append(refusal)
-        return decoded
+                decoded_transactions.append(refusal)
+        return decoded_transactions
 
     def _reset(self) -> None:
         self._spent_bytes = 0
@@ -191,7 +193,7 @@ class Checker:
         self._running_processes: list[_Process] = []
         self._batches: deque[_VerifyRequest] = deque()
         self._client_requests: deque[_VerifyRequest] = deque()
-        self._batch_turns, self._other_turns = _DecodeBudget(), _DecodeBudget()
+        self._batch_budget, self._client_budget = _DecodeBudget(), _DecodeBudget()
         self._ahead = 0
         """The number of batch claims served ahead of waiting client claims, net of the clients' share."""
 
@@ -211,7 +213,7 @@ class Checker:
         self, raw_transactions: Sequence[bytes], chain_id: bytes
     ) -> list[Verified[Transaction] | Refused]:
         """Verify raw transactions, and return each one or its error."""
-        return await self._verified(raw_transactions, chain_id, self._client_requests, self._other_turns)
+        return await self._verified(raw_transactions, chain_id, self._client_requests, self._client_budget)
 
     async def batch(self, batch: Batch, digest: Digest, raw: bytes) -> VerifiedBatch:
         """Verify the result of `open_batch`, like `ledger.batch.verify_opened`. Raises Refused.
@@ -219,7 +221,7 @@ class Checker:
         Batches have priority, because the next block may need them.
         """
         verified_transactions: list[Verified[Transaction]] = []
-        outcomes = await self._verified(batch.transactions, batch.chain_id, self._batches, self._batch_turns)
+        outcomes = await self._verified(batch.transactions, batch.chain_id, self._batches, self._batch_budget)
         for outcome in outcomes:
             if isinstance(outcome, Refused):
                 raise outcome
@@ -238,14 +240,17 @@ class Checker:
         if not self._running_processes:
             return await in_verification_thread(verify_transactions, raw_transactions, chain_id)
         decode_outcomes = await budget.decode(raw_transactions, chain_id)
-        decoded = [transaction for transaction in decode_outcomes if isinstance(transaction, Opened)]
-        claims = [transaction.claim for transaction in decoded]
+        decoded_transactions = [
+            transaction for transaction in decode_outcomes if isinstance(transaction, Opened)
+        ]
+        signature_claims = [transaction.claim for transaction in decoded_transactions]
         claim_groups = [
-            b"".join(claims[start : start + CLAIMS_MAX]) for start in range(0, len(claims), CLAIMS_MAX)
+            b"".join(signature_claims[start : start + CLAIMS_MAX])
+            for start in range(0, len(signature_claims), CLAIMS_MAX)
         ]
         validity_bytes = await self._check(claim_groups, queue)
         if validity_bytes.count(1) == len(decode_outcomes):
-            return [mark_verified(transaction, True) for transaction in decoded]
+            return [mark_verified(transaction, True) for transaction in decoded_transactions]
         validity_flags = iter(validity_bytes)
         return [
             transaction
@@ -265,7 +270,9 @@ class Checker:
         queue.extend(requests)
         self._dispatch()
         try:
-            answers = await asyncio.gather(*(request.answer for request in requests), return_exceptions=True)
+            responses = await asyncio.gather(
+                *(request.answer for request in requests), return_exceptions=True
+            )
         except asyncio.CancelledError:
             for request in requests:
                 with contextlib.suppress(ValueError):  # The request was already sent.
@@ -273,10 +280,10 @@ class Checker:
             raise
         return b"".join(
             [
-                answer
-                if isinstance(answer, bytes)
+                response
+                if isinstance(response, bytes)
                 else await in_verification_thread(verify_claims, request.claims)
-                for request, answer in zip(requests, answers, strict=True)
+                for request, response in zip(requests, responses, strict=True)
             ]
         )
 
@@ -351,16 +358,16 @@ def _outstanding_claims(process: _Process) -> int:
 
 def _fail_request(request: _VerifyRequest) -> None:
     if not request.answer.done():
-        request.answer.set_exception(_Lost())
+        request.answer.set_exception(_VerifierLost())
 
 
 @contextlib.contextmanager
-def _running(stream: int) -> Iterator[None]:
+def _running(socket_fd: int) -> Iterator[None]:
     environment = {name: value for name, value in os.environ.items() if name not in SECRETS}
     # Use a separate process group, so that terminal signals go only to the node and the kernel ends the process if
     # it is stopped and orphaned.
     with subprocess.Popen(
-        PROGRAM, stdin=stream, stdout=subprocess.DEVNULL, env=environment, process_group=0
+        PROGRAM, stdin=socket_fd, stdout=subprocess.DEVNULL, env=environment, process_group=0
     ) as process:
         try:
             yield

@@ -20,11 +20,11 @@ class BackupCollector(Collector):
         self._ages_s = ages_s
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        backup = GaugeMetricFamily(*describe("consilium_backup_age_seconds"))
-        journal = GaugeMetricFamily(*describe("consilium_backup_journal_age_seconds"))
+        backup_age_metric = GaugeMetricFamily(*describe("consilium_backup_age_seconds"))
+        journal_age_metric = GaugeMetricFamily(*describe("consilium_backup_journal_age_seconds"))
         if (ages_s := self._ages_s()) is not None:
-            backup.add_metric([], ages_s[0])
-            journal.add_metric([], ages_s[1])
-        yield backup
-        yield journal
+            backup_age_metric.add_metric([], ages_s[0])
+            journal_age_metric.add_metric([], ages_s[1])
+        yield backup_age_metric
+        yield journal_age_metric
         yield GaugeMetricFamily(*describe("consilium_backup_not_configured"), value=int(self._lacks_target()))

@@ -52,7 +52,7 @@ class _SafeCollector(Collector):
     def collect(self) -> Iterator[Metric]:
         try:
             metrics = list(self._collector.collect())
-        except Exception as error:  # noqa: BLE001 - a figure that cannot be had takes none of the others along; it is logged
+        except Exception as error:  # noqa: BLE001 - one failing collector must not break the others; it is logged
             _log.warning("metrics.missing", error=f"{type(error).__name__}: {error}")
             return
         yield from metrics
@@ -97,13 +97,13 @@ class _SyncCollector(Collector):
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
         status = self._status()
-        fetching = status["fetching"] or {}
+        sync_progress = status["fetching"] or {}
         for name, value in (
             ("consilium_base_height", status["base_height"]),
             ("consilium_snapshots", len(status["snapshots"])),
-            ("consilium_sync_keys", fetching.get("keys", 0)),
-            ("consilium_sync_blocks", fetching.get("blocks", 0)),
-            ("consilium_sync_refused", fetching.get("refused", 0)),
+            ("consilium_sync_keys", sync_progress.get("keys", 0)),
+            ("consilium_sync_blocks", sync_progress.get("blocks", 0)),
+            ("consilium_sync_refused", sync_progress.get("refused", 0)),
         ):
             yield GaugeMetricFamily(*describe(name), value=value)
 
@@ -123,7 +123,7 @@ class _ExpiryCollector(Collector):
         yield expiry_metric
 
 
-class _Disks(Collector):
+class _DiskCollector(Collector):
     """Collects disk usage."""
 
     def __init__(self, usage: Callable[[], Mapping[str, Any]]) -> None:
@@ -165,7 +165,7 @@ class _FailureCollector(Collector):
         yield CounterMetricFamily(*describe("consilium_log_lines_dropped"), value=self._lines_dropped())
 
 
-class _Clock(Collector):
+class _ClockCollector(Collector):
     """Collects the clock skew and the age of the last freshness check."""
 
     def __init__(self, status: Callable[[], dict[str, Any]]) -> None:
@@ -174,9 +174,11 @@ class _Clock(Collector):
     def collect(self) -> Iterator[GaugeMetricFamily]:
         status = self._status()
         yield GaugeMetricFamily(*describe("consilium_clock_ahead_seconds"), value=status["ahead_ms"] / 1000)
-        confirmed_ms = status["confirmed_age_ms"]
-        if confirmed_ms is not None:
-            yield GaugeMetricFamily(*describe("consilium_confirmed_age_seconds"), value=confirmed_ms / 1000)
+        confirmed_age_ms = status["confirmed_age_ms"]
+        if confirmed_age_ms is not None:
+            yield GaugeMetricFamily(
+                *describe("consilium_confirmed_age_seconds"), value=confirmed_age_ms / 1000
+            )
 
 
 class UnattestedReleases(Protocol):
@@ -236,9 +238,9 @@ class Metrics:
         self.registry = CollectorRegistry(auto_describe=False)
         self._children: dict[tuple[Any, ...], Any] = {}
         add_process_metrics(self.registry)
-        self._chain()
-        self._network()
-        self._service()
+        self._create_chain_metrics()
+        self._create_network_metrics()
+        self._create_service_metrics()
         self.emergencies = EmergencyMetrics(self.registry)
         self._uncommitted = Gauge(*describe("consilium_own_readings_uncommitted"), registry=self.registry)
         self._readings_alarm = Gauge(*describe("consilium_own_readings_alarm"), registry=self.registry)
@@ -248,7 +250,7 @@ class Metrics:
         self._uncommitted.set(backlog.count)
         self._readings_alarm.set(int(backlog.is_overdue or bool(backlog.damage)))
 
-    def _chain(self) -> None:
+    def _create_chain_metrics(self) -> None:
         registry = self.registry
         self._height = Gauge(*describe("consilium_height"), registry=registry)
         self._view = Gauge(*describe("consilium_view"), registry=registry)
@@ -265,11 +267,11 @@ class Metrics:
         )
         self._commit = Histogram(*describe("consilium_commit_seconds"), buckets=_SLOW_S, registry=registry)
 
-    def _network(self) -> None:
+    def _create_network_metrics(self) -> None:
         registry = self.registry
         self._peers = Gauge(*describe("consilium_peers_connected"), registry=registry)
 
-    def _service(self) -> None:
+    def _create_service_metrics(self) -> None:
         registry = self.registry
         self._checking = Gauge(*describe("consilium_checking_processes"), registry=registry)
         self._mempool = Gauge(*describe("consilium_mempool_transactions"), registry=registry)
@@ -315,7 +317,7 @@ class Metrics:
 
     def disks(self, usage: Callable[[], Mapping[str, Any]]) -> None:
         """Register the disk metrics. Call this once."""
-        self._register(_Disks(usage))
+        self._register(_DiskCollector(usage))
 
     def ending(self, soon: Callable[[], int], left_s: Callable[[], Mapping[str, float]]) -> None:
         """Register the expiry metrics. Call this once."""
@@ -355,7 +357,7 @@ class Metrics:
 
     def clock(self, status: Callable[[], dict[str, Any]]) -> None:
         """Register the clock metrics. Call this once."""
-        self._register(_Clock(status))
+        self._register(_ClockCollector(status))
 
     def rules(self, watch: MissingRulesSource) -> None:
         """Register the count of missing contract versions. Call this once."""

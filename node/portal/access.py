@@ -48,11 +48,13 @@ def verify_token(token: str, chain_id: bytes, clock: NodeClock) -> Credentials:
     """Verify a token that matches TOKEN_PATTERN. Raises Refused `portal.unauthorised`."""
     if not token:
         return Credentials(None, clock())
-    key, time, signature = token.split(".")
-    if clock.apart_ms(int(time)) > TOKEN_AGE_MS_MAX:
+    key_hex, time_text, signature_hex = token.split(".")
+    if clock.apart_ms(int(time_text)) > TOKEN_AGE_MS_MAX:
         raise Refused("portal.unauthorised", "the token has expired, or this device's clock is wrong")
-    public_key = bytes.fromhex(key)
-    if not verify(public_key, token_digest(chain_id, public_key, int(time)), bytes.fromhex(signature)):
+    public_key = bytes.fromhex(key_hex)
+    if not verify(
+        public_key, token_digest(chain_id, public_key, int(time_text)), bytes.fromhex(signature_hex)
+    ):
         raise Refused("portal.unauthorised", "the token's signature is invalid")
     return Credentials(public_key, clock())
 
@@ -70,7 +72,9 @@ def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> 
         key[offset : offset + ID_BYTES]
         for offset in range(start, len(key) - ID_BYTES + 1, PART_ALIGNMENT_BYTES)
     ]
-    patients = [identifier for identifier in possible_ids if _kind(state, identifier) == identity.PATIENT]
+    patients = [
+        possible_id for possible_id in possible_ids if _identity_kind(state, possible_id) == identity.PATIENT
+    ]
     if not patients and not key.startswith(STAFF_PREFIXES):
         return True
     caller = _caller(state, credentials)
@@ -83,11 +87,24 @@ def may_read_events(
     credentials: Credentials, subject: bytes | None, kinds: Collection[str] | None, state: StateReader
 ) -> bool:
     """Return whether the caller may read the events that these filters select."""
-    if subject is not None and _kind(state, subject) is None and kinds and _SHARED_KINDS.isdisjoint(kinds):
+    if (
+        subject is not None
+        and _identity_kind(state, subject) is None
+        and kinds
+        and _SHARED_KINDS.isdisjoint(kinds)
+    ):
         return True  # The subject is a random id, such as that of a prescription or an erasure.
-    if _kind(state, subject) == identity.INSTITUTION and kinds and plugins.public_events().issuperset(kinds):
+    if (
+        _identity_kind(state, subject) == identity.INSTITUTION
+        and kinds
+        and plugins.public_events().issuperset(kinds)
+    ):
         return True
-    if _kind(state, subject) == identity.PRACTITIONER and kinds and _CREDENTIAL_KINDS.issuperset(kinds):
+    if (
+        _identity_kind(state, subject) == identity.PRACTITIONER
+        and kinds
+        and _CREDENTIAL_KINDS.issuperset(kinds)
+    ):
         return True  # The co-signer of an emergency looks up their licence without logging in.
     caller = _caller(state, credentials)
     return _is_staff(state, caller, credentials) or (
@@ -95,8 +112,8 @@ def may_read_events(
     )
 
 
-def _kind(state: StateReader, identifier: bytes | None) -> str | None:
-    stored_identity = None if identifier is None else identity.IDENTITIES.get(state, identifier)
+def _identity_kind(state: StateReader, identity_id: bytes | None) -> str | None:
+    stored_identity = None if identity_id is None else identity.IDENTITIES.get(state, identity_id)
     return None if stored_identity is None else stored_identity.kind
 
 
@@ -113,7 +130,7 @@ def _caller(state: StateReader, credentials: Credentials) -> bytes | None:
 
 
 def _is_staff(state: StateReader, caller: bytes | None, credentials: Credentials) -> bool:
-    if caller is None or _kind(state, caller) not in (identity.INSTITUTION, identity.PRACTITIONER):
+    if caller is None or _identity_kind(state, caller) not in (identity.INSTITUTION, identity.PRACTITIONER):
         return False
     is_active = identity.standing(state, caller) is None
     return is_active and not licences.has_lapsed(state, caller, credentials.time_ms)

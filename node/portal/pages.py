@@ -89,22 +89,22 @@ class Pages:
     def routes(self) -> tuple[Route, ...]:
         """The routes to add to the RPC server."""
         return (
-            Route("GET", "/", self._file, is_public=True),
-            Route("GET", GENESIS_PATH, self._network, is_public=True),
-            Route("GET", ABOUT_PATH, self._about, is_public=True),
-            Route("GET", FILE_PATH, self._file, is_public=True),
+            Route("GET", "/", self._serve_file, is_public=True),
+            Route("GET", GENESIS_PATH, self._serve_genesis, is_public=True),
+            Route("GET", ABOUT_PATH, self._serve_about, is_public=True),
+            Route("GET", FILE_PATH, self._serve_file, is_public=True),
         )
 
-    async def _file(self, request: web.Request) -> web.StreamResponse:
-        name = request.match_info.get("file", INDEX)
-        path, headers = self._folder / name, await self._headers()
+    async def _serve_file(self, request: web.Request) -> web.StreamResponse:
+        file_name = request.match_info.get("file", INDEX)
+        path, headers = self._folder / file_name, await self._headers()
         if not is_built(self._folder):
             return web.Response(status=404, text=MISSING, headers=headers)
         if not path.is_file():
             return web.Response(status=404, text="There is no such page.\n", headers=headers)
-        cache_control = "public, max-age=31536000, immutable" if name.startswith(HASHED) else "no-cache"
+        cache_control = "public, max-age=31536000, immutable" if file_name.startswith(HASHED) else "no-cache"
         headers |= {"Cache-Control": cache_control, "Content-Type": TYPES[path.suffix]}
-        if name == FILE:
+        if file_name == FILE:
             headers["Content-Disposition"] = f'attachment; filename="{FILE}"'
         return _File(path, headers=headers)
 
@@ -113,12 +113,12 @@ class Pages:
         extra_origin = f" {endpoint_url.scheme}://{endpoint_url.netloc}" if endpoint_url.netloc else ""
         return {**HEADERS, "Content-Security-Policy": f"{'; '.join(POLICY)}{extra_origin}"}
 
-    async def _about(self, request: web.Request) -> web.StreamResponse:
+    async def _serve_about(self, request: web.Request) -> web.StreamResponse:
         headers = {"Cache-Control": "no-cache", "X-Content-Type-Options": "nosniff"}
         body = msgspec.json.encode({"endpoint": await asyncio.to_thread(self._endpoint)})
         return web.Response(body=body, content_type="application/json", headers=headers)
 
-    async def _network(self, request: web.Request) -> web.StreamResponse:
+    async def _serve_genesis(self, request: web.Request) -> web.StreamResponse:
         headers = {"Cache-Control": "no-cache", "X-Content-Type-Options": "nosniff"}
         return web.Response(body=self._genesis, content_type="application/json", headers=headers)
 

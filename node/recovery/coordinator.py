@@ -174,7 +174,7 @@ class RecoveryCoordinator:
             Refused: `recovery.refused` if the node is not a validator, or if `block_hash` is no longer its tip.
         """
         async with self._state_lock:
-            context, consent = self._executor.context, self.state.consent
+            context, own_approval = self._executor.context, self.state.consent
             if not self._is_validator:
                 raise Refused("recovery.refused", "this node is not a validator")
             if self._restart_due or not context.admits(context.height, context.generation):
@@ -182,9 +182,11 @@ class RecoveryCoordinator:
             if context.parent.hash != block_hash:
                 raise Refused("recovery.refused", f"this node has reached block {context.parent.height}")
             is_distrusted = distrust_vote_log or (
-                consent is not None and consent.pending and not consent.witness
+                own_approval is not None and own_approval.pending and not own_approval.witness
             )
-            last_generation = max(context.generation, 0 if consent is None else consent.plan.generation)
+            last_generation = max(
+                context.generation, 0 if own_approval is None else own_approval.plan.generation
+            )
             plan = self._plan(max(self._clock_ms() // 1000, last_generation + 1))
             self._replica.suspend()
             await self._save_approval(plan, witness=not is_distrusted and self._is_witness(plan))
@@ -224,11 +226,11 @@ class RecoveryCoordinator:
                 self._sender.send(peer, Kind.RECOVERY_NOTICE, body, Lane.VOTES)
 
     def _notice(self) -> Notice:
-        pending_consent, signed_plan = self.state.pending, None
-        if pending_consent is not None:
+        pending_approval, signed_plan = self.state.pending, None
+        if pending_approval is not None:
             signed_plan = SignedPlan(
-                pending_consent.plan,
-                approve(self._key, pending_consent.plan, witness=pending_consent.witness),
+                pending_approval.plan,
+                approve(self._key, pending_approval.plan, witness=pending_approval.witness),
             )
         return Notice(not self._is_validator or self._restart.remembers, signed_plan, self._digest())
 
@@ -250,34 +252,34 @@ class RecoveryCoordinator:
             if self._restart_due:
                 return
             await self._renew_confirmations()
-            consent = self.state.consent
-            if consent is None:
+            own_approval = self.state.consent
+            if own_approval is None:
                 return
-            if self._has_outlived(consent):
+            if self._has_outlived(own_approval):
                 await self._save(replace(self.state, consent=None))
-                self._restart_due = consent.pending
-            elif (later_plan := self._later_plan(consent)) is not None:
+                self._restart_due = own_approval.pending
+            elif (later_plan := self._later_plan(own_approval)) is not None:
                 self._replica.suspend()
-                await self._save_approval(later_plan, witness=consent.witness)
+                await self._save_approval(later_plan, witness=own_approval.witness)
             await self._certify()
 
-    def _has_outlived(self, consent: Consent) -> bool:
+    def _has_outlived(self, own_approval: Consent) -> bool:
         """Return whether the chain has moved on, so that the approval no longer has any effect.
 
         If a quorum has voted two heights above the base since the plan was made, no quorum can approve the plan.
         """
-        tip, plan = self._executor.context.parent, consent.plan
-        if not consent.pending:
+        tip, plan = self._executor.context.parent, own_approval.plan
+        if not own_approval.pending:
             return tip.height > plan.height
-        is_later = tip.height >= plan.height + 2 and tip.time_ms > consent.plan.generation * 1000
+        is_later = tip.height >= plan.height + 2 and tip.time_ms > own_approval.plan.generation * 1000
         return is_later and not self.lacks_certificate
 
-    def _later_plan(self, consent: Consent) -> RecoveryPlan | None:
+    def _later_plan(self, own_approval: Consent) -> RecoveryPlan | None:
         """Return the latest plan that a peer has approved for the same base, if this validator can still follow."""
-        own_plan = consent.plan
+        own_plan = own_approval.plan
         if self._executor.context.parent.hash != own_plan.block_hash:
             return None
-        if not consent.pending and not (
+        if not own_approval.pending and not (
             self._restart.remembers and self._replica.sealed_height == own_plan.height
         ):
             return None  # The recovery is complete, and the next block may already be decided.
@@ -295,15 +297,15 @@ class RecoveryCoordinator:
 
     async def _certify(self) -> None:
         """Adopt the pending plan if a quorum has approved it."""
-        pending_consent, validators = self.state.pending, self._executor.context.validators
-        if pending_consent is None or pending_consent.plan.validators_hash != validators.hash:
+        pending_approval, validators = self.state.pending, self._executor.context.validators
+        if pending_approval is None or pending_approval.plan.validators_hash != validators.hash:
             return
         signed_plans = [notice.pending for notice in self.notices.values() if notice.pending is not None]
         approvals = [
-            signed_plan.approval for signed_plan in signed_plans if signed_plan.plan == pending_consent.plan
+            signed_plan.approval for signed_plan in signed_plans if signed_plan.plan == pending_approval.plan
         ]
         if len(approvals) >= validators.quorum:
-            await self._adopt(Recovery(pending_consent.plan, list(validators.validators), approvals, []))
+            await self._adopt(Recovery(pending_approval.plan, list(validators.validators), approvals, []))
 
     def _plan(self, generation: int) -> RecoveryPlan:
         context = self._executor.context
@@ -368,7 +370,7 @@ class RecoveryCoordinator:
         if recoveries != state.recoveries:
             await self._save(replace(state, recoveries=recoveries))
             if stored_recovery is None and plan in plans:
-                # An older recovery that the chain has already passed changes nothing but the hold.
+                # An older recovery that the chain has already passed only affects whether releases are blocked.
                 store = self._executor.store
                 is_ahead = plan.generation > certified_in(store.certificate(store.tip.height))
                 self._restart_due = is_ahead or plan == plans[-1]
@@ -376,12 +378,12 @@ class RecoveryCoordinator:
 
     def _with_own_testimony(self, recovery: Recovery) -> Recovery:
         """Add this validator as a witness of a certified plan, which can show that no block was lost."""
-        plan, consent = recovery.plan, self.state.consent
-        is_distrusted = consent is not None and not consent.witness
+        plan, own_approval = recovery.plan, self.state.consent
+        is_distrusted = own_approval is not None and not own_approval.witness
         if is_distrusted or not self._is_validator or not self._is_witness(plan):
             return recovery
-        own_testimony = replace(recovery, approvals=[approve(self._key, plan, witness=True)])
-        return merge(recovery, own_testimony, self._executor.context.validators)
+        own_witness_certificate = replace(recovery, approvals=[approve(self._key, plan, witness=True)])
+        return merge(recovery, own_witness_certificate, self._executor.context.validators)
 
     def _trusts(self, recovery: Recovery) -> bool:
         """Return whether a verified certificate's signers have authority over this node.

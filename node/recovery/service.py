@@ -71,10 +71,10 @@ class RecoveryService:
 
     def hold(self) -> str:
         """Return why the custodian must release nothing, or an empty string. Any thread may call this."""
-        unconfirmed = self._coordinator.unconfirmed
-        if unconfirmed:
-            since_ms = min(recovery.plan.time_ms for recovery in unconfirmed)
-            until_ms = max(recovery.plan.generation for recovery in unconfirmed) * 1000
+        unconfirmed_recoveries = self._coordinator.unconfirmed
+        if unconfirmed_recoveries:
+            since_ms = min(recovery.plan.time_ms for recovery in unconfirmed_recoveries)
+            until_ms = max(recovery.plan.generation for recovery in unconfirmed_recoveries) * 1000
             return (
                 f"a recovery may have lost blocks from {_utc(since_ms)} to {_utc(until_ms)}: no record is released "
                 "until the operators confirm that they have entered that period's revocations and erasures again"
@@ -85,14 +85,20 @@ class RecoveryService:
 
     def status(self) -> dict[str, Any]:
         """Return the `recovery` section of `NodeApi.status`. Validators and peers are listed by name."""
-        context, notices, tips = self._executor.context, self._coordinator.notices, self._peer_tips()
+        context, notices, heights_by_peer = (
+            self._executor.context,
+            self._coordinator.notices,
+            self._peer_tips(),
+        )
         state = self._coordinator.state
         pending_plan = None if state.pending is None else state.pending.plan
         plans_by_key = {
             key: notice.pending.plan for key, notice in notices.items() if notice.pending is not None
         }
         lost_log_keys = [key for key, notice in notices.items() if not notice.remembers]
-        connected_keys = [key for key in context.validators.keys if key in tips or key == self._key]
+        connected_keys = [
+            key for key in context.validators.keys if key in heights_by_peer or key == self._key
+        ]
         section = {
             "generation": context.generation,
             "halted": self._coordinator.is_halted,
@@ -101,7 +107,9 @@ class RecoveryService:
                 key for key in context.validators.keys if key not in connected_keys
             ),
             "unheard": self._display_names(key for key in connected_keys if key not in notices),
-            "ahead": self._display_names(key for key, tip in tips.items() if tip > context.parent.height),
+            "ahead": self._display_names(
+                key for key, peer_height in heights_by_peer.items() if peer_height > context.parent.height
+            ),
             "approved_height": None if pending_plan is None else pending_plan.height,
             "approved_by": self._display_names(
                 key for key, plan in plans_by_key.items() if plan == pending_plan

@@ -25,8 +25,8 @@ def follows(chain: ChainStore, plans: tuple[RecoveryPlan, ...], height: int | No
     generation = certified_in(chain.certificate(header.height))
     if plans and generation > plans[-1].generation:
         return True
-    same_base = all(plan.block_hash == header.hash for plan in plans if plan.height == header.height)
-    return same_base and admits(plans, header.height, generation)
+    has_same_base = all(plan.block_hash == header.hash for plan in plans if plan.height == header.height)
+    return has_same_base and admits(plans, header.height, generation)
 
 
 def first_discarded(chain: ChainStore, plans: tuple[RecoveryPlan, ...]) -> int:
@@ -43,10 +43,10 @@ def first_discarded(chain: ChainStore, plans: tuple[RecoveryPlan, ...]) -> int:
 def require_follows(chain: ChainStore, plans: tuple[RecoveryPlan, ...]) -> None:
     """Raise Refused `recovery.diverged` if the chain has blocks that a recovery discarded."""
     if not follows(chain, plans):
-        base = min(plan.height for plan in plans if not follows(chain, (plan,)))
+        base_height = min(plan.height for plan in plans if not follows(chain, (plan,)))
         raise Refused(
             DIVERGED,
-            f"the network was recovered from block {base}, and discarded this node's later blocks "
+            f"the network was recovered from block {base_height}, and discarded this node's later blocks "
             f"(it has reached height {chain.tip.height})",
         )
 
@@ -62,13 +62,18 @@ def resume_vote_log(
     state = store.load()
     if not state.plans:
         return vote_log
-    plan, consent = state.plans[-1], state.pending
+    plan, pending_approval = state.plans[-1], state.pending
     is_older = vote_log is None or vote_log.generation < plan.generation
-    if consent is not None and consent.plan.generation <= plan.generation:
-        if consent.plan == plan and is_older:
+    if pending_approval is not None and pending_approval.plan.generation <= plan.generation:
+        if pending_approval.plan == plan and is_older:
             vote_log, is_older = no_promise(plan.height + 1, plan.generation), False
             persister.keep(vote_log, no_known_batch)
-        store.save(replace(state, consent=replace(consent, pending=False) if consent.plan == plan else None))
+        store.save(
+            replace(
+                state,
+                consent=replace(pending_approval, pending=False) if pending_approval.plan == plan else None,
+            )
+        )
     if vote_log is not None and is_older and vote_log.height > plan.height + 1:
         # Votes for discarded blocks would silence the validator until the new chain reached their height.
         return vote_log if vote_log == no_promise(vote_log.height, vote_log.generation) else None

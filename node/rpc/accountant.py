@@ -43,7 +43,7 @@ class Accountant:
     clock_ms: Callable[[], int]
 
     def page(
-        self, transaction: bytes, operation: int, signature: bytes, after: Cursor, limit: int
+        self, transaction_id: bytes, operation_index: int, signature: bytes, after: Cursor, limit: int
     ) -> AccountingPage:
         """Return the entries from at most `limit` events after a cursor, oldest first.
 
@@ -54,11 +54,13 @@ class Accountant:
         tip = self.store.tip
         certified_state = self.store.certified_state
         consultation = disclosures.CONSULTATIONS.get(
-            certified_state, transaction, access.operation_bytes(operation)
+            certified_state, transaction_id, access.operation_bytes(operation_index)
         )
         if consultation is None:
-            raise Refused("accounting.unknown", f"{transaction.hex()} operation {operation}")
-        if not verify(consultation.key, accounting_digest(self.chain_id, transaction, operation), signature):
+            raise Refused("accounting.unknown", f"{transaction_id.hex()} operation {operation_index}")
+        if not verify(
+            consultation.key, accounting_digest(self.chain_id, transaction_id, operation_index), signature
+        ):
             raise Refused("accounting.bad_signature")
         state = self.store.state
         problem = disclosures.consultation_problem(state, consultation, max(self.clock_ms(), tip.time_ms))
@@ -68,25 +70,31 @@ class Accountant:
             consultation.patient, Place(after.height, after.index), min(limit, EVENTS_PER_PAGE)
         )
         rows = [
-            AccountingRow(line.number, position.height, *_visible_entry(line, consultation, state))
+            AccountingRow(
+                accounting_entry.number,
+                position.height,
+                *_visible_entry(accounting_entry, consultation, state),
+            )
             for position, event in events
             if event.kind in accounting.KINDS
-            for line in accounting.lines_of(event)
+            for accounting_entry in accounting.lines_of(event)
             # Custodians and readers are also subjects of other patients' events.
-            if line.patient == consultation.patient
+            if accounting_entry.patient == consultation.patient
         ]
         next_cursor = Cursor(events[-1][0].height, events[-1][0].index) if events else after
         return AccountingPage(tuple(rows), next_cursor, len(events) < min(limit, EVENTS_PER_PAGE))
 
 
-def _visible_entry(line: Line, consultation: Consultation, state: StateReader) -> tuple[bytes, bytes | None]:
+def _visible_entry(
+    accounting_entry: Line, consultation: Consultation, state: StateReader
+) -> tuple[bytes, bytes | None]:
     """Return an entry's digest, and its bytes if the consultation's basis allows them to be seen."""
-    digest = accounting.line_digest(line)
+    digest = accounting.line_digest(accounting_entry)
     if consultation.basis == accounting.REPRESENTATIVE:
         compartments = [
             records.COMPARTMENTS.get(state, compartment_id)
-            for compartment_id in accounting.compartments_of(line)
+            for compartment_id in accounting.compartments_of(accounting_entry)
         ]
         if not all(compartment is not None and compartment.general for compartment in compartments):
             return digest, None
-    return digest, codec.encode(line)
+    return digest, codec.encode(accounting_entry)

@@ -60,5 +60,7 @@ def _is_blocked_guardian(state: StateReader, sender: bytes, patient: bytes, time
     ):
         return False  # One guardian cannot suspend another.
     denied_ids = denied_compartments(state, sender, patient, REPRESENTATIVE_PURPOSE, time_ms)
-    compartments = (records.COMPARTMENTS.get(state, compartment) for compartment in denied_ids)
-    return any(compartment is not None and compartment.general for compartment in compartments)
+    denied_compartment_states = (
+        records.COMPARTMENTS.get(state, compartment_id) for compartment_id in denied_ids
+    )
+    return any(compartment is not None and compartment.general for compartment in denied_compartment_states)

@@ -29,7 +29,7 @@ NEVER_MS: Final = 2**63
 OutcomeCallback = Callable[[bytes, Committed | str], None]
 
 
-class _Entry:
+class _Waiter:
     """The callbacks that wait for one transaction. `until` is the transaction's expiry, or None if it is unknown."""
 
     __slots__ = ("takers", "until")
@@ -43,7 +43,7 @@ class CommitWaiters:
     """The registry of callbacks waiting for transactions to commit."""
 
     def __init__(self) -> None:
-        self._entries: dict[bytes, _Entry] = {}
+        self._entries: dict[bytes, _Waiter] = {}
         self._expires_ms = NEVER_MS
         """The earliest expiry of any awaited transaction, in block time."""
         self.next_block = asyncio.Event()
@@ -55,29 +55,29 @@ class CommitWaiters:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def add(self, transaction: bytes, valid_until: int | None, callback: OutcomeCallback) -> None:
+    def add(self, transaction_id: bytes, valid_until: int | None, callback: OutcomeCallback) -> None:
         """Register `callback` for a transaction's outcome. Raises Refused `rpc.busy`, or the code passed to `close`."""
         if self.closed is not None:
             raise Refused(self.closed)
-        waiter = self._entries.get(transaction)
+        waiter = self._entries.get(transaction_id)
         if waiter is None:
             if len(self._entries) >= WAITING_MAX:
                 raise RetryLater("rpc.busy", "too many clients are awaiting commits", BUSY_RETRY_MS)
-            waiter = self._entries[transaction] = _Entry(valid_until)
+            waiter = self._entries[transaction_id] = _Waiter(valid_until)
             self._expires_ms = min(self._expires_ms, valid_until or NEVER_MS)
         waiter.takers.append(callback)
 
-    def drop(self, transaction: bytes, callback: OutcomeCallback) -> None:
+    def drop(self, transaction_id: bytes, callback: OutcomeCallback) -> None:
         """Unregister a callback, if it has not been called yet."""
-        waiter = self._entries.get(transaction)
+        waiter = self._entries.get(transaction_id)
         if waiter is not None and callback in waiter.takers:
             waiter.takers.remove(callback)
             if not waiter.takers:
-                del self._entries[transaction]
+                del self._entries[transaction_id]
 
-    def rejection_message(self, transaction: bytes) -> str:
+    def rejection_message(self, transaction_id: bytes) -> str:
         """Return the contract's error message for a recently rejected transaction."""
-        return self._rejection_messages.get(transaction, "")
+        return self._rejection_messages.get(transaction_id, "")
 
     def committed(self, commit: Commit) -> None:
         """Notify the waiters of transactions that this block decided or that expired by its time."""
@@ -108,9 +108,9 @@ class CommitWaiters:
             if code not in ("transaction.duplicate", POSTPONED):
                 self._notify(skipped_id, code)
         if time_ms >= self._expires_ms:
-            for identifier, waiter in list(waiters.items()):
+            for transaction_id, waiter in list(waiters.items()):
                 if waiter.until is not None and waiter.until <= time_ms:
-                    self._notify(identifier, "transaction.expired")
+                    self._notify(transaction_id, "transaction.expired")
             self._expires_ms = min(
                 (waiter.until or NEVER_MS for waiter in waiters.values()), default=NEVER_MS
             )
@@ -119,18 +119,18 @@ class CommitWaiters:
         """Fail all current and future waiters with this code."""
         self.closed = code
         self._wake()
-        for identifier in list(self._entries):
-            self._notify(identifier, code)
+        for transaction_id in list(self._entries):
+            self._notify(transaction_id, code)
 
     def _wake(self) -> None:
         block_event, self.next_block = self.next_block, asyncio.Event()
         block_event.set()
 
-    def _notify(self, transaction: bytes, outcome: Committed | str) -> None:
-        waiter = self._entries.pop(transaction, None)
+    def _notify(self, transaction_id: bytes, outcome: Committed | str) -> None:
+        waiter = self._entries.pop(transaction_id, None)
         if waiter is not None:
             for callback in waiter.takers:
-                callback(transaction, outcome)
+                callback(transaction_id, outcome)
 
 
 class OutcomeCollector:
@@ -146,10 +146,10 @@ class OutcomeCollector:
         self.included_by_id: dict[bytes, Committed] = {}
         self.done = asyncio.Event()
 
-    def take(self, transaction: bytes, outcome: Committed | str) -> None:
+    def take(self, transaction_id: bytes, outcome: Committed | str) -> None:
         """Record that a transaction was committed or never will be."""
-        self.missing.pop(transaction, None)
+        self.missing.pop(transaction_id, None)
         if isinstance(outcome, Committed):
-            self.included_by_id[transaction] = outcome
+            self.included_by_id[transaction_id] = outcome
         if not self.missing:
             self.done.set()

@@ -161,12 +161,12 @@ class Dispatcher:
             return None if call.notification else response
 
         if not message.batch:
-            answers = [await answer_call(message.items[0])]
+            responses = [await answer_call(message.items[0])]
         else:
             async with asyncio.TaskGroup() as group:
                 tasks = [group.create_task(answer_call(call)) for call in message.items]
-            answers = [task.result() for task in tasks]
-        return encode_answer([answer for answer in answers if answer is not None], message.batch)
+            responses = [task.result() for task in tasks]
+        return encode_answer([response for response in responses if response is not None], message.batch)
 
     async def _run(self, call: Call, caller: Caller) -> Response:
         """Run one call. The caller discards the response if it was a notification."""
@@ -179,7 +179,7 @@ class Dispatcher:
         outcome = "ok"
         try:
             self._admit(method, caller)
-            params = _params(method.params, call.params)
+            params = _parse_params(method.params, call.params)
             self._in_flight += 1
             try:
                 async with asyncio.timeout(method.timeout_s):
@@ -199,14 +199,14 @@ class Dispatcher:
             return refusal_response(
                 Refused("rpc.timeout", f"{method.name} took over {method.timeout_s} s"), call.id
             )
-        except Exception as error:  # noqa: BLE001 - the border where the specification wants -32603; it is logged
+        except Exception as error:  # noqa: BLE001 - JSON-RPC requires -32603 for unexpected errors; it is logged
             if (disk_refusal := disk_errors.refusal_of(error)) is not None:
                 outcome = disk_refusal.code
                 _log.error(disk_refusal.code, method=method.name, reason=disk_refusal.detail)
                 # Only the operator should see the file path.
                 return refusal_response(Refused(disk_refusal.code), call.id)
             outcome = "rpc.internal"
-            return self._internal(method.name, error, call)
+            return self._internal_error_response(method.name, error, call)
         finally:
             self._metrics.rpc_call(method.name, outcome, monotonic_s() - started_s)
 
@@ -221,9 +221,9 @@ class Dispatcher:
         if self._in_flight >= self.in_flight_max + reserved_slots:
             raise RetryLater("rpc.busy", f"{self._in_flight} calls are running on this node", BUSY_RETRY_MS)
 
-    def _internal(self, name: str, error: Exception, call: Call) -> ErrorResponse:
+    def _internal_error_response(self, method_name: str, error: Exception, call: Call) -> ErrorResponse:
         reference = secrets.token_hex(4)
-        _log.error("rpc_internal_error", method=name, reference=reference, exc_info=error)
+        _log.error("rpc_internal_error", method=method_name, reference=reference, exc_info=error)
         if isinstance(error, InvariantBroken):
             self._on_broken(error)
         return fault_response(
@@ -242,7 +242,7 @@ def usage(params: Any) -> str:
     return "(" + ", ".join(labels) + ")" if labels else "no parameters"
 
 
-def _params(params_type: Any, arguments: dict[str, Any] | list[Any]) -> Any:
+def _parse_params(params_type: Any, arguments: dict[str, Any] | list[Any]) -> Any:
     """Convert named or positional parameters to their Struct. Raises msgspec.ValidationError."""
     if isinstance(arguments, list):
         if isinstance(params_type, UnionType):

@@ -51,7 +51,7 @@ class ListParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 async def list_documents(context: Context, params: ListParams) -> Any:
     documents = await acts.find(context.api, bytes(params.publisher))
-    return DocumentsResult([_value(document.digest, document.about) for document in documents])
+    return DocumentsResult([_document_value(document.digest, document.about) for document in documents])
 
 
 LIST: Final = Method(
@@ -135,7 +135,7 @@ def _refused(refusal: Refused) -> web.Response:
     return response
 
 
-def _value(digest: bytes, document: Document) -> DocumentValue:
+def _document_value(digest: bytes, document: Document) -> DocumentValue:
     return DocumentValue(
         Hex32(digest),
         Hex16(document.publisher),

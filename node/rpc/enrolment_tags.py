@@ -44,22 +44,24 @@ async def find(context: Context, params: FindTagParams) -> Any:
 
 
 async def store(context: Context, params: StoreTagParams) -> Any:
-    in_directory = None if params.directory_locator is None else bytes(params.directory_locator)
+    directory_locator = None if params.directory_locator is None else bytes(params.directory_locator)
     patient = None if params.patient is None else bytes(params.patient)
     await context.api.patients.tags.store(
         signed_lookup(params.question),
         params.scope,
         bytes(params.locator),
         bytes(params.tag),
-        in_directory,
+        directory_locator,
         patient,
     )
     return {}
 
 
 async def lookups(context: Context, params: ScopeParams) -> Any:
-    links, lines = await context.api.patients.tags.lookups(signed_lookup(params.question), params.scope)
-    return values.LinksValue(links, line_values(lines))
+    link_count, log_entries = await context.api.patients.tags.lookups(
+        signed_lookup(params.question), params.scope
+    )
+    return values.LinksValue(link_count, line_values(log_entries))
 
 
 async def unlink(context: Context, params: ScopeParams) -> Any:

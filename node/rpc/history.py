@@ -109,17 +109,17 @@ class HistoryFile:
         """Store the samples of a history that are not in the file yet. Raises OSError."""
         last_saved, self._last = self._last, None
         if last_saved is None or self._appended >= SAMPLES_MAX:
-            write_atomically(self._path, _lines(samples, ()))
+            write_atomically(self._path, _encode_lines(samples, ()))
             self._appended = 0
         else:
             new_samples = [sample for sample in samples if sample.time_ms > last_saved.time_ms]
             with self._path.open("ab") as file:
-                file.write(_lines(new_samples, last_saved.validators))
+                file.write(_encode_lines(new_samples, last_saved.validators))
             self._appended += len(new_samples)
         self._last = samples[-1] if samples else None
 
 
-def _lines(samples: Sequence[Sample], validators: tuple[str, ...]) -> bytes:
+def _encode_lines(samples: Sequence[Sample], validators: tuple[str, ...]) -> bytes:
     """Encode samples. A line omits the validators if they are those of the line before."""
     lines = []
     for sample in samples:
@@ -151,11 +151,11 @@ def points_of(samples: Sequence[Sample]) -> list[dict[str, Any]]:
 
 
 def _merged(samples: Sequence[Sample]) -> dict[str, Any]:
-    lags: dict[str, int | None] = {}
+    lags_by_validator: dict[str, int | None] = {}
     for sample in samples:
         for key, lag in zip(sample.validators, sample.lags, strict=True):
-            worst_lag = lags.get(key, 0)
-            lags[key] = None if worst_lag is None or lag is None else max(worst_lag, lag)
+            worst_lag = lags_by_validator.get(key, 0)
+            lags_by_validator[key] = None if worst_lag is None or lag is None else max(worst_lag, lag)
     return {
         "time_ms": samples[-1].time_ms,
         "height": samples[-1].height,
@@ -163,5 +163,5 @@ def _merged(samples: Sequence[Sample]) -> dict[str, Any]:
         "pending": max(sample.pending for sample in samples),
         "under_replicated": max(sample.under_replicated for sample in samples),
         "connected": min(sum(lag is not None for lag in sample.lags) for sample in samples),
-        "lags": lags,
+        "lags": lags_by_validator,
     }

@@ -45,20 +45,20 @@ class ResolveParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 async def resolve(context: Context, params: ResolveParams) -> Any:
     chain_id = context.api.genesis.chain_id
     subject = parse_subject(params.did, chain_id)
-    answer: dict[str, Any] = {}
+    did_resolution: dict[str, Any] = {}
     for _ in range(READS_MAX):
         reader = _StateReader(context.api)
-        identity = subject if isinstance(subject, bytes) else await _owner(reader, subject)
-        stored_identity = await reader.value(IDENTITIES, identity)
+        identity_id = subject if isinstance(subject, bytes) else await _owner(reader, subject)
+        stored_identity = await reader.value(IDENTITIES, identity_id)
         if stored_identity is None:
             raise Refused("identity.unknown", params.did)
-        session_keys = await _session_keys(reader, identity, stored_identity)
-        answer = resolution(
-            chain_id, identity, stored_identity, session_keys, min(reader.heights), params.did
+        session_keys = await _session_keys(reader, identity_id, stored_identity)
+        did_resolution = resolution(
+            chain_id, identity_id, stored_identity, session_keys, min(reader.heights), params.did
         )
         if len(reader.heights) == 1:
             break
-    return answer
+    return did_resolution
 
 
 class _StateReader:
@@ -81,9 +81,11 @@ async def _owner(reader: _StateReader, did_key: DidKey) -> bytes:
     return key_entry.identity
 
 
-async def _session_keys(reader: _StateReader, identity: bytes, stored_identity: Identity) -> list[ShiftKey]:
+async def _session_keys(
+    reader: _StateReader, identity_id: bytes, stored_identity: Identity
+) -> list[ShiftKey]:
     """Return the session keys that are not revoked. The document gives their expiry times for the caller to check."""
-    sessions = await reader.value(SESSIONS, identity) if stored_identity.kind == "practitioner" else None
+    sessions = await reader.value(SESSIONS, identity_id) if stored_identity.kind == "practitioner" else None
     session_keys: list[ShiftKey] = []
     for key in sessions.keys if sessions is not None else ():
         key_entry: KeyEntry | None = await reader.value(KEYS, key)

@@ -130,15 +130,15 @@ class EncryptedCallHandler:
             for table in (methods, portal_methods or {})
         )
 
-    async def answer(self, sealed: bytes) -> bytes | None:
+    async def answer(self, encrypted_call: bytes) -> bytes | None:
         """Return the encrypted response, or None for a notification.
 
         Raises Refused `sealing.*` if the call cannot be decrypted.
         """
-        dispatcher = self._portal_dispatcher if sealed.startswith(FROM_PORTAL) else self._dispatcher
-        sealed = sealed.removeprefix(FROM_PORTAL)
-        own_key = addressed_key(self._get_key(), sealed)
-        reply_key, call = open_call(own_key, sealed)
+        dispatcher = self._portal_dispatcher if encrypted_call.startswith(FROM_PORTAL) else self._dispatcher
+        encrypted_call = encrypted_call.removeprefix(FROM_PORTAL)
+        own_key = addressed_key(self._get_key(), encrypted_call)
+        reply_key, call = open_call(own_key, encrypted_call)
         response = await dispatcher.answer(call, Caller(privileged=False, passed_on=True))
         if response is None:
             return None

@@ -111,17 +111,19 @@ class Fault(Exception):
         super().__init__(code, detail)
 
 
-def fault_response(code: int, detail: str, identifier: Id) -> ErrorResponse:
+def fault_response(code: int, detail: str, request_id: Id) -> ErrorResponse:
     """Build a response for a standard JSON-RPC error. `detail` says what to change."""
-    phrase, name = _PHRASES[code]
-    entry = CATALOGUE[name]
-    data = ErrorData(name, entry.cause, entry.remedy, detail)
-    return ErrorResponse(ErrorObject(code, f"{phrase}: {detail or entry.cause}", data), identifier)
+    phrase, error_code = _PHRASES[code]
+    catalogue_entry = CATALOGUE[error_code]
+    error_data = ErrorData(error_code, catalogue_entry.cause, catalogue_entry.remedy, detail)
+    return ErrorResponse(
+        ErrorObject(code, f"{phrase}: {detail or catalogue_entry.cause}", error_data), request_id
+    )
 
 
-def refusal_response(refusal: Refused, identifier: Id) -> ErrorResponse:
+def refusal_response(refusal: Refused, request_id: Id) -> ErrorResponse:
     """Build a response for a catalogue error, including `retry_after_ms` if it has one."""
-    return ErrorResponse(ErrorObject(REFUSED, str(refusal), refusal_data(refusal)), identifier)
+    return ErrorResponse(ErrorObject(REFUSED, str(refusal), refusal_data(refusal)), request_id)
 
 
 def refusal_data(refusal: Refused) -> ErrorData:
@@ -138,13 +140,13 @@ def parse(raw: bytes, batch_requests_max: int) -> Message:
     except Fault as fault:
         return Message((fault_response(fault.code, fault.detail, None),), batch=False)
     if not isinstance(document, list):
-        return Message((_call(document),), batch=False)
+        return Message((_parse_call(document),), batch=False)
     if not document:
         return Message((fault_response(INVALID_REQUEST, "the batch is empty", None),), batch=False)
     if len(document) > batch_requests_max:
         detail = f"a batch of {len(document)} requests; at most {batch_requests_max} are allowed: send several batches"
         return Message((fault_response(INVALID_REQUEST, detail, None),), batch=False)
-    return Message(tuple(_call(request) for request in document), batch=True)
+    return Message(tuple(_parse_call(request) for request in document), batch=True)
 
 
 def encode_answer(responses: list[Response], batch: bool) -> bytes | None:
@@ -191,12 +193,12 @@ def _check_limits(raw: bytes) -> None:
         return  # Most messages are within the limits even if punctuation inside strings is counted.
     depth = 0
     for count, match in enumerate(_STRUCTURE.finditer(raw)):
-        kind = match.lastindex
-        if kind == 1:
+        group_index = match.lastindex
+        if group_index == 1:
             depth += 1
             if depth > DEPTH_MAX:
                 raise Fault(INVALID_REQUEST, f"nested more than {DEPTH_MAX} deep")
-        elif kind == 2:
+        elif group_index == 2:
             depth -= 1
         if count >= TOKENS_MAX:
             raise Fault(
@@ -217,21 +219,21 @@ def _constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is not a JSON value")
 
 
-def _call(request: Any) -> Call | ErrorResponse:
+def _parse_call(request: Any) -> Call | ErrorResponse:
     if not isinstance(request, dict):
         return fault_response(INVALID_REQUEST, "a request must be an object or a batch of objects", None)
-    identifier = request.get("id")
-    if isinstance(identifier, bool) or not isinstance(identifier, str | int | None):
+    request_id = request.get("id")
+    if isinstance(request_id, bool) or not isinstance(request_id, str | int | None):
         return fault_response(INVALID_REQUEST, "`id` must be a string, an integer or null", None)
-    if isinstance(identifier, str) and len(identifier) > ID_CHARS_MAX:
+    if isinstance(request_id, str) and len(request_id) > ID_CHARS_MAX:
         return fault_response(INVALID_REQUEST, f"`id` has more than {ID_CHARS_MAX} characters", None)
-    if isinstance(identifier, int) and abs(identifier) > ID_ABSOLUTE_MAX:
+    if isinstance(request_id, int) and abs(request_id) > ID_ABSOLUTE_MAX:
         return fault_response(INVALID_REQUEST, f"`id` is beyond {ID_ABSOLUTE_MAX}", None)
     problem = _problem(request)
     if problem:
-        return fault_response(INVALID_REQUEST, problem, identifier)
+        return fault_response(INVALID_REQUEST, problem, request_id)
     params = request.get("params", {})
-    return Call(request["method"], params, identifier, notification="id" not in request)
+    return Call(request["method"], params, request_id, notification="id" not in request)
 
 
 def _problem(request: dict[str, Any]) -> str:

@@ -27,15 +27,15 @@ class Latency:
     def __len__(self) -> int:
         return len(self._admitted_s)
 
-    def admitted(self, *transactions: bytes) -> None:
+    def admitted(self, *transaction_ids: bytes) -> None:
         """Record that transactions were admitted now."""
-        self._admitted_s.update(dict.fromkeys(transactions, self._clock_s()))
-        for oldest in list(islice(self._admitted_s, max(0, len(self._admitted_s) - REMEMBERED_MAX))):
-            del self._admitted_s[oldest]
+        self._admitted_s.update(dict.fromkeys(transaction_ids, self._clock_s()))
+        for oldest_id in list(islice(self._admitted_s, max(0, len(self._admitted_s) - REMEMBERED_MAX))):
+            del self._admitted_s[oldest_id]
 
-    def committed(self, transactions: Iterable[bytes]) -> None:
+    def committed(self, transaction_ids: Iterable[bytes]) -> None:
         """Observe the latency of an evenly spaced sample of a committed block's transactions."""
         now_s, admitted_s = self._clock_s(), self._admitted_s
-        times_s = list(map(admitted_s.pop, filter(admitted_s.__contains__, transactions)))
+        times_s = list(map(admitted_s.pop, filter(admitted_s.__contains__, transaction_ids)))
         for since_s in times_s[:: len(times_s) // (OBSERVED_PER_BLOCK_MAX + 1) + 1][:OBSERVED_PER_BLOCK_MAX]:
             self._observe(now_s - since_s)

@@ -142,7 +142,7 @@ async def block(context: Context, params: BlockParams) -> Any:
         height=header.height,
         hash=Hex32(header.hash),
         header=msgspec.convert(header_fields, values.HeaderValue),
-        transactions=[Hex32(identifier) for identifier in stored_block.transactions],
+        transactions=[Hex32(transaction_id) for transaction_id in stored_block.transactions],
         block=codec.encode(stored_block.block),
         certificate=None if stored_block.certificate is None else codec.encode(stored_block.certificate),
     )
@@ -292,11 +292,11 @@ def _event_at(event_at: EventAt) -> values.EventAtValue:
 
 
 def _submission(submission: Submission) -> values.SubmissionValue:
-    identifier = None if submission.id is None else Hex32(submission.id)
+    transaction_id = None if submission.id is None else Hex32(submission.id)
     if submission.code is None:
-        return values.SubmissionValue(identifier, accepted=True)
+        return values.SubmissionValue(transaction_id, accepted=True)
     return values.SubmissionValue(
-        identifier, False, _error(submission.code, submission.detail, submission.retry_after_ms)
+        transaction_id, False, _error(submission.code, submission.detail, submission.retry_after_ms)
     )
 
 

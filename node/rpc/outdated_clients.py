@@ -35,8 +35,11 @@ def require_understood(state: StateReader, time_ms: int, key: bytes) -> None:
         Refused: `codec.newer_version` for a re-shared epoch, and `rpc.client_outdated` for a payment. The package knows
             only the first code, but its claims commands skip a payment unless the code begins with `rpc.`.
     """
-    epochs = records.EPOCHS.prefix
-    if key.startswith(epochs) and state.get(sharings.SHARINGS.prefix + key.removeprefix(epochs)) is not None:
+    epochs_prefix = records.EPOCHS.prefix
+    if (
+        key.startswith(epochs_prefix)
+        and state.get(sharings.SHARINGS.prefix + key.removeprefix(epochs_prefix)) is not None
+    ):
         raise Refused(
             "codec.newer_version", f"the custodians have re-shared this compartment's key; {_UPGRADE}"
         )

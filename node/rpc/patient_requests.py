@@ -22,6 +22,6 @@ ROWS: Final = (
     _method(
         calls.CONFIGURE_NOTIFICATIONS, "Show or change a patient's push subscriptions and email address."
     ),
-    _method(calls.NOTIFY, "Tell a patient that the portal has news. An institution signs this call."),
+    _method(calls.NOTIFY, "Notify a patient of an update in the portal. An institution signs this call."),
 )
 """Rows of `methods.METHODS`."""

@@ -118,8 +118,8 @@ async def forget(context: Context, params: ForgetParams) -> Any:
 
 
 async def seen(context: Context, params: OwnParams) -> Any:
-    numbers, lines = await context.api.patients.seen(signed_lookup(params.question))
-    return values.SeenValue(numbers, line_values(lines))
+    identifier_count, log_entries = await context.api.patients.seen(signed_lookup(params.question))
+    return values.SeenValue(identifier_count, line_values(log_entries))
 
 
 async def withdraw(context: Context, params: OwnParams) -> Any:

@@ -23,19 +23,19 @@ class ReasonsParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def reasons(context: Context, params: ReasonsParams) -> Any:
-    return {"records": [await _reason(context.api, record) for record in params.records]}
+    return {"records": [await _reason(context.api, record_id) for record_id in params.records]}
 
 
-async def _reason(api: NodeApi, record: Hex16) -> dict[str, Any]:
+async def _reason(api: NodeApi, record_id: Hex16) -> dict[str, Any]:
     """Return the write basis of one record. `author` is null if the record is unknown."""
-    raw, _ = await api.state(RECORDS.key(record))
+    raw, _ = await api.state(RECORDS.key(record_id))
     stored_record = None if raw is None else RECORDS.decode(raw)
     if stored_record is None:
-        return {"record": record, "author": None}
+        return {"record": record_id, "author": None}
     raw, _ = await api.state(WRITTEN.key(stored_record.author, stored_record.bundle))
     write_basis = None if raw is None else WRITTEN.decode(raw)
     return {
-        "record": record,
+        "record": record_id,
         "author": Hex16(stored_record.author),
         "confirmed": None if write_basis is None else write_basis.is_confirmed,
         "hidden": write_basis is not None and write_basis.is_hidden,

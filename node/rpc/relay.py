@@ -21,7 +21,10 @@ class CarryParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def carry(context: Context, params: CarryParams) -> Any:
-    operations = [RelayedOperation(act.operation, bytes(act.key), act.body) for act in params.acts]
+    operations = [
+        RelayedOperation(signed_operation.operation, bytes(signed_operation.key), signed_operation.body)
+        for signed_operation in params.acts
+    ]
     return committed_value(await context.api.carrying.carry(bytes(params.chain_id), operations))
 
 

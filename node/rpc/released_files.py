@@ -65,12 +65,12 @@ class ReleasedFiles:
 
     async def _answer(self, request: web.Request) -> web.StreamResponse:
         path_params = request.match_info
-        record = bytes.fromhex(path_params["record"])
+        record_id = bytes.fromhex(path_params["record"])
         released_file = await self._release(
             bytes.fromhex(path_params["transaction"]),
             int(path_params["operation"]),
             _signature(request),
-            record,
+            record_id,
         )
         start, end = _range(request, released_file.size)
         headers = {
@@ -80,22 +80,22 @@ class ReleasedFiles:
             hdrs.CONTENT_LENGTH: str(end - start),
             hdrs.CONTENT_RANGE: f"bytes {start}-{end - 1}/{released_file.size}",
         }
-        _log.info("vault.released", record=record.hex(), start=start, end=end)
+        _log.info("vault.released", record=record_id.hex(), start=start, end=end)
         chunks = part_of(self._vault, released_file.envelope, start, end)
         status = 206 if hdrs.RANGE in request.headers else 200
         return await send(request, chunks, self._on_broken, headers, in_vault_thread, status)
 
 
-def part_of(vault: EnvelopeStore, envelope: bytes, start: int, end: int) -> Iterator[bytes]:
+def part_of(vault: EnvelopeStore, envelope_digest: bytes, start: int, end: int) -> Iterator[bytes]:
     """Yield a byte range of an envelope without verifying it. The reader verifies each chunk's tag and the anchor.
 
     Raises Refused if the envelope is erased during the download, which aborts the connection.
     """
     while start < end:
         chunk_index, offset = divmod(start, PIECE_BYTES)
-        chunk = (vault.piece(envelope, chunk_index) or b"")[offset : offset + end - start]
+        chunk = (vault.piece(envelope_digest, chunk_index) or b"")[offset : offset + end - start]
         if not chunk:
-            raise Refused("vault.deleted", envelope.hex())
+            raise Refused("vault.deleted", envelope_digest.hex())
         yield chunk
         start += len(chunk)
 

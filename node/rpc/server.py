@@ -215,7 +215,7 @@ class RpcServer:
             self._metrics.rpc_connections(len(server.connections) if server is not None else 0)
         client = self._client(request)
         if client is None:
-            response = await handler(request) if request.path in PROBES else _full()
+            response = await handler(request) if request.path in PROBES else _too_many_connections()
             response.force_close()
             return response
         with client:
@@ -308,12 +308,12 @@ class RpcServer:
             # The client disconnected mid-body. Do not log a stack trace.
             return web.Response(status=400)
         is_outdated = self._refuses_outdated and is_unversioned_package(request.headers)
-        answer = await self._dispatcher.answer(
+        response_body = await self._dispatcher.answer(
             raw, Caller(self._privileged(request), is_outdated=is_outdated)
         )
-        if answer is None:
+        if response_body is None:
             return web.Response(status=204)
-        return web.Response(body=answer, content_type="application/json")
+        return web.Response(body=response_body, content_type="application/json")
 
     async def _socket(self, request: web.Request) -> web.StreamResponse:
         socket = web.WebSocketResponse(
@@ -324,11 +324,11 @@ class RpcServer:
             decode_text=False,
         )
         if not socket.can_prepare(request):
-            upgrade = _refusal(
+            upgrade_response = _refusal(
                 Refused("rpc.websocket_needed", "GET /rpc is for WebSockets; POST JSON instead"), 426
             )
-            upgrade.headers[hdrs.UPGRADE] = "websocket"
-            return upgrade
+            upgrade_response.headers[hdrs.UPGRADE] = "websocket"
+            return upgrade_response
         transport = request.transport
         if self._listener is None or transport is None:
             return _refusal(RetryLater("rpc.shutting_down", "", BUSY_RETRY_MS), 503)
@@ -387,7 +387,7 @@ class RpcServer:
         return web.Response(body=self._metrics.exposition(), headers={hdrs.CONTENT_TYPE: CONTENT_TYPE})
 
 
-def _full() -> web.Response:
+def _too_many_connections() -> web.Response:
     """Return the response for a client beyond the connection limit."""
     return web.Response(status=503, text="too many connections\n", headers={hdrs.RETRY_AFTER: "1"})
 

@@ -97,7 +97,7 @@ class Service:
         self._store = store
         self._state_reads = StateReads(store)
         self._subject_reads = SharedThread(PAGES_TOGETHER_MAX, "rpc.busy")
-        self._searched: dict[tuple[Cursor, frozenset[str] | None, bytes | None], Cursor] = {}
+        self._search_progress: dict[tuple[Cursor, frozenset[str] | None, bytes | None], Cursor] = {}
         """For an event query, the position up to which nothing matches."""
         self._submissions = submissions
         self._waiters = waiters
@@ -323,7 +323,7 @@ class Service:
         position = after
         while len(events) < limit:
             query = (events[-1].cursor if events else after, kinds, subject)
-            position = max(position, self._searched.get(query, position))
+            position = max(position, self._search_progress.get(query, position))
             page_size = EVENTS_PAGE if kinds is not None else min(limit - len(events), EVENTS_PAGE)
             page = await read(partial(self._page, position, subject, page_size))
             matching_events = [event_at for event_at in page if kinds is None or event_at.event.kind in kinds]
@@ -332,10 +332,10 @@ class Service:
                 break
             position = page[-1].cursor
             if not matching_events:
-                self._searched.pop(query, None)
-                self._searched[query] = position
-                if len(self._searched) > SEARCHES_MAX:
-                    del self._searched[next(iter(self._searched))]
+                self._search_progress.pop(query, None)
+                self._search_progress[query] = position
+                if len(self._search_progress) > SEARCHES_MAX:
+                    del self._search_progress[next(iter(self._search_progress))]
         return events[:limit]
 
     async def subscribe(
@@ -437,24 +437,24 @@ class Service:
 
     async def _release(
         self,
-        transaction: bytes,
-        operation: int,
+        transaction_id: bytes,
+        operation_index: int,
         signature: bytes,
         start: int,
         envelope_bytes_max: int,
         proofs: bool,
     ) -> Released:
-        custodian = await self._synced_custodian(transaction)
+        custodian = await self._synced_custodian(transaction_id)
         return await self._vault_calls.run(
-            custodian.release, transaction, operation, signature, start, envelope_bytes_max, proofs
+            custodian.release, transaction_id, operation_index, signature, start, envelope_bytes_max, proofs
         )
 
-    async def _synced_custodian(self, transaction: bytes) -> Custodian:
+    async def _synced_custodian(self, transaction_id: bytes) -> Custodian:
         """Return the custodian once this node has certified the decision and confirmed that it has every block."""
         custodian = self._require_custodian()
         try:
             # The reader's node may be a moment ahead of this one.
-            await self.wait(transaction, RELEASE_WAIT_S, certified=True)
+            await self.wait(transaction_id, RELEASE_WAIT_S, certified=True)
         except Refused as refusal:
             if refusal.code != "rpc.timeout":
                 raise

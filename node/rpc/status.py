@@ -156,13 +156,15 @@ class NodeStatus:
             return False, str(validator_status["reason"])
         if synchroniser.catching_up:
             return False, f"catching up: at {context.height - 1} of {synchroniser.best_known}"
-        connected = self.mesh.connected()
-        reachable_count = connected_validator_count(self.executor, self.node.key, connected)
+        connected_keys = self.mesh.connected()
+        reachable_count = connected_validator_count(self.executor, self.node.key, connected_keys)
         validates = self.node.role == "validator"
         if reachable_count < validators_needed(context.validators, validates=validates):
             if validator_status["reason"]:
                 return False, str(validator_status["reason"])  # Peers do not accept this node yet.
-            absent_names = describe_absent_validators(self.executor, self.node.key, connected, self.names)
+            absent_names = describe_absent_validators(
+                self.executor, self.node.key, connected_keys, self.names
+            )
             return False, quorum_wait_message(
                 absent_names, reachable_count, context.validators, validates=validates
             )
@@ -276,7 +278,7 @@ def _section_or_error(section: Callable[[], Any]) -> Any:
     """Return a section's value or its error, so that one failing section does not hide the status."""
     try:
         return section()
-    except Exception as error:  # noqa: BLE001 - a statistic that fails is part of the answer
+    except Exception as error:  # noqa: BLE001 - the status reports a failing section's error
         return {"error": f"{type(error).__name__}: {error}"}
 
 

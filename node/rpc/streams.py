@@ -158,7 +158,7 @@ class VaultStreams:
         return web.json_response({"digest": digest.hex(), "bytes": size}, status=201)
 
     async def _receive(self, request: web.Request, digest: bytes) -> int:
-        upload_range = _part(request)
+        upload_range = _parse_upload_range(request)
         if upload_range is None:
             return await self._store_upload(request, digest, self._vault.receive)
         if upload_range.size > STREAM_BYTES_MAX:
@@ -175,10 +175,11 @@ class VaultStreams:
         self, request: web.Request, digest: bytes, begin: Callable[[bytes], Incoming], start: int = 0
     ) -> int:
         buffer = bytearray()
-        async with entered(lambda: begin(digest), in_vault_thread) as incoming:
-            if incoming.size != start:
+        async with entered(lambda: begin(digest), in_vault_thread) as incoming_envelope:
+            if incoming_envelope.size != start:
                 raise Refused(
-                    "rpc.invalid_params", f"Content-Range: {incoming.size} bytes have been received so far"
+                    "rpc.invalid_params",
+                    f"Content-Range: {incoming_envelope.size} bytes have been received so far",
                 )
             is_head_valid = start > 0
             while True:
@@ -191,20 +192,20 @@ class VaultStreams:
                     continue
                 if not is_head_valid:
                     raise Refused("sealing.damaged", "the envelope ends before its head does")
-                await in_vault_thread(incoming.write, bytes(buffer))
+                await in_vault_thread(incoming_envelope.write, bytes(buffer))
                 buffer.clear()
                 if not chunk:
-                    return await in_vault_thread(incoming.finish)
+                    return await in_vault_thread(incoming_envelope.finish)
 
 
-class _Part(NamedTuple):
+class _UploadRange(NamedTuple):
     """An upload's starting offset and the envelope's total size."""
 
     start: int
     size: int
 
 
-def _part(request: web.Request) -> _Part | None:
+def _parse_upload_range(request: web.Request) -> _UploadRange | None:
     """Parse the Content-Range header, or return None if it is absent. Raises Refused `rpc.invalid_params`."""
     header_value = request.headers.get(hdrs.CONTENT_RANGE)
     if header_value is None:
@@ -212,7 +213,7 @@ def _part(request: web.Request) -> _Part | None:
     match = _CONTENT_RANGE.fullmatch(header_value)
     if match is None or not int(match[1]) <= int(match[2]) == int(match[3]) - 1:
         raise Refused("rpc.invalid_params", "Content-Range must be bytes N-M/SIZE, with M = SIZE - 1")
-    return _Part(int(match[1]), int(match[3]))
+    return _UploadRange(int(match[1]), int(match[3]))
 
 
 def _is_envelope(prefix: bytearray) -> bool:

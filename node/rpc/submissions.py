@@ -93,27 +93,27 @@ class Submissions:
             self._driver.work_arrived()
         return submissions
 
-    def _admit(self, verified: Verified[Transaction] | Refused) -> Submission:
-        identifier = None if isinstance(verified, Refused) else verified.id
+    def _admit(self, verification: Verified[Transaction] | Refused) -> Submission:
+        transaction_id = None if isinstance(verification, Refused) else verification.id
         try:
-            if isinstance(verified, Refused):
-                raise verified
-            if verified.id in self._executor.seen:
+            if isinstance(verification, Refused):
+                raise verification
+            if verification.id in self._executor.seen:
                 raise Refused("transaction.duplicate", "the transaction is in the chain already")
-            self._executor.refuse_unauthorised(verified)
-            refuse_blocked_erasure(verified.value, self._store.state, self._store.tip.time_ms)
-            self._mempool.admit(verified, self._store.tip.time_ms)
+            self._executor.refuse_unauthorised(verification)
+            refuse_blocked_erasure(verification.value, self._store.state, self._store.tip.time_ms)
+            self._mempool.admit(verification, self._store.tip.time_ms)
         except Refused as refusal:
-            return self._reject(identifier, refusal)
-        self._admitted[verified.id] = verified.value.valid_until
+            return self._reject(transaction_id, refusal)
+        self._admitted[verification.id] = verification.value.valid_until
         if len(self._admitted) > ADMITTED_MAX:
             self._admitted.popitem(last=False)
-        return Submission(identifier, None, "")
+        return Submission(transaction_id, None, "")
 
-    def _reject(self, identifier: bytes | None, refusal: Refused, count: int = 1) -> Submission:
+    def _reject(self, transaction_id: bytes | None, refusal: Refused, count: int = 1) -> Submission:
         self._count_refused(refusal.code, count)
         retry_after_ms = self._mempool.retry_after_ms if refusal.code == "mempool.full" else None
-        return Submission(identifier, refusal.code, refusal.detail or refusal.entry.cause, retry_after_ms)
+        return Submission(transaction_id, refusal.code, refusal.detail or refusal.entry.cause, retry_after_ms)
 
     async def wait(self, transaction: bytes, timeout_s: float, certified: bool) -> Committed:
         """See `NodeApi.wait`."""
@@ -138,8 +138,8 @@ class Submissions:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._gather(submissions, collector, callback)
-        for identifier in collector.missing:
-            self._waiters.drop(identifier, callback)
+        for transaction_id in collector.missing:
+            self._waiters.drop(transaction_id, callback)
         return [
             SubmitOutcome(
                 submission, collector.included_by_id.get(submission.id) if submission.id is not None else None
@@ -162,7 +162,7 @@ class Submissions:
         if collector.missing:
             await collector.done.wait()
 
-    async def _wait_for_outcome(self, transaction: bytes) -> Committed:
+    async def _wait_for_outcome(self, transaction_id: bytes) -> Committed:
         """Wait for and return a transaction's outcome. Raises Refused if it can no longer be included."""
         outcome_future: asyncio.Future[Committed | str] = asyncio.get_running_loop().create_future()
 
@@ -170,23 +170,23 @@ class Submissions:
             if not outcome_future.done():
                 outcome_future.set_result(outcome)
 
-        valid_until = self._mempool.valid_until(transaction) or self._admitted.get(transaction)
-        self._waiters.add(transaction, valid_until, on_outcome)
+        valid_until = self._mempool.valid_until(transaction_id) or self._admitted.get(transaction_id)
+        self._waiters.add(transaction_id, valid_until, on_outcome)
         is_expired = valid_until is not None and valid_until <= self._store.tip.time_ms
         try:
             # The pool may still hold a transaction that another batch included, so check the chain first.
-            if is_expired or transaction in self._executor.seen or not self._mempool.knows(transaction):
+            if is_expired or transaction_id in self._executor.seen or not self._mempool.knows(transaction_id):
                 # Look it up after registering the callback, so that a commit in between is not missed.
-                position = await asyncio.to_thread(self._store.place_of, transaction)
+                position = await asyncio.to_thread(self._store.place_of, transaction_id)
                 if position is not None:
-                    return await asyncio.to_thread(self._committed_at, transaction, position)
+                    return await asyncio.to_thread(self._committed_at, transaction_id, position)
             if is_expired:  # No later commit would report the expiry.
-                raise Refused("transaction.expired", transaction.hex())
+                raise Refused("transaction.expired", transaction_id.hex())
             outcome = await outcome_future
         finally:
-            self._waiters.drop(transaction, on_outcome)
+            self._waiters.drop(transaction_id, on_outcome)
         if isinstance(outcome, str):
-            raise Refused(outcome, transaction.hex())
+            raise Refused(outcome, transaction_id.hex())
         return outcome
 
     async def transaction(self, transaction: bytes) -> Committed:
@@ -197,14 +197,14 @@ class Submissions:
             raise Refused(error_code, transaction.hex())
         return await asyncio.to_thread(self._committed_at, transaction, position)
 
-    def _committed_at(self, transaction: bytes, position: Place) -> Committed:
+    def _committed_at(self, transaction_id: bytes, position: Place) -> Committed:
         """Read a committed transaction's outcome. Blocks on disk I/O."""
         leaf = codec.decode(self._store.leaves(position.height)[position.index], ReceiptLeaf, LEAF_BYTES_MAX)
         header = self._store.header(position.height)
         is_certified = self._store.tip.height > position.height
-        rejection_message = self._waiters.rejection_message(transaction)
+        rejection_message = self._waiters.rejection_message(transaction_id)
         return Committed(
-            transaction,
+            transaction_id,
             position.height,
             position.index,
             header.time_ms,

@@ -167,12 +167,12 @@ class Session:
             if message.type is not WSMsgType.TEXT:
                 await self.close("rpc.invalid_request", "send only text frames", WSCloseCode.UNSUPPORTED_DATA)
                 return
-            refuse: Refused | None = None
+            refusal: Refused | None = None
             if len(self._requests) >= self._in_flight_max:
                 detail = f"{self._in_flight_max} requests are unanswered on this connection"
-                refuse = RetryLater("rpc.busy", detail, BUSY_RETRY_MS)
-            task = asyncio.create_task(self._answer(message.data, refuse))
-            if refuse is not None:
+                refusal = RetryLater("rpc.busy", detail, BUSY_RETRY_MS)
+            task = asyncio.create_task(self._answer(message.data, refusal))
+            if refusal is not None:
                 # This task is not counted, so await it before reading the next frame.
                 await task
                 continue
@@ -181,10 +181,10 @@ class Session:
 
     async def _answer(self, raw: bytes, refuse: Refused | None) -> None:
         subscriber = _Subscriber(self)
-        answer = await self._dispatcher.answer(raw, Caller(self._privileged, subscriber), refuse=refuse)
+        response = await self._dispatcher.answer(raw, Caller(self._privileged, subscriber), refuse=refuse)
         with contextlib.suppress(SocketClosed):
-            if answer is not None:
-                await self._send(answer)
+            if response is not None:
+                await self._send(response)
         for subscription in subscriber.opened:
             subscription.answered.set()
 
@@ -201,7 +201,7 @@ class Session:
             return
         except Refused as refusal:
             code, detail = refusal.code, refusal.detail
-        except Exception as error:  # noqa: BLE001 - a bug in the node must end this stream aloud, and is logged
+        except Exception as error:  # noqa: BLE001 - a bug in the node must end this stream with an error, and is logged
             _log.error("subscription_failed", exc_info=error)
             code = "rpc.internal"
         finally:
@@ -258,8 +258,8 @@ class _Subscriber:
         return await self._session.end(subscription)
 
 
-def _notice(name: str, event_at: EventAt) -> bytes:
-    notice = EventNotice(name, CursorText(event_at.cursor), event_value(event_at.event))
+def _notice(subscription_name: str, event_at: EventAt) -> bytes:
+    notice = EventNotice(subscription_name, CursorText(event_at.cursor), event_value(event_at.event))
     return encode_notification("events.event", notice)
 
 

@@ -91,18 +91,22 @@ class PatientRequests:
         self._notifications.notify(patient)
         return calls.Accepted()
 
-    def _upload(self, patient: bytes, sender: bytes, capacity: str | None, raw: bytes) -> calls.Accepted:
+    def _upload(
+        self, patient: bytes, sender: bytes, capacity: str | None, envelope_bytes: bytes
+    ) -> calls.Accepted:
         if self._vault is None:
             raise Refused("uploads.unavailable")
         if capacity not in contributions.CAPACITIES:
             raise Refused("records.cannot_contribute", patient.hex())
         self._require_not_erased(patient)
-        envelope.parse(raw)  # The vault collects only unanchored data that has the form of a record.
+        envelope.parse(
+            envelope_bytes
+        )  # The vault collects only unanchored data that has the form of a record.
         with self._upload_lock:
-            wait_s = self._upload_limiter.take(sender, max(len(raw), UPLOAD_COST_BYTES_MIN))
+            wait_s = self._upload_limiter.take(sender, max(len(envelope_bytes), UPLOAD_COST_BYTES_MIN))
         if wait_s:
             raise Refused("uploads.too_much", f"try again in {math.ceil(wait_s / 60)} minutes")
-        self._vault.put_many([(envelope.envelope_digest(raw), raw)])
+        self._vault.put_many([(envelope.envelope_digest(envelope_bytes), envelope_bytes)])
         return calls.Accepted()
 
     def _handle_corrections(
@@ -128,14 +132,14 @@ class PatientRequests:
             [request for request in requests if sender == patient or request.requester == sender.hex()]
         )
 
-    def _require_correctable(self, record: bytes, patient: bytes, sender: bytes) -> None:
+    def _require_correctable(self, record_id: bytes, patient: bytes, sender: bytes) -> None:
         state = self._state()
-        record_entry = records.visible_record(state, record)
+        record_entry = records.visible_record(state, record_id)
         compartment = (
             None if record_entry is None else records.COMPARTMENTS.get(state, record_entry.compartment)
         )
         if record_entry is None or compartment is None or compartment.patient != patient:
-            raise Refused("corrections.unknown_record", record.hex())
+            raise Refused("corrections.unknown_record", record_id.hex())
         if record_entry.author != self._reads.institution:
             raise Refused("corrections.cannot_request", "another author wrote this record")
         if sender != patient and not compartment.general:
@@ -146,10 +150,10 @@ class PatientRequests:
             raise Refused("erasure.erased", patient.hex())
 
 
-def _decode(body: bytes, kind: Any) -> Any:
+def _decode(body: bytes, body_type: Any) -> Any:
     if len(body) > calls.JSON_BYTES_MAX:
         raise Refused("codec.oversized", f"the request's body exceeds {calls.JSON_BYTES_MAX} bytes")
     try:
-        return msgspec.json.decode(body, type=kind)
+        return msgspec.json.decode(body, type=body_type)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Refused("codec.malformed", f"the request's body: {error}") from None

@@ -65,9 +65,9 @@ def backup(stores: Stores, genesis: Genesis, key: SigningKey, now_ms: int) -> It
         snapshots = [chain, *custody_snapshots]
         formats = [_format_of(snapshot, name) for snapshot, name in zip(snapshots, STORES, strict=True)]
         tip = tip_of(chain)
-        head = Head(genesis.chain_id, key.public, tip.height, tip.block_hash, now_ms, formats)
+        backup_header = Head(genesis.chain_id, key.public, tip.height, tip.block_hash, now_ms, formats)
         yield from write_backup(
-            head,
+            backup_header,
             ((store_index, snapshot.iterate(b"")) for store_index, snapshot in enumerate(snapshots)),
             key,
         )
@@ -162,11 +162,12 @@ def check_stores(config: Config, progress: Progress = lambda unit, count: None) 
     }
 
 
-def _format_of(store: KeyValueReader, name: str) -> int:
+def _format_of(store: KeyValueReader, store_name: str) -> int:
     """Return a store's format version, which may be an older one. Raises Refused `store.*` if it is mid-migration."""
     stored_format = int.from_bytes(store.get(schema.FORMAT) or b"", "big")
     schema.check_format(
-        store, stored_format if KINDS[name].can_migrate_from(stored_format) else KINDS[name].format
+        store,
+        stored_format if KINDS[store_name].can_migrate_from(stored_format) else KINDS[store_name].format,
     )
     return stored_format
 
@@ -194,17 +195,20 @@ def _require_vacant(data_dir: Path) -> None:
             )
 
 
-def _check_head(head: Head, genesis: Genesis, key: SigningKey) -> None:
-    if head.chain_id != genesis.chain_id:
-        raise Refused("backup.wrong_chain", f"the backup belongs to chain {head.chain_id.hex()[:16]}")
-    if head.node != key.public:
-        raise Refused("backup.wrong_node", f"the backup belongs to node {head.node.hex()[:16]}")
-    for name, backup_format in zip(STORES, head.formats, strict=True):
-        store_kind = KINDS[name]
+def _check_head(backup_header: Head, genesis: Genesis, key: SigningKey) -> None:
+    if backup_header.chain_id != genesis.chain_id:
+        raise Refused(
+            "backup.wrong_chain", f"the backup belongs to chain {backup_header.chain_id.hex()[:16]}"
+        )
+    if backup_header.node != key.public:
+        raise Refused("backup.wrong_node", f"the backup belongs to node {backup_header.node.hex()[:16]}")
+    for store_name, backup_format in zip(STORES, backup_header.formats, strict=True):
+        store_kind = KINDS[store_name]
         if not store_kind.can_migrate_from(backup_format):
             code = "store.newer_format" if backup_format > store_kind.format else "store.older_format"
             raise Refused(
-                code, f"the backup's {name} has format {backup_format}; this program has {store_kind.format}"
+                code,
+                f"the backup's {store_name} has format {backup_format}; this program has {store_kind.format}",
             )
 
 
@@ -229,7 +233,7 @@ def _write_stores(staging_folder: Path, reader: BackupReader, progress: Progress
 
 
 def _check_restored(
-    config: Config, staging_folder: Path, genesis: Genesis, head: Head | None, progress: Progress
+    config: Config, staging_folder: Path, genesis: Genesis, backup_header: Head | None, progress: Progress
 ) -> list[bytes]:
     """Open the restored stores, check that this program supports the network's contracts, and verify the contents."""
     with ExitStack() as stack:
@@ -238,7 +242,10 @@ def _check_restored(
             stack.callback(store.close)
         chain = ChainStore(stores[0], genesis.chain_id)
         tip = chain.tip
-        if head is not None and (tip.height, tip.block_hash) != (head.height, head.tip_hash):
+        if backup_header is not None and (tip.height, tip.block_hash) != (
+            backup_header.height,
+            backup_header.tip_hash,
+        ):
             raise Refused("backup.damaged", "the chain's tip does not match the backup's header")
         try:
             plugins.rulebook().at(chain.state, tip.time_ms)

@@ -88,11 +88,11 @@ class Summary:
 
 
 def write_backup(
-    head: Head, stores: Iterable[tuple[int, Iterable[tuple[bytes, bytes]]]], key: SigningKey
+    header: Head, stores: Iterable[tuple[int, Iterable[tuple[bytes, bytes]]]], key: SigningKey
 ) -> Iterator[bytes]:
     """Yield a backup's bytes. `stores` gives (index in STORES, sorted rows) once per store, in ascending order."""
     digest = hashlib.sha256()
-    counts = [0] * len(STORES)
+    row_counts = [0] * len(STORES)
 
     def encode_frame(content: Content) -> bytes:
         raw = codec.encode(_Frame(content))
@@ -102,13 +102,15 @@ def write_backup(
 
     preamble = MAGIC + bytes((BACKUP_VERSION,))
     digest.update(preamble)
-    yield preamble + encode_frame(head)
-    for store, rows in stores:
+    yield preamble + encode_frame(header)
+    for store_index, rows in stores:
         for frame_rows in _split_rows(rows):
-            counts[store] += len(frame_rows)
-            yield encode_frame(Rows(store, frame_rows))
+            row_counts[store_index] += len(frame_rows)
+            yield encode_frame(Rows(store_index, frame_rows))
     content_digest = digest.digest()
-    yield encode_frame(End(counts, content_digest, key.sign(_signing_digest(head, counts, content_digest))))
+    yield encode_frame(
+        End(row_counts, content_digest, key.sign(_signing_digest(header, row_counts, content_digest)))
+    )
 
 
 class BackupReader:
@@ -123,7 +125,8 @@ class BackupReader:
             raise Refused("backup.malformed", "the file is not a backup of a node")
         if preamble[-1] > BACKUP_VERSION:
             raise Refused(
-                "backup.newer_version", f"it has version {preamble[-1]}; this program knows {BACKUP_VERSION}"
+                "backup.newer_version",
+                f"the backup has version {preamble[-1]}; this program knows {BACKUP_VERSION}",
             )
         if preamble[-1] != BACKUP_VERSION:
             raise Refused("backup.malformed", f"the file has the unknown format version {preamble[-1]}")
@@ -136,28 +139,30 @@ class BackupReader:
 
     def rows(self) -> Iterator[tuple[int, list[tuple[bytes, bytes]]]]:
         """Yield (index in STORES, rows) in order. Raises Refused `backup.malformed`, `backup.damaged`."""
-        counts = [0] * len(STORES)
+        row_counts = [0] * len(STORES)
         last_position = (0, b"")
         while True:
             content_digest = self._digest.digest()
-            content = self._read_frame()
-            if isinstance(content, End):
+            frame = self._read_frame()
+            if isinstance(frame, End):
                 break
-            if not isinstance(content, Rows):
+            if not isinstance(frame, Rows):
                 raise Refused("backup.malformed", "the backup has a second header")
-            for key, _ in content.rows:
-                if (content.store, key) <= last_position:
+            for key, _ in frame.rows:
+                if (frame.store, key) <= last_position:
                     raise Refused("backup.malformed", "the backup's rows are not in order")
-                last_position = (content.store, key)
-            counts[content.store] += len(content.rows)
-            yield content.store, content.rows
+                last_position = (frame.store, key)
+            row_counts[frame.store] += len(frame.rows)
+            yield frame.store, frame.rows
         if self._source.read(1):
             raise Refused("backup.malformed", "data follows the backup's last frame")
-        if content.digest != content_digest or content.rows != counts:
+        if frame.digest != content_digest or frame.rows != row_counts:
             raise Refused("backup.damaged", "the backup's digest does not match its contents")
-        if not verify(self.head.node, _signing_digest(self.head, counts, content_digest), content.signature):
+        if not verify(
+            self.head.node, _signing_digest(self.head, row_counts, content_digest), frame.signature
+        ):
             raise Refused("backup.damaged", "the backup is not signed by the node in its header")
-        self.summary = Summary(self.head, dict(zip(STORES, counts, strict=True)))
+        self.summary = Summary(self.head, dict(zip(STORES, row_counts, strict=True)))
 
     def _read_frame(self) -> Content:
         prefix = self._source.read(_LENGTH_BYTES)
@@ -179,17 +184,17 @@ class BackupReader:
 
 def _split_rows(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
     frame_rows: list[tuple[bytes, bytes]] = []
-    size = 0
+    size_bytes = 0
     for key, value in rows:
         frame_rows.append((key, value))
-        size += len(key) + len(value)
-        if size >= ROWS_BYTES or len(frame_rows) == ROWS_MAX:
+        size_bytes += len(key) + len(value)
+        if size_bytes >= ROWS_BYTES or len(frame_rows) == ROWS_MAX:
             yield frame_rows
-            frame_rows, size = [], 0
+            frame_rows, size_bytes = [], 0
     if frame_rows:
         yield frame_rows
 
 
-def _signing_digest(head: Head, counts: list[int], digest: bytes) -> Digest:
-    encoded_counts = b"".join(count.to_bytes(8, "big") for count in counts)
-    return _TAG.digest(head.chain_id, head.node, encoded_counts, digest)
+def _signing_digest(header: Head, row_counts: list[int], digest: bytes) -> Digest:
+    encoded_counts = b"".join(count.to_bytes(8, "big") for count in row_counts)
+    return _TAG.digest(header.chain_id, header.node, encoded_counts, digest)

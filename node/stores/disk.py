@@ -117,12 +117,12 @@ def _make_stores(config: Config) -> None:
         stack.callback(PromiseStore(folder / PROMISE_FOLDER, owner, create=True).close)
 
 
-def _make_custody_store(config: Config, name: str) -> None:
-    buffer_bytes = VAULT_BUFFER_BYTES if name == VAULT_FOLDER else SHARES_BUFFER_BYTES
+def _make_custody_store(config: Config, store_name: str) -> None:
+    buffer_bytes = VAULT_BUFFER_BYTES if store_name == VAULT_FOLDER else SHARES_BUFFER_BYTES
     with contextlib.closing(
-        LevelKV(config.data_dir / name, create=True, write_buffer_bytes=buffer_bytes)
+        LevelKV(config.data_dir / store_name, create=True, write_buffer_bytes=buffer_bytes)
     ) as store:
-        if name == VAULT_FOLDER:
+        if store_name == VAULT_FOLDER:
             Vault(store, envelope_digest, create=True)
         else:
             ShareVault(store, create=True)
@@ -176,12 +176,12 @@ def open_stores(config: Config, owner: bytes, stack: ExitStack) -> Stores:
     return Stores(chain, promises, vault, shares)
 
 
-def own_buffer_bytes(bytes_max: int, owner: bytes) -> int:
+def own_buffer_bytes(bytes_max: int, owner_id: bytes) -> int:
     """Return the chain's write buffer size, between 75% and 100% of the setting depending on the node.
 
     All nodes write the same rows, so equal buffers would make them all compact at once and stall the quorum.
     """
-    return bytes_max - bytes_max // BUFFER_SPREAD_PARTS * owner[0] // 256
+    return bytes_max - bytes_max // BUFFER_SPREAD_PARTS * owner_id[0] // 256
 
 
 def open_envelopes(
@@ -213,9 +213,9 @@ def open_envelopes(
 
 def _check_authorities(path: Path) -> None:
     """Raise Refused `config.*` if the file contains no certificates."""
-    text = read_edited(path, AUTHORITIES_BYTES_MAX).decode("ascii", "replace")
+    certificates_pem = read_edited(path, AUTHORITIES_BYTES_MAX).decode("ascii", "replace")
     try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=text)
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificates_pem)
     except (ssl.SSLError, ValueError):
         raise Refused("config.invalid_value", f"{path}: [s3] ca_file: expected PEM certificates") from None
 
@@ -348,10 +348,10 @@ def migrate_stores(config: Config, progress: Progress) -> dict[str, list[int]]:
 def migrate_folders(folder: Path, progress: Progress) -> dict[str, list[int]]:
     """Migrate the stores in a folder, and return their formats by store name."""
     formats: dict[str, list[int]] = {}
-    for kind in (CHAIN_FOLDER, VAULT_FOLDER, SHARES_FOLDER):
-        store = LevelKV(folder / kind)
+    for store_name in (CHAIN_FOLDER, VAULT_FOLDER, SHARES_FOLDER):
+        store = LevelKV(folder / store_name)
         try:
-            formats[kind] = migrate(store, progress, kind)
+            formats[store_name] = migrate(store, progress, store_name)
         finally:
             store.close()
     return formats

@@ -8,17 +8,20 @@ from consilium.storage.chain import ChainStore
 
 
 def exposed_page(
-    chain: ChainStore, institution: bytes, until_ms: int, after: bytes
+    chain: ChainStore, institution: bytes, until_ms: int, after_hash: bytes
 ) -> tuple[list[bytes], bytes | None]:
-    """Return the exposed patients in the page after a key hash, and the last hash if more may follow. This blocks."""
-    rows, state, prefix = list(chain.state_rows(after, PAGE_ROWS)), chain.state, records.PATIENTS.prefix
+    """Return the patients on one page of state whose compartments are exposed to an institution. This blocks.
+
+    The page begins after the key hash `after_hash`. Its last hash is returned too if more pages may follow.
+    """
+    rows, state, prefix = list(chain.state_rows(after_hash, PAGE_ROWS)), chain.state, records.PATIENTS.prefix
     patients = [
         key[len(prefix) :]
         for _, key, value in rows
         if key.startswith(prefix)
         and any(
-            exposure.is_exposed(state, compartment, institution, until_ms)
-            for compartment in records.PATIENTS.decode(value).compartments
+            exposure.is_exposed(state, compartment_id, institution, until_ms)
+            for compartment_id in records.PATIENTS.decode(value).compartments
         )
     ]
     return patients, rows[-1][0] if len(rows) == PAGE_ROWS else None

@@ -95,13 +95,13 @@ class Housekeeper:
 
     def _scrub(self) -> None:
         """Read some rows in order, starting where the last round ended. Every read verifies its checksum."""
-        size = 0
+        scrubbed_bytes = 0
         for key, value in self._store.iterate(b"", start=self._next_scrub_key or None, limit=SCRUB_ROWS):
-            size += len(key) + len(value)
+            scrubbed_bytes += len(key) + len(value)
             self._next_scrub_key = key + b"\x00"
-            if size > SCRUB_BYTES:
+            if scrubbed_bytes > SCRUB_BYTES:
                 return
-        if size == 0:
+        if scrubbed_bytes == 0:
             self._next_scrub_key = b""
 
     async def _prune(self) -> None:

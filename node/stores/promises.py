@@ -46,35 +46,35 @@ class VoteLogWriter:
         self._promises = promises
         self._on_synced = on_synced
 
-    def keep(self, promise: Promise, batches: Callable[[bytes], VerifiedBatch | None]) -> None:
+    def keep(self, vote_entry: Promise, find_batch: Callable[[bytes], VerifiedBatch | None]) -> None:
         """Durably store a vote log entry. Raises InvariantBroken if one of its batches is not available."""
         started_s = stopwatch_s()
         block_hashes: list[bytes] = []
-        for block in promise.proposals:
+        for block in vote_entry.proposals:
             block_hash = block.hash
             block_hashes.append(block_hash)
             if self._promises.holds(block_hash):
                 continue
             raw_batches: list[bytes] = []
             for digest in block.batches:
-                batch = batches(digest)
+                batch = find_batch(digest)
                 if batch is None:
                     raise InvariantBroken(
                         f"cannot log a vote for block {block_hash.hex()[:16]} without its batches"
                     )
                 raw_batches.append(batch.raw)
             self._promises.keep(block_hash, codec.encode(_KeptProposal(block, raw_batches)))
-        self._promises.save(codec.encode(promise.votes), block_hashes)
+        self._promises.save(codec.encode(vote_entry.votes), block_hashes)
         if self._on_synced is not None:
             self._on_synced(stopwatch_s() - started_s)
 
 
-def recall(promises: Promises, chain_id: bytes) -> tuple[Promise | None, list[VerifiedBatch]]:
+def recall(vote_log: Promises, chain_id: bytes) -> tuple[Promise | None, list[VerifiedBatch]]:
     """Load the last vote log entry and its batches. This verifies every signature, so use a thread.
 
     Raises Refused `promise.corrupt` if the stored data is invalid.
     """
-    stored_entry = promises.load()
+    stored_entry = vote_log.load()
     if stored_entry.votes is None:
         return None, []
     blocks: list[Block] = []

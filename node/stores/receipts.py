@@ -116,15 +116,15 @@ class ReceiptBuilder:
         verify_receipt(extended_receipt, self._genesis, trusted_hash)
         return extended_receipt
 
-    def _position_of(self, transaction: bytes) -> Place:
-        position = self._store.place_of(transaction)
+    def _position_of(self, transaction_id: bytes) -> Place:
+        position = self._store.place_of(transaction_id)
         if position is None and self._store.base:
             raise Refused(
                 "chain.before_snapshot",
-                f"{transaction.hex()}; this node has only the transactions after height {self._store.base}",
+                f"{transaction_id.hex()}; this node has only the transactions after height {self._store.base}",
             )
         if position is None:
-            raise Refused("transaction.unknown", transaction.hex())
+            raise Refused("transaction.unknown", transaction_id.hex())
         return position
 
     def _certifying_header(self, height: int) -> Header:
@@ -132,39 +132,41 @@ class ReceiptBuilder:
             raise Refused("receipt.not_certified", f"height {height}; the tip is {self._store.tip.height}")
         return self._store.header(height + 1)
 
-    def _find(self, transaction: bytes, height: int) -> tuple[int, Batch, int]:
+    def _find(self, wanted_id: bytes, height: int) -> tuple[int, Batch, int]:
         """Return the index of the batch that holds a transaction, the batch, and the transaction's index in it."""
         for batch_index, raw in enumerate(self._store.batches(height)):
             batch = codec.decode(raw, Batch, BATCH_BYTES_MAX)
             for index, raw_transaction in enumerate(batch.transactions):
                 if (
                     transaction_id(codec.decode(raw_transaction, Transaction, TRANSACTION_BYTES_MAX))
-                    == transaction
+                    == wanted_id
                 ):
                     return batch_index, batch, index
-        raise InvariantBroken(f"transaction {transaction.hex()} is indexed at {height}, but is not there")
+        raise InvariantBroken(f"transaction {wanted_id.hex()} is indexed at {height}, but is not there")
 
     def _receipt(
-        self, statement: Statement, header: Header, to_height: int | None, since: int | None
+        self, statement: Statement, header: Header, to_height: int | None, trusted_height: int | None
     ) -> bytes:
         """Encode a receipt that ends at `to_height`, by default the statement's own or a later trusted one."""
         if to_height is None:
-            to_height = header.height if since is None else max(header.height, since)
+            to_height = header.height if trusted_height is None else max(header.height, trusted_height)
         top_header, extension = header, None
         if to_height != header.height:
             top_header = self._store.header(to_height)
             proof = self._store.history_proof(header.height, to_height)
             extension = Extension(top_header, merkle_path(header.hash, proof))
-        if since is not None and since > to_height:
-            raise Refused("receipt.cannot_extend", f"the trusted header is at {since}, above {to_height}")
-        sealing, start = None, None
+        if trusted_height is not None and trusted_height > to_height:
+            raise Refused(
+                "receipt.cannot_extend", f"the trusted header is at {trusted_height}, above {to_height}"
+            )
+        certificate, start = None, None
         changes: list[SetChange] = []
-        if since != to_height:  # A trusted top header needs no commit signatures.
-            sealing = self._sealing(to_height)
-            start = None if since is None else self._start(since)
-            changes = self._set_changes(0 if since is None else since, to_height)
+        if trusted_height != to_height:  # A trusted top header needs no commit signatures.
+            certificate = self._sealing(to_height)
+            start = None if trusted_height is None else self._start(trusted_height)
+            changes = self._set_changes(0 if trusted_height is None else trusted_height, to_height)
         return encode_receipt(
-            Receipt(RECEIPT_VERSION, statement, header, extension, sealing, start, changes, NO_CHECKSUM)
+            Receipt(RECEIPT_VERSION, statement, header, extension, certificate, start, changes, NO_CHECKSUM)
         )
 
     def _start(self, height: int) -> Start:
@@ -174,9 +176,9 @@ class ReceiptBuilder:
     def _sealing(self, height: int) -> Sealing:
         return sealing_at(self._store, height)
 
-    def _set_changes(self, after: int, before: int) -> list[SetChange]:
+    def _set_changes(self, after_height: int, before_height: int) -> list[SetChange]:
         """Return the validator set changes strictly between two heights, oldest first."""
-        heights = self._store.set_changes(after, before)
+        heights = self._store.set_changes(after_height, before_height)
         if len(heights) > SET_CHANGES_MAX:
             raise Refused("receipt.too_many_changes", f"{len(heights)} changes; at most {SET_CHANGES_MAX}")
         for height in heights:
@@ -223,13 +225,15 @@ def set_change_at(store: ChainStore, height: int) -> SetChange:
     return set_change(header, sealing_at(store, height), old_set, new_set)
 
 
-def set_change(header: Header, sealing: Sealing, old_set: ValidatorSet, new_set: ValidatorSet) -> SetChange:
+def set_change(
+    header: Header, certificate: Sealing, old_set: ValidatorSet, new_set: ValidatorSet
+) -> SetChange:
     """Express a validator set change as removed indexes and added validators."""
     new_validators = frozenset(new_set.validators)
     old_validators = frozenset(old_set.validators)
     return SetChange(
         header,
-        sealing,
+        certificate,
         [index for index, validator in enumerate(old_set.validators) if validator not in new_validators],
         [validator for validator in new_set.validators if validator not in old_validators],
     )

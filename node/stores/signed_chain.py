@@ -24,7 +24,7 @@ class Entry(Protocol):
     def hash(self) -> Digest: ...
 
 
-class Logged(Protocol):
+class SignedEntry(Protocol):
     """An entry, and the institution's signature of its hash."""
 
     @property
@@ -38,9 +38,9 @@ class Logged(Protocol):
 _E = TypeVar("_E", bound=Wire)
 
 
-def with_log_position(entry: _E, institution: bytes, sequence: int, previous: bytes) -> _E:
+def with_log_position(entry: _E, institution: bytes, sequence: int, previous_hash: bytes) -> _E:
     """Return the entry with its institution, sequence number and predecessor hash set."""
-    return msgspec.structs.replace(entry, institution=institution, sequence=sequence, previous=previous)
+    return msgspec.structs.replace(entry, institution=institution, sequence=sequence, previous=previous_hash)
 
 
 def signed(entry: Entry, key: SigningKey) -> tuple[bytes, bytes]:
@@ -63,10 +63,10 @@ def newer_version_problem(raw: bytes, sequence: int, supported_version: int) -> 
     return f"entry {sequence} has version {version}: a newer program wrote it, and this one knows {supported_version}"
 
 
-def entry_problem(signed_entry: Logged, institution: bytes, sequence: int, previous: bytes) -> str:
+def entry_problem(signed_entry: SignedEntry, institution: bytes, sequence: int, previous_hash: bytes) -> str:
     """Return why an entry is invalid at this position in the log, or an empty string."""
     entry = signed_entry.entry
-    if (entry.sequence, entry.previous, entry.institution) != (sequence, previous, institution):
+    if (entry.sequence, entry.previous, entry.institution) != (sequence, previous_hash, institution):
         return f"entry {sequence} is not chained to the previous entry"
     if not verify(signed_entry.institution_key, entry.hash, signed_entry.signature):
         return f"entry {sequence} has no valid signature"

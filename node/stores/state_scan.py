@@ -25,14 +25,14 @@ Row = tuple[bytes, bytes, bytes]
 _T = TypeVar("_T")
 
 
-async def search(chain: ChainStore, pick: Callable[[Iterator[Row]], Iterable[_T]]) -> list[_T]:
-    """Apply `pick` to each page of state rows in a thread, and return all results."""
+async def search(chain: ChainStore, select_matches: Callable[[Iterator[Row]], Iterable[_T]]) -> list[_T]:
+    """Apply `select_matches` to each page of state rows in a thread, and return all results."""
     matches: list[_T] = []
 
     def read(after: bytes) -> tuple[bytes | None, float]:
         began_s = thread_cpu_s()
         page = list(chain.state_rows(after, PAGE_ROWS))
-        matches.extend(pick(iter(page)))
+        matches.extend(select_matches(iter(page)))
         return page[-1][0] if len(page) == PAGE_ROWS else None, thread_cpu_s() - began_s
 
     after: bytes | None = b""

@@ -63,8 +63,8 @@ class PeerTips:
 
     def _evict_disconnected(self) -> bool:
         """Evict one disconnected peer, and return whether there was one."""
-        connected = self._connected()
-        disconnected_peer = next((peer for peer in self.peers if peer not in connected), None)
+        connected_peers = self._connected()
+        disconnected_peer = next((peer for peer in self.peers if peer not in connected_peers), None)
         if disconnected_peer is not None:
             del self.peers[disconnected_peer]
         return disconnected_peer is not None
@@ -101,19 +101,19 @@ class PeerTips:
         """Choose the next available peer that claims the height, in round-robin order, so that a slow peer delays only
         once.
         """
-        connected, now_s = self._connected(), asyncio.get_running_loop().time()
+        connected_peers, now_s = self._connected(), asyncio.get_running_loop().time()
         available_peers = [
-            key
-            for key, peer_tip in self.peers.items()
+            peer
+            for peer, peer_tip in self.peers.items()
             if peer_tip.tip >= height
-            and key in connected
+            and peer in connected_peers
             and peer_tip.retry_at_s <= now_s
-            and key not in excluded_peers
+            and peer not in excluded_peers
         ]
         prefers_observers = self._observer is not None
         chosen_peer = min(
             available_peers,
-            key=lambda key: (prefers_observers and not self._is_observer(key), self.peers[key].turn),
+            key=lambda peer: (prefers_observers and not self._is_observer(peer), self.peers[peer].turn),
             default=None,
         )
         if chosen_peer is not None:

@@ -32,14 +32,18 @@ class ReadThrottle:
             return await asyncio.to_thread(read, *args, **kwargs)
 
     async def for_other(
-        self, answer: Callable[[_T], object], read: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs
+        self,
+        send_response: Callable[[_T], object],
+        read: Callable[_P, _T],
+        *args: _P.args,
+        **kwargs: _P.kwargs,
     ) -> None:
-        """Read for a non-validator, pass the result to `answer`, and pause."""
+        """Read for a non-validator, pass the result to `send_response`, and pause."""
         async with self._non_validator_lock:
             # Use the loop's clock, so that the pause is deterministic under simulated time.
             clock = asyncio.get_running_loop().time
             started_s = clock()
             response = await asyncio.to_thread(read, *args, **kwargs)
             duration_s = clock() - started_s
-            answer(response)
+            send_response(response)
             await asyncio.sleep(duration_s * self._rest_share)

@@ -34,18 +34,18 @@ Key = tuple[bytes, int, object]
 
 
 @dataclass(frozen=True, slots=True)
-class _Shape:
+class _ResponseFormat:
     """A response type, and a function that extracts the request that it answers."""
 
     type: Any
     request: Callable[[Any], object]
 
 
-SHAPES: Final[dict[int, _Shape]] = {
-    Kind.SNAPSHOT_OFFER: _Shape(SnapshotOffer, lambda answer: answer.asked),
-    Kind.PART: _Shape(PartAnswer, lambda answer: (answer.height, answer.prefix)),
-    Kind.RUN: _Shape(RunAnswer, lambda answer: answer.last),
-    Kind.LEAVES: _Shape(LeavesAnswer, lambda answer: answer.last),
+SHAPES: Final[dict[int, _ResponseFormat]] = {
+    Kind.SNAPSHOT_OFFER: _ResponseFormat(SnapshotOffer, lambda answer: answer.asked),
+    Kind.PART: _ResponseFormat(PartAnswer, lambda answer: (answer.height, answer.prefix)),
+    Kind.RUN: _ResponseFormat(RunAnswer, lambda answer: answer.last),
+    Kind.LEAVES: _ResponseFormat(LeavesAnswer, lambda answer: answer.last),
 }
 """The response types by message kind."""
 
@@ -84,43 +84,47 @@ class Requests:
         response: LeavesAnswer | None = await self._ask(key, Kind.LEAVES_REQUEST, request, timeout_s)
         return response
 
-    async def _ask(self, key: Key, kind: Kind, request: codec.Wire, timeout_s: float) -> Any:
-        if key in self._pending:
+    async def _ask(self, request_key: Key, message_kind: Kind, request: codec.Wire, timeout_s: float) -> Any:
+        if request_key in self._pending:
             return None
-        response_future = self._pending[key] = asyncio.get_running_loop().create_future()
+        response_future = self._pending[request_key] = asyncio.get_running_loop().create_future()
         try:
-            if not self._send(key[0], kind, codec.encode(request)):
+            if not self._send(request_key[0], message_kind, codec.encode(request)):
                 return None
             async with asyncio.timeout(timeout_s):
                 return await response_future
         except TimeoutError:
-            self._expect_late(key)
+            self._expect_late(request_key)
             return None
         except asyncio.CancelledError:
-            self._expect_late(key)  # The caller was cancelled, so a late response is not the peer's fault.
+            self._expect_late(
+                request_key
+            )  # The caller was cancelled, so a late response is not the peer's fault.
             raise
         finally:
-            del self._pending[key]
+            del self._pending[request_key]
 
-    def _expect_late(self, key: Key) -> None:
+    def _expect_late(self, request_key: Key) -> None:
         if len(self._late_counts) >= LATE_MAX:
             self._late_counts.clear()
-        self._late_counts[key] = self._late_counts.get(key, 0) + 1
+        self._late_counts[request_key] = self._late_counts.get(request_key, 0) + 1
 
-    async def take(self, peer: bytes, kind: int, body: bytes) -> None:
+    async def take(self, peer: bytes, message_kind: int, body: bytes) -> None:
         """Handle a response. Raises PeerFault if it is malformed or unsolicited."""
-        shape = SHAPES[kind]
+        response_format = SHAPES[message_kind]
         try:
-            response = await in_verification_thread(codec.decode, body, shape.type, LIMITS[kind])
+            response = await in_verification_thread(
+                codec.decode, body, response_format.type, LIMITS[message_kind]
+            )
         except Refused as refusal:
             raise PeerFault(str(refusal), FAULT_WEIGHT) from None
-        key = (peer, kind, shape.request(response))
-        response_future = self._pending.get(key)
+        request_key = (peer, message_kind, response_format.request(response))
+        response_future = self._pending.get(request_key)
         if response_future is not None and not response_future.done():
             response_future.set_result(response)
         elif response_future is not None and response_future.cancelled():
             pass  # The request has just timed out.
-        elif self._late_counts.get(key):
-            self._late_counts[key] -= 1
+        elif self._late_counts.get(request_key):
+            self._late_counts[request_key] -= 1
         else:
             raise PeerFault("the peer sent an unsolicited response", UNASKED_WEIGHT)

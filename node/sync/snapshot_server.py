@@ -122,9 +122,11 @@ class SnapshotServer:
                 leaves_request = codec.decode(body, LeavesRequest, LIMITS[kind])
                 await self._answer(peer, Kind.LEAVES, lambda: self._read_leaves(leaves_request))
 
-    async def _answer(self, peer: bytes, kind: Kind, read: Callable[[], bytes]) -> None:
+    async def _answer(self, peer: bytes, response_kind: Kind, read_response: Callable[[], bytes]) -> None:
         try:
-            await self._read_throttle.for_other(lambda body: self._send(peer, kind, body), read)
+            await self._read_throttle.for_other(
+                lambda body: self._send(peer, response_kind, body), read_response
+            )
         except InvariantBroken as error:
             self._on_broken(error)
 
@@ -164,26 +166,26 @@ class SnapshotServer:
 
     def _read_blocks(self, request: RunRequest) -> bytes:
         blocks: list[Block] = []
-        size = 0
+        size_bytes = 0
         if 1 <= request.last <= self._store.tip.height:
             for height in range(request.last, max(0, request.last - request.count), -1):
                 block = self._store.block(height)
-                size += len(codec.encode(block))
-                if blocks and size > BLOCKS_BYTES_MAX - 16 * len(blocks):
+                size_bytes += len(codec.encode(block))
+                if blocks and size_bytes > BLOCKS_BYTES_MAX - 16 * len(blocks):
                     break
                 blocks.append(block)
         return codec.encode(RunAnswer(request.last, blocks[::-1]))
 
     def _read_leaves(self, request: LeavesRequest) -> bytes:
         leaves_per_height: list[list[bytes]] = []
-        size = 0
+        size_bytes = 0
         for height in range(request.last, max(0, request.last - request.count), -1):
             try:
                 leaves = self._store.leaves(height)
             except Refused:
                 break
-            size += sum(len(leaf) + 8 for leaf in leaves) + 8
-            if size > (LEAVES_ANSWER_BYTES if leaves_per_height else LEAVES_BYTES_MAX):
+            size_bytes += sum(len(leaf) + 8 for leaf in leaves) + 8
+            if size_bytes > (LEAVES_ANSWER_BYTES if leaves_per_height else LEAVES_BYTES_MAX):
                 break
             leaves_per_height.append(leaves)
         return codec.encode(LeavesAnswer(request.last, leaves_per_height))

@@ -168,7 +168,9 @@ class Snapshots:
             await in_thread(self._folder.drop)
 
     async def _wait_for_rules(self, refusal: Refused) -> None:
-        """Resume block sync and keep the fetched data, then wait before retrying."""
+        """Resume block sync because the snapshot needs unsupported contracts, and wait before retrying. The fetched
+        data stays.
+        """
         self._missing_rules = refusal.detail
         _log.error("state_sync.rules_missing", missing=refusal.detail, remedy=refusal.entry.remedy)
         self._has_head_start = False

@@ -59,7 +59,7 @@ class _GoneError(Exception):
 
 
 @dataclass(slots=True)
-class _Target:
+class _OfferedSnapshot:
     """The snapshot that is being fetched, and the peers that offered it."""
 
     certified: Certified
@@ -130,7 +130,7 @@ class StateSync:
         self._turn = 0
         self._rounds = 0
         """The number of offer rounds, used to rotate through the peers."""
-        self._target: _Target | None = None
+        self._target: _OfferedSnapshot | None = None
         self._phase = "asking"
         self._missing_receipts = 0
         self._fruitless_attempts = 0
@@ -139,11 +139,11 @@ class StateSync:
 
     def status(self) -> dict[str, Any]:
         """Return the progress of the synchronisation, for `NodeApi.status`."""
-        progress, target = self._staging.progress, self._target
+        progress, snapshot = self._staging.progress, self._target
         return {
             "phase": self._phase,
-            "height": None if target is None else target.certified.height,
-            "sources": 0 if target is None else len(target.sources),
+            "height": None if snapshot is None else snapshot.certified.height,
+            "sources": 0 if snapshot is None else len(snapshot.sources),
             "parts": progress.parts,
             "keys": progress.keys,
             "blocks": progress.blocks,
@@ -164,28 +164,28 @@ class StateSync:
         Raises InvariantBroken if the disk fails.
         """
         async for _ in Retry(first_s=RETRY_S).schedule():
-            target = self._target = await self._choose()
-            if target is None:
+            snapshot = self._target = await self._choose()
+            if snapshot is None:
                 break
             self._on_chosen()
             previous_progress = self._staging.progress
             try:
                 self._phase = "state"
-                await self._fetch_state(target)
+                await self._fetch_state(snapshot)
                 self._phase = "blocks"
-                await self._fetch_blocks(target.certified)
+                await self._fetch_blocks(snapshot.certified)
                 self._phase = "receipts"
-                await self._fetch_leaves(target.certified)
+                await self._fetch_leaves(snapshot.certified)
                 self._phase = "finishing"
-                await in_thread(self._finish, target.certified)
+                await in_thread(self._finish, snapshot.certified)
             except _GoneError:
-                _log.warning("state_sync.again", height=target.certified.height)
+                _log.warning("state_sync.again", height=snapshot.certified.height)
             except Refused as refusal:
                 if refusal.code == "rules.missing":
                     raise
-                _log.error("state_sync.failed", height=target.certified.height, reason=str(refusal))
+                _log.error("state_sync.failed", height=snapshot.certified.height, reason=str(refusal))
             else:
-                _log.info("state_sync.finished", height=target.certified.height)
+                _log.info("state_sync.finished", height=snapshot.certified.height)
                 return True
             self._phase = "asking"
             self._fruitless_attempts = (
@@ -205,7 +205,7 @@ class StateSync:
 
     # ---- choosing
 
-    async def _choose(self) -> _Target | None:
+    async def _choose(self) -> _OfferedSnapshot | None:
         attempts = Retry(first_s=RETRY_S).schedule()
         while (self._target is not None and not self.hopeless) or self._is_needed():
             offers_by_height = await self._collect_offers(None)
@@ -213,14 +213,14 @@ class StateSync:
                 best_height = max(
                     offers_by_height, key=lambda height: self._rank(height, offers_by_height[height].sources)
                 )
-                target = offers_by_height[best_height]
+                snapshot = offers_by_height[best_height]
                 # Other peers may hold this snapshot in addition to the one that they offered.
-                other_offer = (await self._collect_offers(best_height, frozenset(target.sources))).get(
+                other_offer = (await self._collect_offers(best_height, frozenset(snapshot.sources))).get(
                     best_height
                 )
-                target.sources += [] if other_offer is None else other_offer.sources
-                _log.info("state_sync.chosen", height=best_height, sources=len(target.sources))
-                return target
+                snapshot.sources += [] if other_offer is None else other_offer.sources
+                _log.info("state_sync.chosen", height=best_height, sources=len(snapshot.sources))
+                return snapshot
             await attempts.pause()
         return None
 
@@ -231,21 +231,21 @@ class StateSync:
 
     async def _collect_offers(
         self, height: int | None, excluded_peers: frozenset[bytes] = frozenset()
-    ) -> dict[int, _Target]:
+    ) -> dict[int, _OfferedSnapshot]:
         """Return the peers' valid snapshot offers by height."""
         peers = sorted(self._peers.connected() - excluded_peers)
         if len(peers) > PEERS_ASKED_MAX:
             start_index = self._rounds * PEERS_ASKED_MAX % len(peers)
             peers = (peers[start_index:] + peers[:start_index])[:PEERS_ASKED_MAX]
         self._rounds += height is None
-        offers_by_height: dict[int, _Target] = {}
+        offers_by_height: dict[int, _OfferedSnapshot] = {}
         for peer, manifest in zip(
             peers, await asyncio.gather(*(self._request_offer(peer, height) for peer in peers)), strict=True
         ):
             if manifest is None or manifest.height <= self._local_height():
                 continue
-            target = offers_by_height.setdefault(manifest.height, _Target(manifest, []))
-            target.sources.append(peer)
+            snapshot = offers_by_height.setdefault(manifest.height, _OfferedSnapshot(manifest, []))
+            snapshot.sources.append(peer)
         return offers_by_height
 
     async def _request_offer(self, peer: bytes, height: int | None) -> Certified | None:
@@ -272,13 +272,13 @@ class StateSync:
 
     # ---- the state
 
-    async def _fetch_state(self, target: _Target) -> None:
-        queue = _PartQueue([(b"", bytes(target.certified.header.state_root))])
+    async def _fetch_state(self, snapshot: _OfferedSnapshot) -> None:
+        queue = _PartQueue([(b"", bytes(snapshot.certified.header.state_root))])
         try:
             async with asyncio.TaskGroup() as group:
-                for peer in target.sources:
+                for peer in snapshot.sources:
                     for _ in range(REQUESTS_PER_PEER):
-                        group.create_task(self._fetch_parts_from(peer, target.certified.height, queue))
+                        group.create_task(self._fetch_parts_from(peer, snapshot.certified.height, queue))
         except ExceptionGroup as error_group:  # Python 3.11.2 wraps what an `except*` raises
             invariant_errors, other_errors = error_group.split(InvariantBroken)
             if invariant_errors is None or other_errors is not None:

@@ -241,7 +241,9 @@ class Synchroniser:
             raise
 
     async def _commit(self, run: _Run) -> bool:
-        """Commit a run, and return whether the chain advanced, from this run or otherwise."""
+        """Commit the blocks of one peer's response, and return whether the chain has advanced, through them or
+        otherwise.
+        """
         if run.checking is not None:
             await self._verify_and_deliver(run.peer, await run.checking)
         if self._context().height <= run.first:
@@ -347,16 +349,18 @@ class Synchroniser:
 
     async def _verify_and_deliver(self, peer: bytes, decisions: Sequence[VerifiedDecision]) -> None:
         """Verify certificates and commit the blocks that extend the local chain. Others are ignored."""
-        while run := _consecutive(decisions, (context := self._context()).height):
+        while consecutive_decisions := _consecutive(decisions, (context := self._context()).height):
             try:
-                if all(sealed_by(decision, context.validators) for decision in run):
-                    run = check_run(run, context)
+                if all(sealed_by(decision, context.validators) for decision in consecutive_decisions):
+                    consecutive_decisions = check_run(consecutive_decisions, context)
                 else:
-                    run = await in_verification_thread(check_run, run, context)
+                    consecutive_decisions = await in_verification_thread(
+                        check_run, consecutive_decisions, context
+                    )
             except PeerFault as fault:
                 self._peers.fault(peer, fault)
                 return
-            await self._deliver(run)
+            await self._deliver(consecutive_decisions)
             if self._context().height <= context.height:
                 return
 
@@ -403,15 +407,15 @@ def _split_blocks(blocks: Sequence[DecidedBlock]) -> list[list[DecidedBlock]]:
 
 def _consecutive(decisions: Sequence[VerifiedDecision], height: int) -> list[VerifiedDecision]:
     """Return the consecutive decisions from `height` on, up to the limit of transactions committed together."""
-    run: list[VerifiedDecision] = []
+    consecutive_decisions: list[VerifiedDecision] = []
     transaction_count = 0
     for decision in decisions:
-        if decision.block.height != height + len(run):
-            if decision.block.height > height + len(run):
+        if decision.block.height != height + len(consecutive_decisions):
+            if decision.block.height > height + len(consecutive_decisions):
                 break
             continue
         transaction_count += sum(len(batch.transactions) for batch in decision.batches)
-        if run and transaction_count > TOGETHER_TRANSACTIONS_MAX:
+        if consecutive_decisions and transaction_count > TOGETHER_TRANSACTIONS_MAX:
             break
-        run.append(decision)
-    return run
+        consecutive_decisions.append(decision)
+    return consecutive_decisions

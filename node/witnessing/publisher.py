@@ -54,7 +54,7 @@ class Publisher:
         return bool(self._section.origin)
 
     def status(self) -> dict[str, Any]:
-        """Return the last successes, the `errors` of the last attempt by service, and a `warning` if it failed."""
+        """Return each service's last success and latest error, with a warning if publishing failed."""
         if not self.is_enabled:
             return {"enabled": False}
         return {
@@ -102,20 +102,24 @@ class Publisher:
                 _log.warning("witness.failed", service=service, problem=problem)
         self._errors, self._warning = errors, "; ".join(warnings)
 
-    async def _publish(self, requests: Requests, time_ms: int, errors: dict[str, str]) -> list[str]:
+    async def _publish(
+        self, requests: Requests, time_ms: int, errors_by_service: dict[str, str]
+    ) -> list[str]:
         policy = await asyncio.to_thread(self._read_policy)
         checkpoint = await asyncio.to_thread(self._sign, time_ms)
         witnesses = (
             [] if policy is None else [witness for witness in policy.witnesses.values() if witness.url]
         )
         cosignatures = await asyncio.gather(
-            *(_cosignature(requests, witness, checkpoint, errors) for witness in witnesses)
+            *(_cosignature(requests, witness, checkpoint, errors_by_service) for witness in witnesses)
         )
         checkpoint = checkpoint.with_signatures(*filter(None, cosignatures))
         is_cosigned = policy is not None and policy.cosigned(checkpoint) is not None
         warnings = []
         if policy is not None and not is_cosigned:
-            causes = ", ".join(f"{name}: {problem}" for name, problem in sorted(errors.items()))
+            causes = ", ".join(
+                f"{service_name}: {problem}" for service_name, problem in sorted(errors_by_service.items())
+            )
             since_text = _since(self._cosigned_ms)
             warnings.append(
                 f"no quorum of witnesses has signed {since_text} ({causes or 'too few have a URL'})"
@@ -124,7 +128,7 @@ class Publisher:
         try:
             timestamp = await self._timestamp(requests, checkpoint, time_ms)
         except Refused as error:
-            errors["time-stamp authority"] = str(error)
+            errors_by_service["time-stamp authority"] = str(error)
             warnings.append(f"no checkpoint has been timestamped {_since(self._timestamped_ms)} ({error})")
         if is_cosigned or timestamp is not None:
             entry = Entry(checkpoint.size, time_ms, is_cosigned, timestamp is not None)
@@ -157,8 +161,8 @@ class Publisher:
         ):
             return None
         path = self._folder / section.timestamp_ca_file
-        roots = await asyncio.to_thread(read_bounded, path, CERTIFICATES_BYTES_MAX)
-        return await requests.timestamp(section.timestamp_url, roots, checkpoint)
+        root_certificates = await asyncio.to_thread(read_bounded, path, CERTIFICATES_BYTES_MAX)
+        return await requests.timestamp(section.timestamp_url, root_certificates, checkpoint)
 
     def _store_publication(self, entry: Entry, publication: Publication) -> None:
         """Store a publication. If the chain has not grown, keep the earlier signatures, which prove an earlier time."""
@@ -185,12 +189,12 @@ class Publisher:
 
 
 async def _cosignature(
-    requests: Requests, witness: Witness, checkpoint: Checkpoint, errors: dict[str, str]
+    requests: Requests, witness: Witness, checkpoint: Checkpoint, errors_by_service: dict[str, str]
 ) -> Signature | None:
     try:
         return await requests.cosignature(witness, checkpoint)
     except Refused as error:
-        errors[witness.key.name] = str(error)
+        errors_by_service[witness.key.name] = str(error)
         return None
 
 

@@ -107,9 +107,11 @@ class Requests:
         return response.status, raw
 
 
-def _size_in(conflict: bytes, checkpoint: Checkpoint) -> int:
-    """Return the size in a 409 response. A witness that is ahead is never asked to go back."""
-    size = parse_number(decode_text(conflict).removesuffix("\n"))
+def _size_in(conflict_body: bytes, checkpoint: Checkpoint) -> int:
+    """Return the log size that a witness reports in a 409 response. Raises Refused `witness.ahead` if it exceeds this
+    node's.
+    """
+    size = parse_number(decode_text(conflict_body).removesuffix("\n"))
     if size > checkpoint.size:
         raise Refused("witness.ahead", f"the witness is at size {size}, and this node at {checkpoint.size}")
     return size

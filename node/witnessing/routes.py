@@ -37,7 +37,7 @@ class CheckpointRoutes:
     @property
     def routes(self) -> tuple[Route, ...]:
         """The routes to add to the RPC server."""
-        readers = (
+        route_table = (
             ("/checkpoint", self._newest, _TEXT),
             ("/checkpoints", self._page, "application/json"),
             ("/checkpoints/proof/{height}", self._proof, _TEXT),
@@ -46,7 +46,7 @@ class CheckpointRoutes:
         )
         return tuple(
             Route("GET", path, partial(self._serve, read, content_type), is_public=True)
-            for path, read, content_type in readers
+            for path, read, content_type in route_table
         )
 
     async def _serve(

@@ -158,9 +158,9 @@ async def _admit_all(
     return {"patients": len(charts), "records": sum(len(chart.records) for chart in charts)}, list(charts)
 
 
-async def _admit(cluster: LocalCluster, count: int, *, allowed: bool) -> Chart:
+async def _admit(cluster: LocalCluster, record_count: int, *, allowed: bool) -> Chart:
     owner = await _patient(cluster)
-    payloads = [Payload(os.urandom(RECORD_BYTES // 2).hex().encode(), HEADER) for _ in range(count)]
+    payloads = [Payload(os.urandom(RECORD_BYTES // 2).hex().encode(), HEADER) for _ in range(record_count)]
     imported = await recording.import_records(cluster.session(HOME), owner.identity, payloads)
     if allowed:
         await _permit(owner, cluster.session(READER).identity)
@@ -175,11 +175,11 @@ async def _patient(cluster: LocalCluster) -> Session:
     return owner
 
 
-async def _permit(owner: Session, reader: bytes) -> int:
+async def _permit(owner: Session, reader_id: bytes) -> int:
     """Grant the reader consent for treatment, and return the size of the signed transaction in bytes."""
     now_ms = int(time.time() * 1000)
     _, committed = await consent.grant(
-        owner, reader, [PURPOSE], not_before_ms=now_ms - HOUR_MS, not_after_ms=now_ms + 24 * HOUR_MS
+        owner, reader_id, [PURPOSE], not_before_ms=now_ms - HOUR_MS, not_after_ms=now_ms + 24 * HOUR_MS
     )
     certified_commit = await owner.rpc.wait(committed.id, certified=True)
     receipt = await owner.rpc.transaction_receipt(certified_commit.id)
@@ -195,7 +195,10 @@ async def _permit(owner: Session, reader: bytes) -> int:
 async def _decisions(
     cluster: LocalCluster, charts: Sequence[Chart], options: argparse.Namespace
 ) -> tuple[dict[str, Any], None]:
-    """Measure requests per second in a closed loop, then verdicts per second with the most compartments per request."""
+    """Measure access requests per second in a closed loop, then access decisions per second in full requests.
+
+    A full request names as many compartments as the protocol allows.
+    """
     durations_s: list[float] = []
     deadline_s = time.perf_counter() + options.seconds
 
@@ -227,10 +230,10 @@ async def _decisions(
 
 
 async def _read(
-    session: Session, custodian: Any, ids: Sequence[bytes], *, certified: bool = True
+    session: Session, custodian: Any, record_ids: Sequence[bytes], *, certified: bool = True
 ) -> tuple[reading.Asked, int]:
     """Request a slice of records and decrypt the allowed ones. Return the request and how many were decrypted."""
-    access_request = await reading.request(session, PURPOSE, record_ids=ids, certified=certified)
+    access_request = await reading.request(session, PURPOSE, record_ids=record_ids, certified=certified)
     if not any(verdict.allow for verdict in access_request.decision.verdicts):
         return access_request, 0
     return access_request, len(await reading.fetch(session, access_request, custodian))
@@ -247,9 +250,12 @@ async def _ward(cluster: LocalCluster, charts: Sequence[Chart]) -> tuple[dict[st
         for start in range(0, len(chart.records), access.RECORDS_PER_REQUEST_MAX):
             started_s = time.perf_counter()
             record_ids = chart.records[start : start + access.RECORDS_PER_REQUEST_MAX]
-            _, count = await _read(session, custodian, record_ids)
-            opened_count, denied_count = opened_count + count, denied_count + len(record_ids) - count
-            if count:
+            _, decrypted_count = await _read(session, custodian, record_ids)
+            opened_count, denied_count = (
+                opened_count + decrypted_count,
+                denied_count + len(record_ids) - decrypted_count,
+            )
+            if decrypted_count:
                 slices_s.append(time.perf_counter() - started_s)
         if chart.allowed:
             charts_s.append(time.perf_counter() - chart_started_s)

@@ -43,17 +43,17 @@ def options(parser: argparse.ArgumentParser) -> None:
 async def run(arguments: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
     """Call each hook in turn. Raises SystemExit if the allergy and the genetic result are not reported."""
     async with LocalCluster(4, settings=QUIET) as cluster:
-        patient = await _patient(cluster, arguments.records)
+        patient_id = await _patient(cluster, arguments.records)
         await asyncio.to_thread(_load_tables, cluster.nodes[SOUTH].path, arguments.lines)
         progress(f"North has recorded a chart of {arguments.records} records")
         async with gateway_of(cluster, SOUTH) as gateway:
             ehr, started_s = await gateway.service(scope="system/*.rs"), time.perf_counter()
             for _ in range(OPEN_ATTEMPTS):
-                if "allergy" in (await _call(ehr, "patient-view", patient))[1]:
+                if "allergy" in (await _call(ehr, "patient-view", patient_id))[1]:
                     break
             figures: dict[str, Any] = {"open_ms": 1000 * (time.perf_counter() - started_s)}
             for hook in ("order-sign", "order-select", "patient-view"):
-                calls = [await _call(ehr, hook, patient) for _ in range(arguments.calls)]
+                calls = [await _call(ehr, hook, patient_id) for _ in range(arguments.calls)]
                 expected_kinds = {"allergy"} if hook == "patient-view" else {"allergy", "gene"}
                 if not all(expected_kinds <= kinds for _, kinds in calls):
                     raise SystemExit(f"error: {hook} did not report {sorted(expected_kinds)}")
@@ -66,9 +66,9 @@ async def run(arguments: argparse.Namespace, progress: Callable[[str], None]) ->
     return {"options": option_values(arguments), "median": figures}
 
 
-async def _patient(cluster: LocalCluster, records: int) -> str:
+async def _patient(cluster: LocalCluster, record_count: int) -> str:
     """Record a chart with a penicillin allergy and a CYP2C19 result at North, and share it with South."""
-    bundle, wallets = json.loads(generate_bundle(1, records)), [Wallet.create("Ada", "patient")]
+    bundle, wallets = json.loads(generate_bundle(1, record_count)), [Wallet.create("Ada", "patient")]
     subject = {"reference": bundle["entry"][0]["fullUrl"]}
     for resource in (
         examples.allergy(patient=subject),
@@ -88,25 +88,27 @@ async def _patient(cluster: LocalCluster, records: int) -> str:
     return ada.identity.hex()
 
 
-def _load_tables(node: Path, lines: int) -> None:
+def _load_tables(node_folder: Path, row_count: int) -> None:
     generated_rows = (
-        f"rxnorm|{index % 2_000},rxnorm|{index // 7},moderate,Generated.\n" for index in range(lines)
+        f"rxnorm|{index % 2_000},rxnorm|{index // 7},moderate,Generated.\n" for index in range(row_count)
     )
     tables = (examples.INTERACTIONS + "".join(generated_rows), examples.DRUG_GENES, examples.SCHEDULE)
     with TemporaryDirectory(prefix="consilium-advice-") as folder:
         for number, text in enumerate(tables):
             (path := Path(folder) / f"table-{number}.csv").write_text(text, "utf-8")
-            invocation = CliRunner().invoke(app, ["terminology", "load", str(path), "--node", str(node)])
+            invocation = CliRunner().invoke(
+                app, ["terminology", "load", str(path), "--node", str(node_folder)]
+            )
             if invocation.exit_code:
                 raise SystemExit(invocation.output)
 
 
-async def _call(ehr: Caller, hook: str, patient: str) -> tuple[float, set[str]]:
-    """Return the seconds that a call takes, and the kinds of its cards."""
+async def _call(ehr: Caller, hook: str, patient_id: str) -> tuple[float, set[str]]:
+    """Call a CDS hook, and return the seconds that the call takes and the topic codes of the returned cards."""
     entries = [{"resource": examples.order(name, id=str(number))} for number, name in enumerate(ORDERS)]
     context = {
         "userId": "Practitioner/1",
-        "patientId": patient,
+        "patientId": patient_id,
         "draftOrders": {"resourceType": "Bundle", "entry": entries},
         "selections": ["MedicationRequest/0", "MedicationRequest/1"],
     }

@@ -141,9 +141,9 @@ async def _measure(
 
 
 def tenths(
-    times_ms: Sequence[int], resources: int, memory_samples: Sequence[_Memory]
+    times_ms: Sequence[int], resources_per_patient: int, memory_samples: Sequence[_Memory]
 ) -> dict[str, list[int]]:
-    """Return the rate and the peak memory of each tenth, given the sorted times at which patients were recorded."""
+    """Return the import rate and the peak memory for each tenth of the patients, given their sorted import times."""
     edges = [round(tenth * (len(times_ms) - 1) / 10) for tenth in range(11)]
     figures: dict[str, list[int]] = {"tenths_per_s": [], "tenths_importer_mib": [], "tenths_nodes_mib": []}
     for first_index, last_index in pairwise(edges):
@@ -151,7 +151,7 @@ def tenths(
         tenth_samples = [sample for sample in memory_samples if start_ms <= sample.at_ms <= end_ms]
         tenth_samples = tenth_samples or [min(memory_samples, key=lambda sample: abs(sample.at_ms - end_ms))]
         figures["tenths_per_s"].append(
-            (last_index - first_index) * resources * 1_000 // max(end_ms - start_ms, 1)
+            (last_index - first_index) * resources_per_patient * 1_000 // max(end_ms - start_ms, 1)
         )
         figures["tenths_importer_mib"].append(max(sample.importer for sample in tenth_samples) // MIB)
         figures["tenths_nodes_mib"].append(max(sample.nodes for sample in tenth_samples) // MIB)
@@ -184,8 +184,16 @@ def _generate(folder: Path, arguments: argparse.Namespace) -> None:
 
 async def _import(cluster: LocalCluster, folder: Path) -> list[_Memory]:
     """Run the command, which writes `result.json`, and return samples of the memory in use."""
-    node = cluster.nodes[waits.HOME].path
-    arguments = ["records", "import", folder / "export", "--node", node, "--patients", node / "patients"]
+    node_folder = cluster.nodes[waits.HOME].path
+    arguments = [
+        "records",
+        "import",
+        folder / "export",
+        "--node",
+        node_folder,
+        "--patients",
+        node_folder / "patients",
+    ]
     memory_samples: list[_Memory] = []
     with (folder / "result.json").open("wb") as result_file:
         process = await asyncio.create_subprocess_exec(
@@ -229,10 +237,10 @@ async def _wait_for_replication(
         raise RuntimeError("the custodians did not fetch all records")
 
 
-async def _anchored_ms(session: Session, author: bytes, patient_results: Sequence[_Imported]) -> list[int]:
+async def _anchored_ms(session: Session, author_id: bytes, patient_results: Sequence[_Imported]) -> list[int]:
     """Check that every bundle is complete on the ledger, and return the sorted times of their last records."""
     keys = [
-        records.BUNDLES.key(author, bytes.fromhex(patient_result.bundle))
+        records.BUNDLES.key(author_id, bytes.fromhex(patient_result.bundle))
         for patient_result in patient_results
     ]
     for patient_result, raw in zip(patient_results, await session.rpc.states(keys), strict=True):

@@ -82,10 +82,10 @@ class LoneChain:
             operations=operations,
         )
 
-    def enrol_patients(self, patients: int = PATIENTS) -> None:
+    def enrol_patients(self, patient_count: int = PATIENTS) -> None:
         """Enrol patients and open their compartments."""
-        wallets = [Wallet.create("patient") for _ in range(patients)]
-        for offset in range(0, patients, PATIENTS):
+        wallets = [Wallet.create("patient") for _ in range(patient_count)]
+        for offset in range(0, patient_count, PATIENTS):
             self.decide(
                 [self.sign([self._enrolment(wallet) for wallet in wallets[offset : offset + PATIENTS]])]
             )
@@ -102,10 +102,10 @@ class LoneChain:
                 compartment_id for compartment_id, code in ids_and_classes if code == GENERAL
             ]
 
-    def anchoring(self, index: int, count: int = 1) -> Verified[Transaction]:
-        """Build a transaction that anchors a bundle of `count` records."""
-        compartment = self.compartments[index % len(self.compartments)]
-        return self.sign(bundle_of([os.urandom(ID_BYTES) for _ in range(count)], compartment))
+    def anchoring(self, index: int, record_count: int = 1) -> Verified[Transaction]:
+        """Build a transaction that anchors a bundle of `record_count` records."""
+        compartment_id = self.compartments[index % len(self.compartments)]
+        return self.sign(bundle_of([os.urandom(ID_BYTES) for _ in range(record_count)], compartment_id))
 
     def seal(self, transactions: Sequence[Verified[Transaction]]) -> VerifiedBatch:
         """Sign these transactions as a batch of this validator."""
@@ -142,7 +142,7 @@ class LoneChain:
         custodian_ids = [wallet.identity for wallet in (self.wallet, self.second_wallet)][
             : 1 if class_code == GENERAL else 2
         ]
-        secret = make_compartment(threshold=len(custodian_ids), custodians=len(custodian_ids))
+        secret = make_compartment(threshold=len(custodian_ids), custodian_count=len(custodian_ids))
         return records.NewCompartment(
             compartment_id, class_code == GENERAL, os.urandom(32), list(secret.commitments), custodian_ids
         )
@@ -162,5 +162,7 @@ class LoneChain:
 
 def _founding(wallet: Wallet) -> identity.FoundInstitution:
     roles: list[identity.Role] = ["author", "custodian", "manager"]
-    point = wallet.author_keys.point
-    return identity.FoundInstitution(wallet.signing.public, wallet.encryption_public, point, roles)
+    author_public_key = wallet.author_keys.point
+    return identity.FoundInstitution(
+        wallet.signing.public, wallet.encryption_public, author_public_key, roles
+    )

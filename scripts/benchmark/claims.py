@@ -140,5 +140,5 @@ def _accepted(response: bytes) -> int:
 async def _count_on_ledger(cluster: LocalCluster) -> int:
     session = cluster.session(0)
     async with _store(cluster, 0) as store:
-        ids = await store.ids("provider", session.identity)
-    return sum(claim is not None for claim in await client.look(session, ids))
+        claim_ids = await store.ids("provider", session.identity)
+    return sum(claim is not None for claim in await client.look(session, claim_ids))

@@ -106,18 +106,22 @@ class SubmissionMeter:
 
 
 async def record_days(
-    cluster: LocalCluster, folder: Path, count: int, meter: SubmissionMeter, progress: Callable[[str], None]
+    cluster: LocalCluster,
+    folder: Path,
+    patient_count: int,
+    meter: SubmissionMeter,
+    progress: Callable[[str], None],
 ) -> dict[str, float]:
     """Record one day of device readings, one every five minutes, for the given number of patients."""
     session = cluster.session(0)
-    patients = [await _patient(cluster, number) for number in range(count)]
-    progress(f"{count} patients are enrolled")
+    patients = [await _patient(cluster, patient_number) for patient_number in range(patient_count)]
+    progress(f"{patient_count} patients are enrolled")
     midnight_ms = session.clock_ms // DAY_MS * DAY_MS - DAY_MS
     async with DeviceDatabase(folder / "charts.sqlite") as database:
         owner = await database.owner(session.identity)
         await database.change(partial(_bind, patients=patients))
-        for number in range(count):
-            await database.take(list(_day(number, midnight_ms)), session.clock_ms)
+        for patient_number in range(patient_count):
+            await database.take(list(_day_of_readings(patient_number, midnight_ms)), session.clock_ms)
         started_s, cpu_before_s, bytes_before = time.perf_counter(), time.process_time(), meter.bytes
         day_results = await record_due(session, database, owner, session.clock_ms + DAY_MS)
         took_s = time.perf_counter() - started_s
@@ -130,24 +134,29 @@ async def record_days(
     }
 
 
-async def _patient(cluster: LocalCluster, number: int) -> bytes:
-    session, wallet = cluster.session(0), Wallet.create(f"patient {number}", "patient")
+async def _patient(cluster: LocalCluster, patient_number: int) -> bytes:
+    session, wallet = cluster.session(0), Wallet.create(f"patient {patient_number}", "patient")
     await records.enrol(session, "patient", wallet)
     patient_session = cluster.session(0, wallet)
     await records.open_compartments(patient_session, wallet, session.identity, lambda _: None)
     return wallet.identity
 
 
-def _bind(file: Any, patients: Sequence[bytes]) -> None:
-    for number, patient in enumerate(patients):
-        assignments.bind(file, device_names.new_device(file, (f"sensor {number}",)), Binding(patient, 0), 0)
+def _bind(connection: Any, patients: Sequence[bytes]) -> None:
+    for patient_number, patient in enumerate(patients):
+        assignments.bind(
+            connection,
+            device_names.new_device(connection, (f"sensor {patient_number}",)),
+            Binding(patient, 0),
+            0,
+        )
 
 
-def _day(number: int, midnight_ms: int) -> Sequence[Reading]:
+def _day_of_readings(patient_number: int, midnight_ms: int) -> Sequence[Reading]:
     values = (Value(kind=GLUCOSE.names("mg/dL"), number=Decimal(100), unit="mg/dL"),)
     return [
         Reading(
-            device=(f"sensor {number}",),
+            device=(f"sensor {patient_number}",),
             run=1,
             number=reading_number,
             taken_ms=midnight_ms + reading_number * 300_000,

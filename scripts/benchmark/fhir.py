@@ -85,11 +85,11 @@ async def _measure_first_open(options: argparse.Namespace, progress: Progress) -
             return _latency([await server.timed(f"Patient/{patient_id}") for patient_id in patients])
 
 
-async def _chart(cluster: LocalCluster, seed: int, records: int) -> str:
+async def _chart(cluster: LocalCluster, seed: int, record_count: int) -> str:
     """Create a patient with records at the hospital and a consent for the clinic. Return the patient's ID."""
     saved_wallets: list[Wallet] = []
     patient, home = Wallet.create(f"patient {seed}", "patient"), cluster.session(HOSPITAL)
-    bundle = generate_bundle(seed, records)
+    bundle = generate_bundle(seed, record_count)
     await sdk.fhir.import_bundle(home, patient, bundle, cluster.clients[:3], save=saved_wallets.append)
     owner = cluster.session(HOSPITAL, saved_wallets[-1])
     await sdk.consent.grant(
@@ -103,13 +103,13 @@ async def _chart(cluster: LocalCluster, seed: int, records: int) -> str:
 
 
 class _Server:
-    """A client of the endpoint or of the reference server. `patient` identifies the chart that it serves."""
+    """A client of the endpoint or of the reference server. `patient_id` identifies the chart that it serves."""
 
-    def __init__(self, http: aiohttp.ClientSession, url: str, token: str, patient: str = "") -> None:
+    def __init__(self, http: aiohttp.ClientSession, url: str, token: str, patient_id: str = "") -> None:
         self._http = http
         self._url = url
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
-        self.patient = patient
+        self.patient = patient_id
 
     async def get(self, path: str) -> bytes:
         async with self._http.get(f"{self._url}/{path}", headers=self._headers) as response:
@@ -160,7 +160,7 @@ async def _measure_server(
     }
 
 
-def _searches(chart: Sequence[dict[str, Any]], patient: str, rng: random.Random) -> list[str]:
+def _searches(chart: Sequence[dict[str, Any]], patient_id: str, rng: random.Random) -> list[str]:
     """Return random searches by patient, code and date, each of which matches at least one observation."""
     observations = [
         observation
@@ -174,7 +174,7 @@ def _searches(chart: Sequence[dict[str, Any]], patient: str, rng: random.Random)
         observation = rng.choice(observations)
         code = observation["code"]["coding"][0]
         query = {
-            "patient": f"Patient/{patient}",
+            "patient": f"Patient/{patient_id}",
             "code": f"{code['system']}|{code['code']}",
             "date": f"ge{observation['effectiveDateTime'][:10]}",
             "_count": "20",

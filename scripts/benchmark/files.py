@@ -63,7 +63,7 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 
 
 async def _measure_transfers(
-    cluster: LocalCluster, original: Path, size: int, digest: str, progress: Progress
+    cluster: LocalCluster, original_path: Path, size_bytes: int, digest: str, progress: Progress
 ) -> dict[str, Any]:
     patient = Wallet.create("patient", "patient")
     home = cluster.session(CUSTODIAN)
@@ -82,48 +82,50 @@ async def _measure_transfers(
     await cluster.wait_height((await cluster.commit()).height)
     figures: dict[str, Any] = {"idle_mib": _peaks(cluster)}
 
-    def vault_bytes(node: int) -> int:
-        return folder_bytes(cluster.nodes[node].config().data_dir / VAULT_FOLDER)
+    def vault_bytes(node_index: int) -> int:
+        return folder_bytes(cluster.nodes[node_index].config().data_dir / VAULT_FOLDER)
 
     node_paths = [str(cluster_node.path) for cluster_node in cluster.nodes]
     send_arguments = [
         "records",
         "send",
-        str(original),
+        str(original_path),
         "--node",
         node_paths[AUTHOR],
         "--patient",
         patient.identity.hex(),
     ]
     progress("send, killed half-way")
-    figures["send_killed"] = await run_command(send_arguments, lambda: vault_bytes(AUTHOR) > size // 2)
+    figures["send_killed"] = await run_command(send_arguments, lambda: vault_bytes(AUTHOR) > size_bytes // 2)
     progress("send, called again")
     figures["send_again"] = await run_command(send_arguments)
-    record, envelope = (bytes.fromhex(figures["send_again"]["said"][name]) for name in ("record", "envelope"))
+    record_id, envelope_hash = (
+        bytes.fromhex(figures["send_again"]["said"][name]) for name in ("record", "envelope")
+    )
     progress("the custodian fetches it, killed half-way")
     started_s = time.monotonic()
-    await _until(lambda: vault_bytes(CUSTODIAN) > size // 2)
+    await _until(lambda: vault_bytes(CUSTODIAN) > size_bytes // 2)
     await cluster.kill(CUSTODIAN)
     await cluster.restart(CUSTODIAN)
-    await _wait_for_envelope(cluster, envelope)
+    await _wait_for_envelope(cluster, envelope_hash)
     figures["fetched_s"] = time.monotonic() - started_s
     figures["fetched_mib"] = _peaks(cluster)
     progress("the custodian loses it, and fetches it again")
     await cluster.stop_node(CUSTODIAN)
     await asyncio.to_thread(
-        _delete_envelope, cluster.nodes[CUSTODIAN].config().data_dir / VAULT_FOLDER, envelope
+        _delete_envelope, cluster.nodes[CUSTODIAN].config().data_dir / VAULT_FOLDER, envelope_hash
     )
     await cluster.restart(CUSTODIAN)
     started_s = time.monotonic()
-    await _wait_for_envelope(cluster, envelope)
+    await _wait_for_envelope(cluster, envelope_hash)
     figures["fetched_again_s"] = time.monotonic() - started_s
-    chart_folder = original.with_name("chart")
+    chart_folder = original_path.with_name("chart")
     read_arguments = ["records", "read", "--node", node_paths[READER], "--custodian", node_paths[CUSTODIAN]]
-    read_arguments += ["--record", record.hex(), "--out", str(chart_folder)]
-    partial_file = chart_folder / f"{record.hex()}.bin.part"
+    read_arguments += ["--record", record_id.hex(), "--out", str(chart_folder)]
+    partial_file = chart_folder / f"{record_id.hex()}.bin.part"
     progress("read, killed half-way")
     figures["read_killed"] = await run_command(
-        read_arguments, lambda: partial_file.exists() and partial_file.stat().st_size > size // 2
+        read_arguments, lambda: partial_file.exists() and partial_file.stat().st_size > size_bytes // 2
     )
     figures["left"] = sorted(path.name for path in chart_folder.iterdir())
     figures["there"] = partial_file.stat().st_size
@@ -164,23 +166,23 @@ async def run_command(
     }
 
 
-async def _until(check: Callable[[], bool]) -> None:
+async def _until(is_reached: Callable[[], bool]) -> None:
     async with asyncio.timeout(TIMEOUT_S):
-        while not await asyncio.to_thread(check):  # noqa: ASYNC110  # other processes must be polled
+        while not await asyncio.to_thread(is_reached):  # noqa: ASYNC110  # other processes must be polled
             await asyncio.sleep(POLL_S)
 
 
-async def _wait_for_envelope(cluster: LocalCluster, envelope: bytes) -> None:
+async def _wait_for_envelope(cluster: LocalCluster, envelope_hash: bytes) -> None:
     """Wait until the custodian has received the complete envelope."""
     node = cluster.nodes[CUSTODIAN]
     async with asyncio.timeout(TIMEOUT_S):
-        while not (await received_of(node.url(), envelope, node.token())).whole:  # noqa: ASYNC110
+        while not (await received_of(node.url(), envelope_hash, node.token())).whole:  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
 
 
-def _delete_envelope(folder: Path, envelope: bytes) -> None:
+def _delete_envelope(folder: Path, envelope_hash: bytes) -> None:
     store = LevelKV(folder)
-    Vault(store, envelope_digest, hasher=envelope_hasher).forget([envelope])
+    Vault(store, envelope_digest, hasher=envelope_hasher).forget([envelope_hash])
     store.close()
 
 

@@ -37,21 +37,38 @@ async def run(arguments: argparse.Namespace, progress: Callable[[str], None]) ->
     """Call, import and export a generated genome on a network of one node."""
     os.environ[PASSPHRASE_VARIABLE] = PASSPHRASE
     with tempfile.TemporaryDirectory(prefix="consilium-genomes-") as folder_name:
-        vcf, wallet, key, export_path = (
+        vcf_path, wallet_path, key_path, export_path = (
             f"{folder_name}/{file}" for file in ("genome.vcf", "wallet", "key.pub", "genome.c4gh")
         )
         figures: dict[str, Any] = {
             "vcf_bytes": await asyncio.to_thread(_write_files, Path(folder_name), arguments.lines)
         }
         async with LocalCluster(1) as cluster:
-            patient, node = await demo_actors.patient(cluster.session(0)), str(cluster.nodes[0].path)
+            patient, node_folder = await demo_actors.patient(cluster.session(0)), str(cluster.nodes[0].path)
             await asyncio.to_thread(
-                wallets.save, patient.wallet, Path(wallet), PASSPHRASE, wallets.Cost(1, 8 * 1024)
+                wallets.save, patient.wallet, Path(wallet_path), PASSPHRASE, wallets.Cost(1, 8 * 1024)
             )
             commands = {
-                "call": (vcf, "--panel", folder_name),
-                "import": (vcf, "--panel", folder_name, "--patient", patient.identity.hex(), "--node", node),
-                "export": ("--to", key, "--out", export_path, "--wallet", wallet, "--node", node),
+                "call": (vcf_path, "--panel", folder_name),
+                "import": (
+                    vcf_path,
+                    "--panel",
+                    folder_name,
+                    "--patient",
+                    patient.identity.hex(),
+                    "--node",
+                    node_folder,
+                ),
+                "export": (
+                    "--to",
+                    key_path,
+                    "--out",
+                    export_path,
+                    "--wallet",
+                    wallet_path,
+                    "--node",
+                    node_folder,
+                ),
             }
             for command, command_arguments in commands.items():
                 progress(f"genomes {command}")
@@ -60,25 +77,25 @@ async def run(arguments: argparse.Namespace, progress: Callable[[str], None]) ->
     return figures
 
 
-def _write_files(folder: Path, lines: int) -> int:
+def _write_files(folder: Path, line_count: int) -> int:
     """Write the sample panel, a key pair, and a VCF with evenly spaced variants. Return the VCF's size."""
     for name, text in sample.PANEL_FILES.items():
         (folder / name).write_text(text)
     library("crypt4gh.keys.c4gh").generate(folder / "key.sec", folder / "key.pub", None, None)
-    rng, step = random.Random(1), sum(CHROMOSOME_LENGTHS.values()) // lines
-    calls = [_call(rng) for _ in range(CALLS)]
+    rng, step = random.Random(1), sum(CHROMOSOME_LENGTHS.values()) // line_count
+    variant_calls = [_variant_columns(rng) for _ in range(CALLS)]
     with (folder / "genome.vcf").open("w") as file:
         file.write(sample.HEADER)
         for chromosome, length in CHROMOSOME_LENGTHS.items():
             file.writelines(
-                f"{chromosome}\t{position}\t{rng.choice(calls)}"
+                f"{chromosome}\t{position}\t{rng.choice(variant_calls)}"
                 for position in range(1, length, max(step, 1))
             )
         return file.tell()
 
 
-def _call(rng: random.Random) -> str:
-    """Return the columns after POS, with the fields that GATK writes."""
+def _variant_columns(rng: random.Random) -> str:
+    """Return a random variant's VCF columns after POS, with the fields that GATK writes."""
     ref, alt = rng.sample("ACGT", 2)
     ref_depth, alt_depth, quality = rng.randint(8, 30), rng.randint(8, 30), rng.randint(100, 999)
     info = (

@@ -44,31 +44,31 @@ PREFIX: Final = b"\xff"
 """The prefix of synthetic keys, which no contract uses."""
 
 
-def key_of(number: int) -> bytes:
+def key_of(key_number: int) -> bytes:
     """Return a synthetic state key of 33 bytes, which is about the size of the contracts' keys."""
-    return PREFIX + hashlib.sha256(b"key %d" % number).digest()
+    return PREFIX + hashlib.sha256(b"key %d" % key_number).digest()
 
 
-def value_of(number: int) -> bytes:
+def value_of(key_number: int) -> bytes:
     """Return the synthetic value that is stored under `key_of`."""
-    return (hashlib.sha256(b"value %d" % number).digest() * 4)[:VALUE_BYTES]
+    return (hashlib.sha256(b"value %d" % key_number).digest() * 4)[:VALUE_BYTES]
 
 
-def grow(cluster: LocalCluster, keys: int, progress: Callable[[str], None]) -> None:
+def grow(cluster: LocalCluster, key_count: int, progress: Callable[[str], None]) -> None:
     """Write a state with the given number of keys to the stores of all founding nodes."""
     # Each block gets one range of key hashes, so no trie node is computed twice and LevelDB merges nothing.
-    ranges = [array("L") for _ in range(0, keys, KEYS_PER_BLOCK)]
-    for first_number in range(0, keys, KEYS_PER_BLOCK):
+    ranges = [array("L") for _ in range(0, key_count, KEYS_PER_BLOCK)]
+    for first_number in range(0, key_count, KEYS_PER_BLOCK):
         paths = KEY_TAG.digests(
-            list(map(key_of, range(first_number, min(keys, first_number + KEYS_PER_BLOCK))))
+            list(map(key_of, range(first_number, min(key_count, first_number + KEYS_PER_BLOCK))))
         )
         for number, path in enumerate(paths, first_number):
             ranges[int.from_bytes(path[:4]) * len(ranges) >> 32].append(number)
 
-    def changes_of(block: int) -> list[Change]:
-        if block % PROGRESS_BLOCKS == 0:
-            progress(f"prefilling: {block * KEYS_PER_BLOCK:,} of {keys:,} keys")
-        return [(key_of(number), value_of(number)) for number in ranges[block]]
+    def changes_of(block_index: int) -> list[Change]:
+        if block_index % PROGRESS_BLOCKS == 0:
+            progress(f"prefilling: {block_index * KEYS_PER_BLOCK:,} of {key_count:,} keys")
+        return [(key_of(number), value_of(number)) for number in ranges[block_index]]
 
     _prefill(cluster, len(ranges), changes_of)
 
@@ -82,11 +82,11 @@ def authorise_keys(cluster: LocalCluster, keys: Sequence[Sequence[SigningKey]]) 
     for index, node_keys in enumerate(keys):
         key_entry = codec.encode(identity.KeyEntry(cluster.institution(index).identity, 0, None))
         changes += [(identity.KEYS.key(key.public), key_entry) for key in node_keys]
-    blocks = -(-len(changes) // KEYS_PER_BLOCK)
-    _prefill(cluster, blocks, lambda block: changes[block::blocks])
+    block_count = -(-len(changes) // KEYS_PER_BLOCK)
+    _prefill(cluster, block_count, lambda block: changes[block::block_count])
 
 
-def _prefill(cluster: LocalCluster, full_blocks: int, changes_of: Callable[[int], list[Change]]) -> None:
+def _prefill(cluster: LocalCluster, full_block_count: int, changes_of: Callable[[int], list[Change]]) -> None:
     first_config = cluster.nodes[0].config()
     folder = first_config.data_dir / CHAIN_FOLDER
     kv = LevelKV(folder)
@@ -98,12 +98,15 @@ def _prefill(cluster: LocalCluster, full_blocks: int, changes_of: Callable[[int]
         }
         # End with empty blocks, because start-up replays the last heights and these blocks are unrealistically
         # large.
-        blocks = full_blocks + BRANCH_HEIGHTS_MAX
+        block_count = full_block_count + BRANCH_HEIGHTS_MAX
         # Use past times, so that block time continues from here, outside the replay protection window.
-        at_ms = max(cluster.genesis.time_ms + 1, time.time_ns() // 1_000_000 - blocks)
-        for number in range(blocks):
+        at_ms = max(cluster.genesis.time_ms + 1, time.time_ns() // 1_000_000 - block_count)
+        for block_index in range(block_count):
             _decide(
-                executor, signing_keys, at_ms + number, changes_of(number) if number < full_blocks else []
+                executor,
+                signing_keys,
+                at_ms + block_index,
+                changes_of(block_index) if block_index < full_block_count else [],
             )
         empty_vote_log = no_promise(executor.context.height)
     finally:

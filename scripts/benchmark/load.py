@@ -47,21 +47,23 @@ class Tally:
     failed: int = 0
     """Transactions that the ledger rejected. They would make the measurement meaningless."""
 
-    def record(self, due_s: float, raw: bytes, count: int) -> int:
-        """Record the response to a call with `count` transactions. Return how many of them were not accepted."""
-        committed = raw.count(_ACCEPTED)
-        if raw.count(_OK) != committed:
-            self.failed += committed - raw.count(_OK)
-        if committed != count:
-            self._count_error_codes(raw, count)
-        self.answers.append(CompletedCall(due_s, time.perf_counter(), committed, count - committed))
-        return count - committed
+    def record(self, due_s: float, raw: bytes, transaction_count: int) -> int:
+        """Record the response to a call with `transaction_count` transactions. Return how many of them were not accepted."""
+        committed_count = raw.count(_ACCEPTED)
+        if raw.count(_OK) != committed_count:
+            self.failed += committed_count - raw.count(_OK)
+        if committed_count != transaction_count:
+            self._count_error_codes(raw, transaction_count)
+        self.answers.append(
+            CompletedCall(due_s, time.perf_counter(), committed_count, transaction_count - committed_count)
+        )
+        return transaction_count - committed_count
 
-    def _count_error_codes(self, raw: bytes, count: int) -> None:
+    def _count_error_codes(self, raw: bytes, transaction_count: int) -> None:
         response = json.loads(raw)
         if "error" in response:
             code = response["error"]["data"]["code"]
-            self.codes[code] = self.codes.get(code, 0) + count
+            self.codes[code] = self.codes.get(code, 0) + transaction_count
             return
         for submission in response["result"]["results"]:
             if "committed" not in submission:
@@ -132,9 +134,9 @@ class Client:
                 if wait_s > 0:
                     await asyncio.sleep(wait_s)
                 request = self._take_request()
-                text = self._frame(request)
+                frame = self._frame(request)
                 self._pending_calls[self._last_call_id] = (due_s, request.count)
-                await socket.send_str(text)
+                await socket.send_str(frame)
                 due_s += every_s()
             while self._pending_calls and not reader.done():
                 await asyncio.wait([reader], timeout=RECONNECT_S)

@@ -17,11 +17,11 @@ from tests.unit.gateway.endpoints import PATIENT, TOKEN, FakeCharts, chart_of, s
 BUNDLE_RECORDS: Final = 5_000
 
 
-async def main(resources: int) -> None:
+async def main(resource_count: int) -> None:
     """Serve the chart until standard input closes."""
     bundles = [
-        generate_bundle(start, min(BUNDLE_RECORDS, resources - start))
-        for start in range(0, resources, BUNDLE_RECORDS)
+        generate_bundle(start, min(BUNDLE_RECORDS, resource_count - start))
+        for start in range(0, resource_count, BUNDLE_RECORDS)
     ]
     async with served(FakeCharts([chart_of(*bundles)])) as endpoint:
         print(json.dumps({"url": endpoint.url, "token": TOKEN, "patient": PATIENT.hex()}), flush=True)

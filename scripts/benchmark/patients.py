@@ -169,10 +169,12 @@ class _Institution:
         endpoint_context = endpoint_of(self._cluster, self._index, practitioner.identity)
         self._endpoint = await stack.enter_async_context(endpoint_context)
 
-    async def measure(self, step: Callable[[_Institution, int], Awaitable[None]], number: int) -> None:
+    async def measure(
+        self, step: Callable[[_Institution, int], Awaitable[None]], patient_number: int
+    ) -> None:
         """Run a step for a patient, and note its duration and the gateway's CPU time and memory."""
         usage_before, started_s = probe.usage(self._endpoint.process.pid), time.perf_counter()
-        await step(self, number)
+        await step(self, patient_number)
         self._durations_s[step.__name__].append(time.perf_counter() - started_s)
         usage_after = probe.usage(self._endpoint.process.pid)
         self._cpu_s[step.__name__].append(usage_after.cpu_s - usage_before.cpu_s)
@@ -188,43 +190,45 @@ class _Institution:
             f"{name}_cpu_ms": 1_000 * statistics.mean(self._cpu_s[name]) for name in ("enrol", "record")
         }
 
-    async def enrol(self, number: int) -> None:
+    async def enrol(self, patient_number: int) -> None:
         """Send a new patient with one result, and wait until both are on the ledger."""
-        urls = [f"urn:uuid:{number:08d}-0000-4000-8000-00000000000{suffix}" for suffix in (1, 2)]
+        urls = [f"urn:uuid:{patient_number:08d}-0000-4000-8000-00000000000{suffix}" for suffix in (1, 2)]
         entries = [
             {
                 "fullUrl": url,
                 "resource": resource,
                 "request": {"method": "POST", "url": resource["resourceType"]},
             }
-            for url, resource in zip(urls, (_patient(number), _pulse(urls[0], 60)), strict=True)
+            for url, resource in zip(urls, (_patient(patient_number), _pulse(urls[0], 60)), strict=True)
         ]
         response = await self._post("", {"resourceType": "Bundle", "type": "transaction", "entry": entries})
-        patient, observation = (
+        patient_reference, observation_reference = (
             bundle_entry["response"]["location"].partition("/_history")[0]
             for bundle_entry in response["entry"]
         )
-        self.accounts[number] = bytes.fromhex(patient.partition("/")[2])
-        await self._wait_until_anchored(observation)
+        self.accounts[patient_number] = bytes.fromhex(patient_reference.partition("/")[2])
+        await self._wait_until_anchored(observation_reference)
 
-    async def record(self, number: int) -> None:
+    async def record(self, patient_number: int) -> None:
         """Send a result for a known patient, and wait until it is on the ledger."""
-        response = await self._post("Observation", _pulse(f"Patient/{self.accounts[number].hex()}", 61))
+        response = await self._post(
+            "Observation", _pulse(f"Patient/{self.accounts[patient_number].hex()}", 61)
+        )
         await self._wait_until_anchored(f"Observation/{response['id']}")
 
-    async def find(self, number: int) -> None:
+    async def find(self, patient_number: int) -> None:
         """Find a patient by record number and demographics."""
         query = {
             "resourceType": "Parameters",
-            "parameter": [{"name": "resource", "resource": _patient(number)}],
+            "parameter": [{"name": "resource", "resource": _patient(patient_number)}],
         }
-        if self.accounts[number].hex() not in json.dumps(await self._post("Patient/$match", query)):
-            raise RuntimeError(f"patient {number} was not found")
+        if self.accounts[patient_number].hex() not in json.dumps(await self._post("Patient/$match", query)):
+            raise RuntimeError(f"patient {patient_number} was not found")
 
-    async def erase(self, number: int) -> None:
+    async def erase(self, patient_number: int) -> None:
         """Erase a patient from every store, as the node does after the ledger's erasure."""
-        if not await asyncio.to_thread(self.database.erase, self.accounts[number], plugins.schemas()):
-            raise RuntimeError(f"patient {number} had no rows")
+        if not await asyncio.to_thread(self.database.erase, self.accounts[patient_number], plugins.schemas()):
+            raise RuntimeError(f"patient {patient_number} had no rows")
 
     async def _post(self, path: str, resource: dict[str, Any]) -> Any:
         headers = {
@@ -250,8 +254,8 @@ class _Institution:
             raise RuntimeError(f"{reference} is {status}")
 
 
-def _patient(number: int) -> dict[str, Any]:
-    identifier = {"type": {"text": "MRN"}, "system": "urn:bench", "value": f"A-{7_000 + number}"}
+def _patient(patient_number: int) -> dict[str, Any]:
+    identifier = {"type": {"text": "MRN"}, "system": "urn:bench", "value": f"A-{7_000 + patient_number}"}
     name = {"family": "Example", "given": ["Ada"]}
     return {"resourceType": "Patient", "identifier": [identifier], "name": [name], "birthDate": "1980-01-02"}
 

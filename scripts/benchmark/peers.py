@@ -71,19 +71,22 @@ async def _round(
     }
     loads = {"full": full_load, "fresh_keys": {**full_load, "fresh_keys": True}, "light": light_load}
 
-    def load_for(system: str, name: str) -> dict[str, Any]:
+    def load_for(system: str, load_name: str) -> dict[str, Any]:
         rates = [
-            earlier_round[name][system]["committed_tps"] * POOL_SPARE for earlier_round in earlier_rounds
+            earlier_round[load_name][system]["committed_tps"] * POOL_SPARE for earlier_round in earlier_rounds
         ]
-        tps_max = LATENCY_TPS_MAX if name == "light" else max(rates, default=FIRST_TPS_MAX)
-        return {**loads[name], "pool": int(tps_max * (loads[name]["warm_up"] + loads[name]["seconds"]))}
+        tps_max = LATENCY_TPS_MAX if load_name == "light" else max(rates, default=FIRST_TPS_MAX)
+        return {
+            **loads[load_name],
+            "pool": int(tps_max * (loads[load_name]["warm_up"] + loads[load_name]["seconds"])),
+        }
 
-    async def measure_peer(name: str) -> dict[str, Any]:
+    async def measure_peer(load_name: str) -> dict[str, Any]:
         speedometer = Speedometer()
         sampling_task = asyncio.create_task(speedometer.run())
         try:
             measurements = await cometbft.measure(
-                progress, state=options.state, **load_for(cometbft.NAME, name)
+                progress, state=options.state, **load_for(cometbft.NAME, load_name)
             )
         finally:
             sampling_task.cancel()
@@ -100,8 +103,11 @@ async def _round(
         for name, measurements in zip(loads, consilium_runs, strict=True)
     }
 
-    def ratio(name: str, figure: str) -> Any:
-        return figures_by_load[name]["consilium"][figure] / figures_by_load[name][cometbft.NAME][figure]
+    def ratio(load_name: str, figure_name: str) -> Any:
+        return (
+            figures_by_load[load_name]["consilium"][figure_name]
+            / figures_by_load[load_name][cometbft.NAME][figure_name]
+        )
 
     return figures_by_load | {
         "cpu_to_peer": ratio("full", "cpu_us"),

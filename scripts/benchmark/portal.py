@@ -102,7 +102,7 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 async def _rounds(
     cluster: LocalCluster,
     wallet_files: tuple[Path, Path],
-    patient: str,
+    patient_id: str,
     options: argparse.Namespace,
     progress: Progress,
 ) -> list[dict[str, float]]:
@@ -110,21 +110,23 @@ async def _rounds(
     rounds = []
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=_browser_program(), args=["--disable-gpu"])
-        for number in range(options.rounds):
+        for round_index in range(options.rounds):
             figures = await _visit(browser, address, wallet_files[0])
             verify_cpu_us = (await asyncio.to_thread(ceiling.measure, ceiling.MEASURED_S / 2)).verify_cpu_us
             figures["verify_cpu_us"] = verify_cpu_us
             figures["chart_target_ms"] = ceiling.scaled(RECORD_TARGET_MS * options.records, verify_cpu_us)
             async with endpoint_of(cluster, CLINIC, None, {"demo": "true"}):
-                clinic = _address(cluster, CLINIC)
-                figures["summary_ms"], figures["summary_all_ms"] = await _open_chart(browser, clinic, patient)
-                figures["summary_again_ms"], _ = await _open_chart(browser, clinic, patient)
+                clinic_url = _address(cluster, CLINIC)
+                figures["summary_ms"], figures["summary_all_ms"] = await _open_chart(
+                    browser, clinic_url, patient_id
+                )
+                figures["summary_again_ms"], _ = await _open_chart(browser, clinic_url, patient_id)
             figures["home_ms"], figures["home_all_ms"] = await _open_home(browser, address, wallet_files[1])
             ratio = round(figures["chart_ms"] / figures["chart_target_ms"], 2)
             rounds.append(
                 {name: round(value) for name, value in figures.items()} | {"chart_ratio_to_target": ratio}
             )
-            progress(f"round {number + 1}: {rounds[-1]}")
+            progress(f"round {round_index + 1}: {rounds[-1]}")
         await browser.close()
     return rounds
 
@@ -133,7 +135,7 @@ async def _patient(cluster: LocalCluster, options: argparse.Namespace) -> Wallet
     hospital = cluster.session(0)
     patient_session = cluster.session(0, Wallet.create("Ada", "patient"))
     wallet = await open_chart(hospital, patient_session, lambda _: None, cluster.clients[:CUSTODIANS])
-    payloads = [Payload(_weight(number), HEADER) for number in range(options.records)]
+    payloads = [Payload(_weight_observation(number), HEADER) for number in range(options.records)]
     for offset in range(0, len(payloads), IMPORTED_AT_ONCE):
         await recording.import_records(
             hospital, wallet.identity, payloads[offset : offset + IMPORTED_AT_ONCE]
@@ -153,13 +155,21 @@ async def _charted_patient(cluster: LocalCluster, path: str | None) -> Wallet:
     )
     patient = cluster.session(0, wallet)
     await sdk.fhir.import_bundle(cluster.session(0), patient.wallet, bundle, cluster.clients)
-    clinic = cluster.institution(CLINIC).identity
-    await sdk.consent.grant(patient, clinic, ["TREAT"], not_after_ms=await patient.tip_ms() + DAY_MS)
+    clinic_id = cluster.institution(CLINIC).identity
+    await sdk.consent.grant(patient, clinic_id, ["TREAT"], not_after_ms=await patient.tip_ms() + DAY_MS)
     clinician = Wallet.create(CLINICIAN, "practitioner")
     await sdk.records.enrol(cluster.session(CLINIC), "practitioner", clinician)
-    node = str(cluster.nodes[CLINIC].path)
+    node_folder = str(cluster.nodes[CLINIC].path)
     await gateway_command(
-        "staff", "add", CLINICIAN, clinician.identity.hex(), "--node", node, "--name", CLINICIAN, "--yes"
+        "staff",
+        "add",
+        CLINICIAN,
+        clinician.identity.hex(),
+        "--node",
+        node_folder,
+        "--name",
+        CLINICIAN,
+        "--yes",
     )
     return patient.wallet
 
@@ -172,12 +182,12 @@ def _address(cluster: LocalCluster, index: int) -> str:
     return cluster.clients[index].urls[0].removesuffix("/rpc").replace("127.0.0.1", "localhost")
 
 
-def _weight(number: int) -> bytes:
-    day = f"{2000 + number // 336}-{number // 28 % 12 + 1:02}-{number % 28 + 1:02}"
+def _weight_observation(record_number: int) -> bytes:
+    day = f"{2000 + record_number // 336}-{record_number // 28 % 12 + 1:02}-{record_number % 28 + 1:02}"
     return (
-        f'{{"resourceType":"Observation","id":"{number}","status":"final","code":{{"coding":'
+        f'{{"resourceType":"Observation","id":"{record_number}","status":"final","code":{{"coding":'
         f'[{{"system":"http://loinc.org","code":"29463-7"}}]}},"effectiveDateTime":"{day}",'
-        f'"valueQuantity":{{"value":{60 + number % 30},"unit":"kg"}}}}'
+        f'"valueQuantity":{{"value":{60 + record_number % 30},"unit":"kg"}}}}'
     ).encode()
 
 
@@ -215,7 +225,7 @@ async def _open_home(browser: Browser, address: str, file: Path) -> list[float]:
         return list(await page.evaluate(PAGE_TIMING_SCRIPT, ["home", SUMMARY]))
 
 
-async def _open_chart(browser: Browser, address: str, patient: str) -> list[float]:
+async def _open_chart(browser: Browser, address: str, patient_id: str) -> list[float]:
     async with await browser.new_context(locale="en-GB", viewport={"width": 1440, "height": 900}) as context:
         page = await context.new_page()
         await page.goto(address)
@@ -223,4 +233,4 @@ async def _open_chart(browser: Browser, address: str, patient: str) -> list[floa
         await page.get_by_label("Log in as").select_option(label=CLINICIAN)
         await page.get_by_role("button", name="Log in").click()
         await page.get_by_role("button", name="Open the chart").wait_for()
-        return list(await page.evaluate(PAGE_TIMING_SCRIPT, [f"chart/{patient}", SUMMARY]))
+        return list(await page.evaluate(PAGE_TIMING_SCRIPT, [f"chart/{patient_id}", SUMMARY]))

@@ -50,25 +50,28 @@ class ClusterSample:
     thread_cpu_s: Mapping[str, float] = field(default_factory=dict)
     """The CPU time of all nodes together, by group of threads."""
 
-    def increase(self, earlier: ClusterSample, name: str) -> dict[int, float]:
+    def increase(self, earlier_sample: ClusterSample, metric_name: str) -> dict[int, float]:
         """Return each node's increase in a counter since an earlier sample. Name the counter with its labels, as in
         /metrics.
         """
         return {
-            node: node_series.get(name, 0.0) - earlier.series.get(node, {}).get(name, 0.0)
+            node: node_series.get(metric_name, 0.0)
+            - earlier_sample.series.get(node, {}).get(metric_name, 0.0)
             for node, node_series in self.series.items()
         }
 
-    def histogram(self, earlier: ClusterSample, name: str, label: str = "") -> list[tuple[float, float]]:
-        """Return a cumulative histogram of all nodes' observations since `earlier`, as (upper bound in seconds,
+    def histogram(
+        self, earlier_sample: ClusterSample, metric_name: str, label: str = ""
+    ) -> list[tuple[float, float]]:
+        """Return a cumulative histogram of all nodes' observations since `earlier_sample`, as (upper bound in seconds,
         count).
         """
         counts_by_bound: dict[float, float] = {}
         for node, node_series in self.series.items():
             for key, value in node_series.items():
                 bound_match = _BOUND.search(key)
-                if key.startswith(f"{name}_bucket{{") and label in key and bound_match is not None:
-                    earlier_count = earlier.series.get(node, {}).get(key, 0.0)
+                if key.startswith(f"{metric_name}_bucket{{") and label in key and bound_match is not None:
+                    earlier_count = earlier_sample.series.get(node, {}).get(key, 0.0)
                     counts_by_bound[float(bound_match[1])] = (
                         counts_by_bound.get(float(bound_match[1]), 0.0) + value - earlier_count
                     )
@@ -152,8 +155,8 @@ def _private_bytes(pid: int) -> int:
     return int(match[1]) * 1024 if match else 0
 
 
-async def _metrics(cluster: LocalCluster, session: aiohttp.ClientSession, node: int) -> str:
-    async with session.get(f"{cluster.nodes[node].url()}/metrics") as response:
+async def _metrics(cluster: LocalCluster, session: aiohttp.ClientSession, node_index: int) -> str:
+    async with session.get(f"{cluster.nodes[node_index].url()}/metrics") as response:
         return await response.text()
 
 

@@ -60,35 +60,36 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
     return {"options": option_values(options), "rounds": rounds, "median": figures}
 
 
-async def _write(cluster: LocalCluster, count: int, size: int) -> list[bytes]:
+async def _write(cluster: LocalCluster, record_count: int, payload_bytes: int) -> list[bytes]:
     home = cluster.session(AUTHOR)
     record_ids: list[bytes] = []
-    for start in range(0, count, CHART_RECORDS):
+    for start in range(0, record_count, CHART_RECORDS):
         patient = Wallet.create("patient", "patient")
         await records.enrol(home, "patient", patient)
         await records.open_compartments(
             cluster.session(AUTHOR, patient), patient, home.identity, lambda _: None
         )
         payloads = [
-            records.Payload(os.urandom(size), HEADER) for _ in range(min(CHART_RECORDS, count - start))
+            records.Payload(os.urandom(payload_bytes), HEADER)
+            for _ in range(min(CHART_RECORDS, record_count - start))
         ]
         record_ids += (await records.import_records(home, patient.identity, payloads)).records
     return record_ids
 
 
-async def _refill(cluster: LocalCluster, count: int) -> dict[str, float]:
+async def _refill(cluster: LocalCluster, record_count: int) -> dict[str, float]:
     """Time the repair from the start of the node's process, which includes rebuilding its index of anchors."""
     await cluster.stop_node(AUTHOR)
     await asyncio.to_thread(shutil.rmtree, cluster.nodes[AUTHOR].config().data_dir / VAULT_FOLDER)
     await asyncio.to_thread(replace_lost_stores, cluster.nodes[AUTHOR].config())
     started_s = time.monotonic()
     await cluster.restart(AUTHOR)
-    await _until(cluster, lambda status: status["vault"]["envelopes"] >= count)
+    await _until(cluster, lambda status: status["vault"]["envelopes"] >= record_count)
     seconds = time.monotonic() - started_s
-    return {"repair_s": seconds, "envelopes_per_s": count / seconds}
+    return {"repair_s": seconds, "envelopes_per_s": record_count / seconds}
 
 
-async def _passes(cluster: LocalCluster, count: int) -> dict[str, float]:
+async def _passes(cluster: LocalCluster, record_count: int) -> dict[str, float]:
     """Time the first two verification passes after a restart, including their pauses.
 
     Return their rates, and their projected durations on a large network.
@@ -104,8 +105,8 @@ async def _passes(cluster: LocalCluster, count: int) -> dict[str, float]:
             ),
         )
         ended_ms, seconds = status["replication"]["verified_ms"], status["replication"]["verification_s"]
-        figures[f"{name}_anchors_per_s"] = count / seconds
-        figures[f"{name}_hours_for_100_million"] = PROJECTED_ANCHORS / count * seconds / 3_600
+        figures[f"{name}_anchors_per_s"] = record_count / seconds
+        figures[f"{name}_hours_for_100_million"] = PROJECTED_ANCHORS / record_count * seconds / 3_600
     return figures
 
 

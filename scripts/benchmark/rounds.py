@@ -77,14 +77,14 @@ class Bench:
         connector = aiohttp.TCPConnector(limit=0)
         async with aiohttp.ClientSession(connector=connector) as session:
             self._session = session
-            for number in range(options.rounds):
+            for round_index in range(options.rounds):
                 if options.loads:
-                    self._options = _override(options, options.loads[number])
+                    self._options = _override(options, options.loads[round_index])
                 self._signer.fresh_keys = [iter(keys) for keys in fresh_keys(self._options)]
-                is_delayed = options.delay_ms > 0 and number % 2 == 1
+                is_delayed = options.delay_ms > 0 and round_index % 2 == 1
                 if options.delay_ms:
                     await asyncio.to_thread(self._delay, options.delay_ms if is_delayed else 0.0)
-                rounds.append(await self._round(number, is_delayed))
+                rounds.append(await self._round(round_index, is_delayed))
         return summary(options, rounds, self._signer.transaction_bytes)
 
     def _delay(self, one_way_ms: float) -> None:
@@ -93,15 +93,15 @@ class Bench:
         else:
             delays.set_delay(self._cluster, one_way_ms)
 
-    async def _round(self, number: int, delayed: bool) -> dict[str, Any]:
+    async def _round(self, round_index: int, delayed: bool) -> dict[str, Any]:
         options = self._options
         ceiling_before = await asyncio.to_thread(ceiling.measure, options.ceiling_s)
         expected_tps = self._expected_tps or FIRST_GUESS * ceiling_before.tps(self._cluster.size)
-        pools = await self._prepare(number, expected_tps)
+        pools = await self._prepare(round_index, expected_tps)
         gc.collect()
         gc.freeze()
-        self._progress(f"round {number + 1} of {options.rounds}: load")
-        window = await self._measure(pools, number)
+        self._progress(f"round {round_index + 1} of {options.rounds}: load")
+        window = await self._measure(pools, round_index)
         gc.unfreeze()
         ceiling_after = await asyncio.to_thread(ceiling.measure, options.ceiling_s)
         block_counts = await self._count(window)
@@ -109,12 +109,12 @@ class Bench:
         round_figures["delayed"] = delayed
         self._expected_tps = max(expected_tps / 2, round_figures["committed_tps"])
         self._progress(
-            f"round {number + 1}: {round_figures['committed_tps']:,.0f} tx/s, "
+            f"round {round_index + 1}: {round_figures['committed_tps']:,.0f} tx/s, "
             f"{round_figures['ratio_to_ceiling']:.3f} of the ceiling"
         )
         return round_figures
 
-    async def _prepare(self, number: int, expected_tps: float) -> list[tuple[int, list[Request]]]:
+    async def _prepare(self, round_index: int, expected_tps: float) -> list[tuple[int, list[Request]]]:
         """Sign the transactions for one round. Return each client's target node and its prepared calls."""
         options = self._options
         tip_ms = int((await self._cluster.clients[self._live_nodes[0]].status())["tip_time_ms"])
@@ -129,7 +129,7 @@ class Bench:
             per_client_count = expected_tps * POOL_SPARE * seconds / client_count
         per_client_count = max(options.batch, int(per_client_count / options.batch + 1) * options.batch)
         self._progress(
-            f"round {number + 1} of {options.rounds}: signing {per_client_count * client_count:,} transactions"
+            f"round {round_index + 1} of {options.rounds}: signing {per_client_count * client_count:,} transactions"
         )
         nodes = [options.submit_to] if options.submit_to is not None else self._live_nodes
         pools = []
@@ -140,7 +140,7 @@ class Bench:
             )
         return pools
 
-    async def _measure(self, pools: list[tuple[int, list[Request]]], number: int) -> Window:
+    async def _measure(self, pools: list[tuple[int, list[Request]]], round_index: int) -> Window:
         options, tally, stop = self._options, Tally(), asyncio.Event()
         clients = [
             Client(self._session, f"{self._cluster.nodes[node].url()}/rpc", requests, tally)
@@ -157,7 +157,7 @@ class Bench:
             loops = [client.closed(stop) for client in clients]
         tasks = [asyncio.create_task(loop) for loop in loops]
         try:
-            return await self._watch(clients, tally, number, stop, tasks)
+            return await self._watch(clients, tally, round_index, stop, tasks)
         finally:  # cancel the clients even on Ctrl-C, because the session closes next
             for task in tasks:
                 task.cancel()
@@ -169,7 +169,7 @@ class Bench:
         self,
         clients: list[Client],
         tally: Tally,
-        number: int,
+        round_index: int,
         stop: asyncio.Event,
         tasks: list[asyncio.Task[None]],
     ) -> Window:
@@ -192,7 +192,7 @@ class Bench:
         end_sample, end_height = await self._take_sample()
         stop.set()
         await asyncio.wait(tasks, timeout=DRAIN_S)
-        if victim is not None and number + 1 < options.rounds:
+        if victim is not None and round_index + 1 < options.rounds:
             await self._cluster.restart(victim)
             self._live_nodes = sorted([*self._live_nodes, victim])
         return Window(start_sample, end_sample, (start_height, end_height), tally, samples, killed_s)
@@ -219,9 +219,9 @@ class Bench:
         await self._kill(victim)
         return killed_s, victim
 
-    async def _kill(self, node: int) -> None:
-        self._live_nodes.remove(node)
-        await self._cluster.kill(node)
+    async def _kill(self, node_index: int) -> None:
+        self._live_nodes.remove(node_index)
+        await self._cluster.kill(node_index)
 
     async def _count(self, window: Window) -> list[int]:
         """Return the transaction count of each block in the window, and check that all nodes have the same blocks."""
@@ -240,9 +240,9 @@ class Bench:
 
 
 def figures(
-    operations: int,
+    operations_per_transaction: int,
     window: Window,
-    counts: list[int],
+    counts_per_block: list[int],
     ceiling_before: ceiling.Ceiling,
     ceiling_after: ceiling.Ceiling,
 ) -> dict[str, Any]:
@@ -254,7 +254,7 @@ def figures(
     start_sample, end_sample = window.start_sample, window.end_sample
     node_count = len(end_sample.cpu_s)
     seconds = end_sample.at_s - start_sample.at_s
-    committed = sum(counts)
+    committed_count = sum(counts_per_block)
     ceiling_tps = (ceiling_before.tps(node_count) + ceiling_after.tps(node_count)) / 2
     answered_calls = [
         call for call in window.tally.answers if start_sample.at_s <= call.done_s <= end_sample.at_s
@@ -262,7 +262,7 @@ def figures(
     latencies = sorted(
         (call.done_s - call.due_s) * 1e3 for call in answered_calls for _ in range(call.committed)
     )
-    us_per_tx_factor = 1e6 / committed if committed else 0.0
+    us_per_tx_factor = 1e6 / committed_count if committed_count else 0.0
     verify_us = (ceiling_before.verify_cpu_us + ceiling_after.verify_cpu_us) / 2
     cpu_us_by_node = {
         node: (end_sample.cpu_s[node] - start_sample.cpu_s.get(node, 0.0)) * us_per_tx_factor
@@ -282,15 +282,15 @@ def figures(
     }
     round_figures: dict[str, Any] = {
         "seconds": seconds,
-        "committed_tps": committed / seconds,
+        "committed_tps": committed_count / seconds,
         "answered_tps": sum(call.committed + call.refused for call in answered_calls) / seconds,
-        "committed_ops": committed * operations / seconds,
+        "committed_ops": committed_count * operations_per_transaction / seconds,
         "latency_ms": {
             name: percentile(latencies, share) for name, share in (("p50", 0.5), ("p95", 0.95), ("p99", 0.99))
         },
         "verify_ceiling_tps": ceiling_tps,
         "verify_ceiling_before_after": [ceiling_before.tps(node_count), ceiling_after.tps(node_count)],
-        "ratio_to_ceiling": committed / seconds / ceiling_tps,
+        "ratio_to_ceiling": committed_count / seconds / ceiling_tps,
         "ratio_by_cpu": by_cpu(
             node_count * verify_us,
             [*cpu_us_by_node.values(), (end_sample.own_cpu_s - start_sample.own_cpu_s) * us_per_tx_factor],
@@ -320,10 +320,10 @@ def figures(
             "p99": to_ms(probe.quantile(execute_histogram, 0.99)),
         },
         "views_demanded": max(end_sample.increase(start_sample, "consilium_view_changes_total").values()),
-        "blocks_per_s": len(counts) / seconds,
-        "transactions_per_block": committed / len(counts) if counts else 0.0,
+        "blocks_per_s": len(counts_per_block) / seconds,
+        "transactions_per_block": committed_count / len(counts_per_block) if counts_per_block else 0.0,
         "wire_bytes_per_transaction": {
-            name: value / committed if committed else 0.0 for name, value in wire_bytes.items()
+            name: value / committed_count if committed_count else 0.0 for name, value in wire_bytes.items()
         },
         "refused": dict(sorted(window.tally.codes.items())),
         "failed": window.tally.failed,
@@ -420,7 +420,7 @@ def fresh_keys(options: argparse.Namespace) -> list[list[SigningKey]]:
 
 
 @cache
-def _key(node: int, number: int) -> SigningKey:
+def _key(node_index: int, key_number: int) -> SigningKey:
     """Return a random key, which is the same for every cluster of this program."""
     return SigningKey(os.urandom(32))
 

@@ -63,36 +63,36 @@ async def run(options: argparse.Namespace, progress: Callable[[str], None]) -> d
 class _QuerySet:
     """The queries to measure. Each kind has a list of calls (method and parameters) that the clients cycle through."""
 
-    def __init__(self, transactions: Sequence[bytes], record_ids: Sequence[bytes]) -> None:
-        self.transactions = transactions
+    def __init__(self, transaction_ids: Sequence[bytes], record_ids: Sequence[bytes]) -> None:
+        self.transactions = transaction_ids
         self.records = record_ids
-        keys = [records.RECORDS.key(record).hex() for record in record_ids]
+        keys = [records.RECORDS.key(record_id).hex() for record_id in record_ids]
         self.queries: dict[str, list[tuple[str, dict[str, Any]]]] = {
             "status": [("node.status", {})],
             "decision": [
-                ("transaction.get", {"id": transaction_id.hex()}) for transaction_id in transactions
+                ("transaction.get", {"id": transaction_id.hex()}) for transaction_id in transaction_ids
             ],
             "state": [("state.get", {"key": key}) for key in keys],
             "state_with_proof": [("receipt.get", {"kind": "state", "key": key}) for key in keys],
             "receipt": [
                 ("receipt.get", {"kind": "verdict", "transaction": transaction_id.hex()})
-                for transaction_id in transactions
+                for transaction_id in transaction_ids
             ],
         }
 
 
 async def _prepare_queries(cluster: LocalCluster) -> _QuerySet:
-    institutions = await set_up_institutions(cluster, patients=1)
+    institutions = await set_up_institutions(cluster, patient_count=1)
     session: Session = cluster.session(0)
-    transactions: list[bytes] = []
+    transaction_ids: list[bytes] = []
     record_ids: list[bytes] = []
     records_per_transaction = RECORDS // TRANSACTIONS
     for _ in range(TRANSACTIONS):
-        ids = [os.urandom(ID_BYTES) for _ in range(records_per_transaction)]
-        operations = bundle_of(ids, institutions[0].compartments[0])
-        transactions.append((await session.submit(operations, certified=True)).id)
-        record_ids += ids
-    return _QuerySet(transactions, record_ids)
+        bundle_record_ids = [os.urandom(ID_BYTES) for _ in range(records_per_transaction)]
+        operations = bundle_of(bundle_record_ids, institutions[0].compartments[0])
+        transaction_ids.append((await session.submit(operations, certified=True)).id)
+        record_ids += bundle_record_ids
+    return _QuerySet(transaction_ids, record_ids)
 
 
 async def _measure_queries(

@@ -74,17 +74,19 @@ class Bench:
         self._ring.close()
         self._kv.close()
 
-    def grow(self, keys: int) -> None:
+    def grow(self, key_count: int) -> None:
         """Add new keys until the state has the requested size."""
-        while self.keys < keys:
-            self._apply([self._new_key_change() for _ in range(min(BUILD_CHANGES, keys - self.keys))], None)
+        while self.keys < key_count:
+            self._apply(
+                [self._new_key_change() for _ in range(min(BUILD_CHANGES, key_count - self.keys))], None
+            )
 
-    def measure(self, blocks: int, changes: int) -> Costs:
+    def measure(self, block_count: int, changes_per_block: int) -> Costs:
         """Measure blocks like those of a busy network, which add some keys and mostly update existing ones."""
         costs = Costs([], [], [], [], [])
-        for _ in range(blocks):
-            new_count = int(changes * NEW_SHARE)
-            existing_numbers = self._rng.sample(range(self.keys), changes - new_count)
+        for _ in range(block_count):
+            new_count = int(changes_per_block * NEW_SHARE)
+            existing_numbers = self._rng.sample(range(self.keys), changes_per_block - new_count)
             block = [(_key(number), self._rng.randbytes(VALUE_BYTES)) for number in existing_numbers]
             self._apply([*block, *(self._new_key_change() for _ in range(new_count))], costs)
         return costs
@@ -127,7 +129,9 @@ def _key(number: int) -> bytes:
     return b"k" + hashlib.sha256(number.to_bytes(8, "big")).digest()
 
 
-def run(sizes: Sequence[int], blocks: int, changes: int, folder: Path | None = None) -> dict[str, Any]:
+def run(
+    sizes: Sequence[int], block_count: int, changes_per_block: int, folder: Path | None = None
+) -> dict[str, Any]:
     """Measure each state size in turn, using one store."""
     figures_by_size = []
     with tempfile.TemporaryDirectory(dir=folder) as folder_name:
@@ -135,35 +139,40 @@ def run(sizes: Sequence[int], blocks: int, changes: int, folder: Path | None = N
         try:
             for size in sizes:
                 bench.grow(size)
-                bench.measure(blocks // 4, changes)  # Warm the caches.
+                bench.measure(block_count // 4, changes_per_block)  # Warm the caches.
                 figures_by_size.append(
-                    _figures(size, changes, bench.measure(blocks, changes), bench.proof_us())
+                    _figures(
+                        size,
+                        changes_per_block,
+                        bench.measure(block_count, changes_per_block),
+                        bench.proof_us(),
+                    )
                 )
         finally:
             bench.close()
     return {
-        "changes_per_block": changes,
-        "blocks": blocks,
+        "changes_per_block": changes_per_block,
+        "blocks": block_count,
         "value_bytes": VALUE_BYTES,
         "new_share": NEW_SHARE,
         "sizes": figures_by_size,
     }
 
 
-def _figures(size: int, changes: int, costs: Costs, proof_us: float) -> dict[str, Any]:
+def _figures(key_count: int, changes_per_block: int, costs: Costs, proof_us: float) -> dict[str, Any]:
     def per_key(values: Sequence[float]) -> float:
-        return round(statistics.median(values) / changes * 1e6, 2)
+        return round(statistics.median(values) / changes_per_block * 1e6, 2)
 
     hash_us = sha256_us()
     cpu_s = [sum(parts) for parts in zip(costs.trie_s, costs.rows_s, costs.write_s, strict=True)]
     return {
-        "keys": size,
+        "keys": key_count,
         "trie_us_per_key": per_key(costs.trie_s),
         "rows_us_per_key": per_key(costs.rows_s),
         "write_us_per_key": per_key(costs.write_s),
         "total_us_per_key": per_key(cpu_s),
         "wall_us_per_key": per_key(costs.wall_s),
-        "bytes_per_key": round(statistics.median(costs.bytes) / changes),
+        "bytes_per_key": round(statistics.median(costs.bytes) / changes_per_block),
         "proof_us": round(proof_us, 1),
         "sha256_us": round(hash_us, 3),
         "total_in_sha256": round(per_key(cpu_s) / hash_us, 1),

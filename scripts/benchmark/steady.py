@@ -61,7 +61,7 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 async def _steady(
     options: argparse.Namespace, progress: Progress, speedometer: Speedometer
 ) -> dict[str, Any]:
-    prefill = partial(grown.grow, keys=options.prefilled, progress=progress)
+    prefill = partial(grown.grow, key_count=options.prefilled, progress=progress)
     windows: list[dict[str, Any]] = []
     settings = {"storage": {"trie_cache_bytes": options.trie_cache * 2**20}} if options.trie_cache else {}
     prepare = prefill if options.prefilled else lambda cluster: None
@@ -103,12 +103,12 @@ def plateau(windows: Sequence[dict[str, Any]]) -> dict[str, Any]:
         last_windows[-1]["keys"] / max(1, middle_windows[-1]["keys"]) - 1,
     )
     has_plateau = None if keys_growth < KEYS_GROWTH_MIN else growth <= GROWTH_MAX
-    verdict = {True: "Memory reached a plateau", False: "Memory is still growing", None: "No verdict"}[
+    conclusion = {True: "Memory reached a plateau", False: "Memory is still growing", None: "No verdict"}[
         has_plateau
     ]
     return {
         "plateau": has_plateau,
-        "summary": f"{verdict}: a node's peak was {before_mib:,.0f} MiB in the middle third and {after_mib:,.0f} MiB "
+        "summary": f"{conclusion}: a node's peak was {before_mib:,.0f} MiB in the middle third and {after_mib:,.0f} MiB "
         f"in the last ({growth:+.1%}; at most {GROWTH_MAX:+.0%}), "
         f"while the state grew to {last_windows[-1]['keys']:,} keys "
         f"({keys_growth:+.1%}; at least {KEYS_GROWTH_MIN:+.0%}).",
@@ -140,12 +140,12 @@ class _Load:
         self._ahead_ms = 0
         self.lost: list[str] = []
 
-    def requests(self, signer: Signer, node: int, batch: int) -> Iterator[Request]:
-        """Yield calls indefinitely, signing each one after the previous one is sent."""
+    def requests(self, signer: Signer, node_index: int, batch_size: int) -> Iterator[Request]:
+        """Yield submission calls without end. Each call is signed only after the previous call was sent."""
         while True:
             signer.begin(wall_ms() + self._ahead_ms)
-            yield from signer.requests(node, batch, batch)
-            self.offered += batch
+            yield from signer.requests(node_index, batch_size, batch_size)
+            self.offered += batch_size
 
     async def speed_up_clock(self, speed: float) -> None:
         """Make the network's time pass `speed` times as fast, until cancelled."""
@@ -176,7 +176,7 @@ class _Load:
 
 @asynccontextmanager
 async def _running_load(
-    cluster: LocalCluster, batch: int, speedometer: Speedometer, rate: float, clock_speed: float
+    cluster: LocalCluster, batch_size: int, speedometer: Speedometer, rate: float, clock_speed: float
 ) -> AsyncIterator[_Load]:
     """Offer `rate` transactions a second. If it is 0, each client sends a call as soon as its last is answered."""
     signer, stop = Signer(cluster.session(0), await set_up_institutions(cluster), 1), asyncio.Event()
@@ -186,9 +186,11 @@ async def _running_load(
         for client_index in range(CLIENTS):
             node = client_index % cluster.size
             url = f"{cluster.nodes[node].url()}/rpc"
-            client = Client(session, url, load.requests(signer, node, batch), load.tally)
+            client = Client(session, url, load.requests(signer, node, batch_size), load.tally)
             client_loop = (
-                client.paced(stop, lambda: batch * CLIENTS / rate, first_s + client_index * batch / rate)
+                client.paced(
+                    stop, lambda: batch_size * CLIENTS / rate, first_s + client_index * batch_size / rate
+                )
                 if rate
                 else client.closed(stop)
             )

@@ -181,7 +181,9 @@ async def _measure_catch_up(cluster: LocalCluster, lag_blocks: int) -> dict[str,
                 if height and height >= int((await founder.status())["height"]) - lag_blocks:
                     break
                 await asyncio.sleep(POLL_S)
-            transaction_count = await _compare_blocks(founder, client, low=samples[0][1], high=height)
+            transaction_count = await _compare_blocks(
+                founder, client, start_height=samples[0][1], end_height=height
+            )
     (first_s, first_height, cpu_before_s), (last_s, last_height, cpu_after_s) = samples[0], samples[-1]
     await cluster.stop_node(index)
     seconds = max(last_s - first_s, 1e-6)
@@ -194,18 +196,20 @@ async def _measure_catch_up(cluster: LocalCluster, lag_blocks: int) -> dict[str,
     }
 
 
-async def _compare_blocks(founder: RpcClient, joining_node: RpcClient, *, low: int, high: int) -> int:
-    """Count the transactions in a joining node's blocks above `low`.
+async def _compare_blocks(
+    founder: RpcClient, joining_node: RpcClient, *, start_height: int, end_height: int
+) -> int:
+    """Count the transactions in a joining node's blocks above `start_height`.
 
     Raises RuntimeError if a validator's blocks differ.
     """
-    count = 0
-    for height in range(low + 1, high + 1):
+    transaction_count = 0
+    for height in range(start_height + 1, end_height + 1):
         blocks = [await client.block(height) for client in (founder, joining_node)]
         if blocks[0].block != blocks[1].block or blocks[0].transactions != blocks[1].transactions:
             raise RuntimeError(f"the joining node has a different block at height {height}")
-        count += len(blocks[0].transactions)
-    return count
+        transaction_count += len(blocks[0].transactions)
+    return transaction_count
 
 
 # ---- by a snapshot
@@ -309,7 +313,7 @@ def _summary(latencies: list[float]) -> dict[str, float | None]:
     }
 
 
-async def _compare_state(cluster: LocalCluster, keys: int) -> dict[str, Any]:
+async def _compare_state(cluster: LocalCluster, key_count: int) -> dict[str, Any]:
     """Compare the joining node with a validator: the state root, and proofs of random present and absent keys."""
     founder, joining_node = cluster.clients[0], cluster.clients[-1]
     await cluster.commit(0)
@@ -320,12 +324,12 @@ async def _compare_state(cluster: LocalCluster, keys: int) -> dict[str, Any]:
         raise RuntimeError("the joining node has a different header")
     rng = random.Random(1)
     for _ in range(SAMPLES):
-        number = rng.randrange(2 * keys)
+        key_number = rng.randrange(2 * key_count)
         verified_receipts = [
-            verify_receipt(await client.state_receipt(grown.key_of(number), height - 1), cluster.genesis)
+            verify_receipt(await client.state_receipt(grown.key_of(key_number), height - 1), cluster.genesis)
             for client in (founder, joining_node)
         ]
-        expected_value = grown.value_of(number) if number < keys else None
+        expected_value = grown.value_of(key_number) if key_number < key_count else None
         if not verified_receipts[0].value == verified_receipts[1].value == expected_value:
-            raise RuntimeError(f"the joining node has a different value for key {number}")
+            raise RuntimeError(f"the joining node has a different value for key {key_number}")
     return {"height": height, "state_root": headers[1].state_root.hex(), "keys_proved": SAMPLES}

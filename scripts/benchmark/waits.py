@@ -64,8 +64,8 @@ async def measure(
         ]
         progress(f"a chart of {CHART_RECORDS} records")
         import_result = await _import(cluster, await asyncio.to_thread(_export, folder, 0, CHART_RECORDS))
-        patient = await _permit(cluster, Path(import_result["wallet"]))
-        chart_figures = await _timed(cluster, http, repeats, lambda _: _chart(cluster, patient))
+        patient_id = await _permit(cluster, Path(import_result["wallet"]))
+        chart_figures = await _timed(cluster, http, repeats, lambda _: _chart(cluster, patient_id))
         progress("records read")
         record_id = import_result["records"][
             import_result["compartments"].index(import_result["compartment"])
@@ -147,9 +147,9 @@ def _client_cpu_s() -> float:
     return time.process_time() + children_usage.ru_utime + children_usage.ru_stime
 
 
-def _export(folder: Path, seed: int, records: int) -> Path:
+def _export(folder: Path, seed: int, record_count: int) -> Path:
     path = folder / f"patient-{seed}.json"
-    path.write_bytes(generate_bundle(seed, records))
+    path.write_bytes(generate_bundle(seed, record_count))
     return path
 
 
@@ -176,17 +176,17 @@ async def _chart(cluster: LocalCluster, patient: bytes) -> None:
 
 
 async def _import(cluster: LocalCluster, file: Path) -> dict[str, Any]:
-    node, patients_folder = cluster.nodes[HOME].path, file.with_name("patients")
-    output = await _command("records", "import", file, "--node", node, "--patients", patients_folder)
+    node_folder, patients_folder = cluster.nodes[HOME].path, file.with_name("patients")
+    output = await _command("records", "import", file, "--node", node_folder, "--patients", patients_folder)
     import_result: dict[str, Any] = output[0]
     if import_result["known"]:
         raise RuntimeError(f"{import_result['known']} records of {file.name} were skipped as duplicates")
     return import_result
 
 
-async def _read(cluster: LocalCluster, record: str, output_folder: Path) -> None:
+async def _read(cluster: LocalCluster, record_id: str, output_folder: Path) -> None:
     output = await _command(
-        "records", "read", "--node", cluster.nodes[READER].path, "--record", record, "--out", output_folder
+        "records", "read", "--node", cluster.nodes[READER].path, "--record", record_id, "--out", output_folder
     )
     if len(output["records"]) != 1:
         raise RuntimeError(f"{len(output['records'])} records were read in place of one")

@@ -50,7 +50,7 @@ class Request:
 
 
 def bundle_of(
-    identifiers: Sequence[bytes],
+    record_ids: Sequence[bytes],
     compartment: bytes,
     *,
     anchor: bytes | None = None,
@@ -60,39 +60,39 @@ def bundle_of(
 
     If the 32-byte digest `anchor` or `envelope` is given, all records share it. Otherwise each gets a random one.
     """
-    bundle = os.urandom(ID_BYTES)
+    bundle_id = os.urandom(ID_BYTES)
     return [
         operation(
             "records.anchor",
             records.AnchorRecord(
-                record=record,
+                record=record_id,
                 compartment=compartment,
                 also=[],
                 epoch=0,
-                bundle=bundle,
+                bundle=bundle_id,
                 position=position,
-                count=len(identifiers),
+                count=len(record_ids),
                 anchor=anchor or os.urandom(DIGEST_BYTES),
                 envelope=envelope or os.urandom(DIGEST_BYTES),
             ),
         )
-        for position, record in enumerate(identifiers)
+        for position, record_id in enumerate(record_ids)
     ]
 
 
 async def set_up_institutions(
-    cluster: LocalCluster, patients: int = PATIENTS_PER_INSTITUTION
+    cluster: LocalCluster, patient_count: int = PATIENTS_PER_INSTITUTION
 ) -> list[Institution]:
     """Enrol patients of every institution and open their compartments."""
     return await asyncio.gather(
-        *(_set_up_institution(cluster, index, patients) for index in range(cluster.size))
+        *(_set_up_institution(cluster, index, patient_count) for index in range(cluster.size))
     )
 
 
-async def _set_up_institution(cluster: LocalCluster, index: int, patients: int) -> Institution:
+async def _set_up_institution(cluster: LocalCluster, index: int, patient_count: int) -> Institution:
     session = cluster.session(index)
     compartments = []
-    for _ in range(patients):
+    for _ in range(patient_count):
         patient = Wallet.create("patient")
         await recording.enrol(session, "patient", patient)
         patient_session = cluster.session(index, patient)
@@ -132,8 +132,10 @@ class Signer:
                 self._sign_transaction(institution_index, index)
                 for index in range(offset, min(count, offset + per_request))
             ]
-            texts = b'","'.join(base64.b64encode(raw) for raw in raw_transactions).decode("ascii")
-            frame = f'{{"jsonrpc":"2.0","method":"transaction.commit","params":{{"transactions":["{texts}"]'
+            encoded_transactions = b'","'.join(base64.b64encode(raw) for raw in raw_transactions).decode(
+                "ascii"
+            )
+            frame = f'{{"jsonrpc":"2.0","method":"transaction.commit","params":{{"transactions":["{encoded_transactions}"]'
             prepared_requests.append(
                 Request(frame, len(raw_transactions), len(raw_transactions) * self._operations)
             )

@@ -92,25 +92,25 @@ def _scenarios(options: argparse.Namespace) -> list[tuple[str, int]]:
     ]
 
 
-def _pulse(patient: str, number: int) -> bytes:
+def _pulse(patient_id: str, write_number: int) -> bytes:
     observation = {
         "resourceType": "Observation",
         "status": "final",
         "code": {"coding": [{"system": "http://loinc.org", "code": "8867-4"}]},
-        "subject": {"reference": f"Patient/{patient}"},
+        "subject": {"reference": f"Patient/{patient_id}"},
         "effectiveDateTime": "2026-01-01T00:00:00Z",
-        "valueInteger": number,
+        "valueInteger": write_number,
     }
     return json.dumps(observation).encode()
 
 
-def _result(patient: int, number: int) -> bytes:
+def _result(patient_index: int, write_number: int) -> bytes:
     """Return an MLLP frame with one laboratory result for an order of its own."""
-    timestamp = time.strftime("%Y%m%d%H%M", time.gmtime(1_700_000_000 + 60 * (number % 1_000_000)))
+    timestamp = time.strftime("%Y%m%d%H%M", time.gmtime(1_700_000_000 + 60 * (write_number % 1_000_000)))
     segments = (
-        f"MSH|^~\\&|LAB|KH|EHR|KH|{timestamp}00+0000||ORU^R01^ORU_R01|{number}|P|2.5.1",
-        f"PID|1||{100_000 + patient}^^^KH&1.2.276.0.99999.1&ISO^MR||Meyer^Alex||19580303|M",
-        f"OBR|1|P{number}|F{number}|57021-8^CBC^LN|||{timestamp}+0000||||||||||||||||||F",
+        f"MSH|^~\\&|LAB|KH|EHR|KH|{timestamp}00+0000||ORU^R01^ORU_R01|{write_number}|P|2.5.1",
+        f"PID|1||{100_000 + patient_index}^^^KH&1.2.276.0.99999.1&ISO^MR||Meyer^Alex||19580303|M",
+        f"OBR|1|P{write_number}|F{write_number}|57021-8^CBC^LN|||{timestamp}+0000||||||||||||||||||F",
         "OBX|1|NM|718-7^Hemoglobin^LN||13.2|g/dL^^UCUM|12-16|N|||F",
     )
     return b"\x0b" + "".join(f"{segment}\r" for segment in segments).encode() + b"\x1c\r"
@@ -133,41 +133,41 @@ class _Hospital:
         self._numbers = itertools.count(1)
         self._cursor = BEFORE_ALL
 
-    async def connect(self, port: int, senders: int) -> None:
+    async def connect(self, port: int, sender_count: int) -> None:
         """Open an MLLP connection for each sender."""
-        self._streams = [await asyncio.open_connection("localhost", port) for _ in range(senders)]
+        self._streams = [await asyncio.open_connection("localhost", port) for _ in range(sender_count)]
 
     def disconnect(self) -> None:
         """Close the MLLP connections."""
         for _, writer in self._streams:
             writer.close()
 
-    async def post(self, sender: int, patient: int) -> None:
+    async def post(self, sender_index: int, patient_index: int) -> None:
         """Create an Observation."""
         address, raw = (
             f"{self._endpoint.url}/Observation",
-            _pulse(self._patients[patient], next(self._numbers)),
+            _pulse(self._patients[patient_index], next(self._numbers)),
         )
         async with self._endpoint.http.post(address, headers=self._headers, data=raw) as response:
             body = await response.read()
             if response.status != 201:
                 raise RuntimeError(f"{response.status} {body[:500]!r}")
 
-    async def report(self, sender: int, patient: int) -> None:
+    async def report(self, sender_index: int, patient_index: int) -> None:
         """Send a result message, and wait for its acknowledgement."""
-        reader, writer = self._streams[sender]
-        writer.write(_result(patient, next(self._numbers)))
+        reader, writer = self._streams[sender_index]
+        writer.write(_result(patient_index, next(self._numbers)))
         if b"MSA|AA|" not in (acknowledgment := await reader.readuntil(b"\x1c\r")):
             raise RuntimeError(repr(acknowledgment))
 
-    async def admit(self, patients: int, *, is_read: bool) -> None:
+    async def admit(self, patient_count: int, *, is_read: bool) -> None:
         """Create patients with one result each, and open some charts for the readers.
 
         If `is_read` is true, the readers get the charts that are being written. Otherwise they get other charts.
         """
-        for patient in range(patients + READ_CHARTS):
-            await self.report(0, patient)
-            if patient in (READ_CHARTS - 1, patients - 1, patients + READ_CHARTS - 1):
+        for patient_index in range(patient_count + READ_CHARTS):
+            await self.report(0, patient_index)
+            if patient_index in (READ_CHARTS - 1, patient_count - 1, patient_count + READ_CHARTS - 1):
                 await self._wait_until_drained()
                 self._patients += await self._count_new_records()
         await self.open(self._patients[:READ_CHARTS] if is_read else self._patients[-READ_CHARTS:])
@@ -205,9 +205,9 @@ class _Hospital:
         async for ledger_event in events_of(
             self._cluster.clients[0], [records.COMPLETED.name], None, self._cursor
         ):
-            self._cursor, patient = ledger_event.cursor, ledger_event.event.subjects[0].hex()
+            self._cursor, patient_id = ledger_event.cursor, ledger_event.event.subjects[0].hex()
             completed = codec.decode(ledger_event.event.data, records.Completed, EVENT_BYTES_MAX)
-            counts[patient] = counts.get(patient, 0) + completed.count
+            counts[patient_id] = counts.get(patient_id, 0) + completed.count
         return counts
 
     def _cpu_s(self) -> dict[str, float]:
@@ -219,18 +219,18 @@ class _Hospital:
             "clients": time.process_time(),
         }
 
-    async def measure(self, send: Send, patients: int, seconds: float, rate: float) -> dict[str, Any]:
+    async def measure(self, send: Send, patient_count: int, seconds: float, rate: float) -> dict[str, Any]:
         """Send `rate` writes a second (0: as many as are accepted), and wait until the ledger has all of them."""
         cpu_before_s, started_s, turns = self._cpu_s(), time.perf_counter(), itertools.count()
         write_durations_s: list[float] = []
 
-        async def sender(number: int) -> None:
+        async def sender(sender_index: int) -> None:
             for turn in turns:
                 due_s = max(started_s + turn / rate if rate else 0.0, time.perf_counter())
                 if due_s - started_s >= seconds:
                     return
                 await asyncio.sleep(due_s - time.perf_counter())
-                await send(number, turn % patients)
+                await send(sender_index, turn % patient_count)
                 write_durations_s.append(time.perf_counter() - due_s)
 
         async def write() -> float:
@@ -265,12 +265,12 @@ class _Hospital:
             },
         }
 
-    async def read(self, until: asyncio.Future[Any]) -> list[float]:
+    async def read(self, write_task: asyncio.Future[Any]) -> list[float]:
         """Read individual resources from the open charts, and return the time of each read."""
         durations_s: list[float] = []
 
         async def client(path_index: int) -> None:
-            while not until.done():
+            while not write_task.done():
                 path_index = (path_index + 7) % len(self._read_paths)
                 started_s = time.perf_counter()
                 await self._endpoint.get(self._read_paths[path_index])

@@ -25,8 +25,8 @@ def audit(nodes: list[NodeFolder], chain_id: bytes, acknowledged: Acknowledged, 
     chains: list[list[bytes]] = []
     for node in nodes:
         data_dir = node.config().data_dir
-        chains.append(_chain(node.name, data_dir / CHAIN_FOLDER, chain_id, acknowledged, report))
-        _vault(node, data_dir / VAULT_FOLDER, acknowledged, report)
+        chains.append(_audit_chain(node.name, data_dir / CHAIN_FOLDER, chain_id, acknowledged, report))
+        _audit_vault(node, data_dir / VAULT_FOLDER, acknowledged, report)
     common_length = min(len(chain) for chain in chains)
     report.blocks = common_length
     for node, chain in zip(nodes, chains, strict=True):
@@ -36,8 +36,8 @@ def audit(nodes: list[NodeFolder], chain_id: bytes, acknowledged: Acknowledged, 
                 break
 
 
-def _chain(
-    name: str, folder: Path, chain_id: bytes, acknowledged: Acknowledged, report: Report
+def _audit_chain(
+    node_name: str, folder: Path, chain_id: bytes, acknowledged: Acknowledged, report: Report
 ) -> list[bytes]:
     database = LevelKV(folder)
     try:
@@ -45,21 +45,21 @@ def _chain(
         store = ChainStore(database, chain_id)
         highest_acknowledged = max(acknowledged.commits.values(), default=0)
         if store.tip.height < highest_acknowledged:
-            report.violated(f"{name} ended at height {store.tip.height}, below {highest_acknowledged}")
-        for transaction, height in acknowledged.commits.items():
-            location = store.place_of(transaction)
+            report.violated(f"{node_name} ended at height {store.tip.height}, below {highest_acknowledged}")
+        for transaction_id, height in acknowledged.commits.items():
+            location = store.place_of(transaction_id)
             if height <= store.tip.height and (location is None or location.height != height):
                 report.lost_commits += 1
-                report.violated(f"{name} lost {transaction.hex()}, acknowledged at height {height}")
+                report.violated(f"{node_name} lost {transaction_id.hex()}, acknowledged at height {height}")
         return [store.header(height).hash for height in range(store.tip.height + 1)]
     except Refused as refusal:
-        report.violated(f"{name}: {refusal}")
+        report.violated(f"{node_name}: {refusal}")
         return []
     finally:
         database.close()
 
 
-def _vault(node: NodeFolder, folder: Path, acknowledged: Acknowledged, report: Report) -> None:
+def _audit_vault(node: NodeFolder, folder: Path, acknowledged: Acknowledged, report: Report) -> None:
     database = LevelKV(folder)
     try:
         vault = Vault(database, envelope_digest)

@@ -61,9 +61,9 @@ class Fleet:
         process, _ = self._processes.pop(index)
         await self._reap(index, process)
 
-    async def arm(self, index: int, strike: Strike) -> None:
+    async def arm(self, index: int, fault: Strike) -> None:
         """Arm a fault in a node that runs with fault injection."""
-        (self.folder(index) / STRIKE_FILE).write_bytes(msgspec.json.encode(strike))
+        (self.folder(index) / STRIKE_FILE).write_bytes(msgspec.json.encode(fault))
         self._processes[index][1].send(signal.SIGUSR1)
 
     async def wait_death(self, index: int, timeout_s: float) -> int | None:
@@ -84,13 +84,13 @@ class Fleet:
         await self.cluster.restart(index, START_TIMEOUT_S)
         self._stopped_nodes.discard(index)
 
-    def launch(self, index: int, strike: Strike | None = None) -> None:
+    def launch(self, index: int, fault: Strike | None = None) -> None:
         """Start a node with fault injection. If a fault is given, it is armed from the start."""
         node = self.cluster.nodes[index]
         clusters.forget_ports(node.config())
-        if strike is not None:
-            (node.path / STRIKE_FILE).write_bytes(msgspec.json.encode(strike))
-        process = fork_node(node.path, armed=strike is not None)
+        if fault is not None:
+            (node.path / STRIKE_FILE).write_bytes(msgspec.json.encode(fault))
+        process = fork_node(node.path, armed=fault is not None)
         self._processes[index] = process, processes.mark_of(process.pid or 0)
 
     async def wait_healthy(self, index: int) -> None:

@@ -49,13 +49,13 @@ class Load:
         self._patients: dict[int, Wallet] = {}
         self._ending = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
-        self._point = make_compartment(threshold=1, custodians=1).commitments[0]
+        self._compartment_public_key = make_compartment(threshold=1, custodian_count=1).commitments[0]
 
     async def __aenter__(self) -> Load:
         for index, session in enumerate(self._sessions):
             patient = Wallet.create(f"patient {index}")
             await records.enrol(session, "patient", patient)
-            self._patients[index] = await self._open(index, patient)
+            self._patients[index] = await self._open_compartments(index, patient)
         self._tasks = [asyncio.create_task(self._work()) for _ in range(WORKERS)]
         return self
 
@@ -92,28 +92,28 @@ class Load:
                 with contextlib.suppress(Refused, TimeoutError, aiohttp.ClientError, OSError):
                     await self.commit(index)
                     if turn % ENVELOPE_EVERY == 0:
-                        await self._put(index)
+                        await self._store_envelope(index)
                     if turn % SHARES_EVERY == 0:
-                        await self._open(index, self._patients[index])
+                        await self._open_compartments(index, self._patients[index])
             await asyncio.sleep(PAUSE_S)
 
-    async def _put(self, index: int) -> None:
-        session = self._sessions[index]
+    async def _store_envelope(self, node_index: int) -> None:
+        session = self._sessions[node_index]
         context = Context(session.chain_id, new_id(), new_id(), 0, session.identity)
         encrypted_record = seal(
             self._rng.randbytes(PAYLOAD_BYTES),
             context,
-            self._point,
+            self._compartment_public_key,
             session.wallet.author_keys,
             [session.wallet.encryption_public],
             HeaderFields("Binary", "crash", "application/octet-stream"),
         )
         async with asyncio.timeout(COMMIT_TIMEOUT_S):
             await session.rpc.put_envelopes([encrypted_record.envelope])
-        self.acknowledged.envelopes.append((index, encrypted_record.digest))
+        self.acknowledged.envelopes.append((node_index, encrypted_record.digest))
 
-    async def _open(self, index: int, patient: Wallet) -> Wallet:
-        cluster, session = self._fleet.cluster, self._sessions[index]
-        owner = Session(cluster.clients[index], cluster.genesis, patient)
+    async def _open_compartments(self, node_index: int, patient: Wallet) -> Wallet:
+        cluster, session = self._fleet.cluster, self._sessions[node_index]
+        owner = Session(cluster.clients[node_index], cluster.genesis, patient)
         async with asyncio.timeout(COMMIT_TIMEOUT_S):
             return await records.open_compartments(owner, patient, session.identity, lambda wallet: None)

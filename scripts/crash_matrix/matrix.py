@@ -81,7 +81,7 @@ class Matrix:
         self._kinds = [
             kind for kind in kinds if system_faults.available or kind not in ("no-space", "no-sync")
         ]
-        self._plans: list[tuple[str, Action]] = []
+        self._remaining_faults: list[tuple[str, Action]] = []
 
     async def cycle(self) -> None:
         """Run one crash and restart cycle. Raise an exception only if the run cannot continue."""
@@ -96,7 +96,7 @@ class Matrix:
             case "kill":
                 await self._kill(victim)
             case "strike":
-                await self._strike(victim)
+                await self._kill_at_disk_operation(victim)
             case "early":
                 await self._kill_during_catch_up(victim)
             case "power":
@@ -113,37 +113,43 @@ class Matrix:
 
     # --- ways to go down --------------------------------------------------------------------------------------------
 
-    async def _kill(self, victim: int) -> None:
+    async def _kill(self, victim_index: int) -> None:
         await asyncio.sleep(self._rng.uniform(RUN_MIN_S, RUN_MAX_S))
-        await self._fleet.kill(victim)
+        await self._fleet.kill(victim_index)
         self.report.kills += 1
 
-    async def _strike(self, victim: int) -> None:
+    async def _kill_at_disk_operation(self, victim_index: int) -> None:
         """Make the node kill itself just before or after a disk operation, cycling through all such combinations."""
-        if not self._plans:
-            self._plans = [(effect, action) for effect in EFFECTS for action in ("kill-before", "kill-after")]
-            self._rng.shuffle(self._plans)
-        effect, action = self._plans.pop()
-        nth = self._rng.randint(1, STRIKE_NTH_MAX if effect.startswith(("chain", "promise")) else 2)
-        await self._fleet.arm(victim, Strike(effect, nth, action))
-        await self._await_strike(victim, f"{action} {effect}")
+        if not self._remaining_faults:
+            self._remaining_faults = [
+                (disk_operation, action)
+                for disk_operation in EFFECTS
+                for action in ("kill-before", "kill-after")
+            ]
+            self._rng.shuffle(self._remaining_faults)
+        disk_operation, action = self._remaining_faults.pop()
+        nth = self._rng.randint(1, STRIKE_NTH_MAX if disk_operation.startswith(("chain", "promise")) else 2)
+        await self._fleet.arm(victim_index, Strike(disk_operation, nth, action))
+        await self._await_strike(victim_index, f"{action} {disk_operation}")
 
-    async def _kill_during_catch_up(self, victim: int) -> None:
+    async def _kill_during_catch_up(self, victim_index: int) -> None:
         """Kill the node, restart it, and kill it again while it catches up."""
-        await self._kill(victim)
+        await self._kill(victim_index)
         nth = self._rng.randint(1, EARLY_NTH_MAX)
         action: Action = self._rng.choice(("kill-before", "kill-after"))
-        self._fleet.launch(victim, Strike("any", nth, action))
-        await self._await_strike(victim, f"{action} while catching up")
+        self._fleet.launch(victim_index, Strike("any", nth, action))
+        await self._await_strike(victim_index, f"{action} while catching up")
 
-    async def _await_strike(self, victim: int, name: str) -> None:
-        status = await self._fleet.wait_death(victim, STRIKE_TIMEOUT_S)
+    async def _await_strike(self, victim_index: int, fault_name: str) -> None:
+        status = await self._fleet.wait_death(victim_index, STRIKE_TIMEOUT_S)
         if status is None:
-            await self._fleet.kill(victim)  # the fault did not trigger in time, so this is an ordinary kill
+            await self._fleet.kill(
+                victim_index
+            )  # the fault did not trigger in time, so this is an ordinary kill
         else:
-            self.report.count(self.report.strikes, name)
+            self.report.count(self.report.strikes, fault_name)
             if status != SIGKILLED:
-                self._violated(victim, f"status {status} instead of a kill ({name})")
+                self._report_violation(victim_index, f"status {status} instead of a kill ({fault_name})")
         self.report.kills += 1
 
     async def _power(self) -> None:
@@ -160,95 +166,105 @@ class Matrix:
         for index in nodes:
             await self._wait_for_head(index, head_height, started_s)
 
-    async def _disk_fails(self, victim: int, kind: str) -> None:
+    async def _disk_fails(self, victim_index: int, cycle_kind: str) -> None:
         """Make the node's syncs or writes start to fail. Check that it halts, names the cause and writes no more."""
-        effect = self._rng.choice(EFFECTS[:4])
-        action: Action = "no-space" if kind == "no-space" else "no-sync"
-        offset = self._fleet.log_size(victim)
-        await self._fleet.arm(victim, Strike(effect, self._rng.randint(1, 3), action))
-        status = await self._fleet.wait_death(victim, HALT_TIMEOUT_S)
+        disk_operation = self._rng.choice(EFFECTS[:4])
+        action: Action = "no-space" if cycle_kind == "no-space" else "no-sync"
+        log_offset = self._fleet.log_size(victim_index)
+        await self._fleet.arm(victim_index, Strike(disk_operation, self._rng.randint(1, 3), action))
+        status = await self._fleet.wait_death(victim_index, HALT_TIMEOUT_S)
         if status is None:
-            await self._fleet.kill(victim)
-            if LATE_TEXT in self._fleet.log_since(victim, offset):
-                self._violated(victim, f"went on after {action} at {effect}")
+            await self._fleet.kill(victim_index)
+            if LATE_TEXT in self._fleet.log_since(victim_index, log_offset):
+                self._report_violation(victim_index, f"went on after {action} at {disk_operation}")
             return
-        self.report.count(self.report.strikes, f"{action} {effect}")
-        log = self._fleet.log_since(victim, offset)
-        codes = FAULT_CODES[kind]
-        if status != STATUS_BROKEN or not stopped_with(log, codes, self._fleet.folder(victim)):
-            self._violated(
-                victim,
-                f"expected {codes[0]} after {action} at {effect}, but got status {status}: {log[-500:]}",
+        self.report.count(self.report.strikes, f"{action} {disk_operation}")
+        log = self._fleet.log_since(victim_index, log_offset)
+        codes = FAULT_CODES[cycle_kind]
+        if status != STATUS_BROKEN or not stopped_with(log, codes, self._fleet.folder(victim_index)):
+            self._report_violation(
+                victim_index,
+                f"expected {codes[0]} after {action} at {disk_operation}, but got status {status}: {log[-500:]}",
             )
         if LATE_TEXT in log:
-            self._violated(victim, f"wrote to its disk after {action} at {effect}")
+            self._report_violation(victim_index, f"wrote to its disk after {action} at {disk_operation}")
 
     # --- damage -----------------------------------------------------------------------------------------------------
 
-    async def _flip(self, victim: int, kind: str) -> None:
+    async def _flip(self, victim_index: int, cycle_kind: str) -> None:
         """Flip a bit in a stopped node's store, and restart the node.
 
         The node must refuse to start, halt when it reads the damage, or never read it.
         """
-        await self._kill(victim)
+        await self._kill(victim_index)
         store_name = {"flip-chain": CHAIN_FOLDER, "flip-vault": VAULT_FOLDER, "flip-promise": PROMISE_FOLDER}[
-            kind
+            cycle_kind
         ]
-        store = self._store(victim, store_name)
+        store = self._store(victim_index, store_name)
         backup = damage.copy_folder(store, store.with_name("copy-" + store_name))
-        target = self._target(store, kind)
+        target = self._choose_file_to_damage(store, cycle_kind)
         flipped_bit = damage.flip_bit(target, self._rng)
-        offset, vote_count = self._fleet.log_size(victim), self._votes_of(victim)
-        self._fleet.launch(victim)
+        log_offset, vote_count = self._fleet.log_size(victim_index), self._votes_of(victim_index)
+        self._fleet.launch(victim_index)
         try:
-            await self._fleet.wait_healthy(victim)
-            await self._fleet.cluster.wait_height(await self._fleet.head(), [victim], HALT_TIMEOUT_S)
+            await self._fleet.wait_healthy(victim_index)
+            await self._fleet.cluster.wait_height(await self._fleet.head(), [victim_index], HALT_TIMEOUT_S)
         except (Refused, TimeoutError):
-            status = await self._fleet.wait_death(victim, HALT_TIMEOUT_S)
+            status = await self._fleet.wait_death(victim_index, HALT_TIMEOUT_S)
             await self._check_detection(
-                victim, kind, f"{flipped_bit}: status {status}", status, offset, vote_count
+                victim_index, cycle_kind, f"{flipped_bit}: status {status}", status, log_offset, vote_count
             )
-            if kind == "flip-chain" and self._rng.random() < RESYNC_SHARE:
-                await asyncio.to_thread(renew_stores, self._fleet.cluster.nodes[victim].config())
+            if cycle_kind == "flip-chain" and self._rng.random() < RESYNC_SHARE:
+                await asyncio.to_thread(renew_stores, self._fleet.cluster.nodes[victim_index].config())
                 self.report.resynced += 1
                 shutil.rmtree(backup)
             else:
                 damage.restore_folder(backup, store)
             return
-        await self._fleet.stop(victim)
+        await self._fleet.stop(victim_index)
         shutil.rmtree(backup)
-        latent_error = await asyncio.to_thread(damage.is_damaged, store) if kind != "flip-promise" else None
+        latent_error = (
+            await asyncio.to_thread(damage.is_damaged, store) if cycle_kind != "flip-promise" else None
+        )
         self.report.count(
             self.report.corruption,
-            f"{kind}: {'not read, found by a full check' if latent_error else 'harmless'}",
+            f"{cycle_kind}: {'not read, found by a full check' if latent_error else 'harmless'}",
         )
-        if latent_error and kind == "flip-chain":
-            await asyncio.to_thread(renew_stores, self._fleet.cluster.nodes[victim].config())
+        if latent_error and cycle_kind == "flip-chain":
+            await asyncio.to_thread(renew_stores, self._fleet.cluster.nodes[victim_index].config())
             self.report.resynced += 1
         elif latent_error:
             flipped_bit.flip()  # No other node has these envelopes.
             if damage.is_damaged(store) is not None:
-                self._violated(victim, f"the vault stays damaged without {flipped_bit}")
+                self._report_violation(victim_index, f"the vault stays damaged without {flipped_bit}")
 
     async def _check_detection(
-        self, victim: int, kind: str, description: str, status: int | None, offset: int, vote_count: int
+        self,
+        victim_index: int,
+        cycle_kind: str,
+        description: str,
+        status: int | None,
+        log_offset: int,
+        vote_count: int,
     ) -> None:
-        log = self._fleet.log_since(victim, offset)
+        log = self._fleet.log_since(victim_index, log_offset)
         if status is None:
-            await self._fleet.kill(victim)
-            self._violated(victim, f"{description}: the node neither became healthy nor exited: {log[-500:]}")
+            await self._fleet.kill(victim_index)
+            self._report_violation(
+                victim_index, f"{description}: the node neither became healthy nor exited: {log[-500:]}"
+            )
         elif status not in (STATUS_REFUSED, STATUS_BROKEN) or not stopped_with(
-            log, DAMAGE_CODES, self._fleet.folder(victim)
+            log, DAMAGE_CODES, self._fleet.folder(victim_index)
         ):
-            self._violated(victim, f"{description}, and the damage is not named: {log[-500:]}")
-        elif status == STATUS_REFUSED and self._votes_of(victim) != vote_count:
-            self._violated(victim, f"{description}: voted on a store that it refused")
+            self._report_violation(victim_index, f"{description}, and the damage is not named: {log[-500:]}")
+        elif status == STATUS_REFUSED and self._votes_of(victim_index) != vote_count:
+            self._report_violation(victim_index, f"{description}: voted on a store that it refused")
         else:
             outcome = "refused at the start" if status == STATUS_REFUSED else "halted when read"
-            self.report.count(self.report.corruption, f"{kind}: {outcome}")
+            self.report.count(self.report.corruption, f"{cycle_kind}: {outcome}")
 
-    def _target(self, store: Path, kind: str) -> Path:
-        if kind == "flip-promise":
+    def _choose_file_to_damage(self, store: Path, cycle_kind: str) -> Path:
+        if cycle_kind == "flip-promise":
             return store / "votes"
         log = damage.newest_log(store)
         files = damage.table_files(store) + sorted(store.glob("MANIFEST-*"))
@@ -258,26 +274,26 @@ class Matrix:
 
     # --- coming back ------------------------------------------------------------------------------------------------
 
-    async def _restart(self, victim: int) -> None:
+    async def _restart(self, victim_index: int) -> None:
         started_s = time.monotonic()
         try:
             if self._rng.random() < RUNNER_SHARE:
-                self._fleet.launch(victim)
-                await self._fleet.wait_healthy(victim)
+                self._fleet.launch(victim_index)
+                await self._fleet.wait_healthy(victim_index)
             else:
-                await self._fleet.start_product(victim)
+                await self._fleet.start_product(victim_index)
         except (Refused, TimeoutError) as error:
             self.report.restarts += 1
-            self._violated(victim, f"did not come back: {error}")
+            self._report_violation(victim_index, f"did not come back: {error}")
             raise
-        await self._wait_for_head(victim, await self._fleet.head(), started_s)
+        await self._wait_for_head(victim_index, await self._fleet.head(), started_s)
 
-    async def _wait_for_head(self, victim: int, head_height: int, started_s: float) -> None:
+    async def _wait_for_head(self, victim_index: int, head_height: int, started_s: float) -> None:
         self.report.restarts += 1
         try:
-            await self._fleet.cluster.wait_height(head_height, [victim], HEAD_TIMEOUT_S)
+            await self._fleet.cluster.wait_height(head_height, [victim_index], HEAD_TIMEOUT_S)
         except TimeoutError as error:
-            self._violated(victim, f"did not reach the head: {error}")
+            self._report_violation(victim_index, f"did not reach the head: {error}")
             raise
         self.report.restarts_at_head += 1
         self.report.catch_up_s.append(time.monotonic() - started_s)
@@ -289,6 +305,6 @@ class Matrix:
         key = self._fleet.cluster.nodes[index].card().node_key
         return self._tap.ballots.votes_by_sender.get(bytes(key), 0)
 
-    def _violated(self, victim: int, text: str) -> None:
-        self.report.violated(f"cycle {self.report.cycles}, node-{victim}: {text}")
+    def _report_violation(self, victim_index: int, description: str) -> None:
+        self.report.violated(f"cycle {self.report.cycles}, node-{victim_index}: {description}")
         print(self.report.violations[-1], file=sys.stderr, flush=True)

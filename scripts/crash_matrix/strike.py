@@ -63,12 +63,12 @@ class FaultInjector:
         with self._lock:
             self._strike, self._remaining_operations = strike, strike.nth
 
-    def before(self, effect: str) -> DiskOperation:
+    def before(self, operation_name: str) -> DiskOperation:
         """Register the start of a disk operation, and determine whether to inject the fault into it."""
         with self._lock:
-            operation = DiskOperation(None, _store_of(effect) in self._failed_stores)
+            operation = DiskOperation(None, _store_of(operation_name) in self._failed_stores)
             strike = self._strike
-            if strike is None or strike.effect not in ("any", effect):
+            if strike is None or strike.effect not in ("any", operation_name):
                 return operation
             self._remaining_operations -= 1
             if self._remaining_operations != 0:
@@ -84,32 +84,32 @@ class FaultInjector:
         return DiskOperation(strike, operation.follows_failure)
 
     @contextmanager
-    def watching(self, effect: str) -> Iterator[None]:
+    def watching(self, operation_name: str) -> Iterator[None]:
         """Wrap a disk operation: inject the armed fault, record a failure, and report a write that follows a
         failure."""
-        operation = self.before(effect)
+        operation = self.before(operation_name)
         try:
             yield
         except InvariantBroken:
             with self._lock:
-                self._failed_stores.add(_store_of(effect))
+                self._failed_stores.add(_store_of(operation_name))
             raise
-        self.after(effect, operation)
+        self.after(operation_name, operation)
 
-    def after(self, effect: str, operation: DiskOperation) -> None:
+    def after(self, operation_name: str, operation: DiskOperation) -> None:
         """Register that a disk operation returned without an exception."""
         if operation.strike is not None and operation.strike.action == "kill-after":
             os.kill(os.getpid(), signal.SIGKILL)
         if operation.follows_failure:
-            os.write(2, f"crash: {effect} {LATE_TEXT}\n".encode())
+            os.write(2, f"crash: {operation_name} {LATE_TEXT}\n".encode())
 
 
 class FaultInjectingStore:
     """A key-value store wrapper that injects faults into writes."""
 
-    def __init__(self, store: KeyValue, effect: str, injector: FaultInjector) -> None:
+    def __init__(self, store: KeyValue, operation_name: str, injector: FaultInjector) -> None:
         self._wrapped = store
-        self._effect = effect
+        self._operation_name = operation_name
         self._injector = injector
 
     def get(self, key: bytes) -> bytes | None:
@@ -121,7 +121,7 @@ class FaultInjectingStore:
         return self._wrapped.iterate(prefix, start=start, reverse=reverse, limit=limit)
 
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
-        with self._injector.watching(self._effect):
+        with self._injector.watching(self._operation_name):
             self._wrapped.write(writes, sync=sync)
 
     def snapshot(self) -> Snapshot:
@@ -162,8 +162,8 @@ class FaultInjectingVoteLog:
             self._wrapped.save(votes, named)
 
 
-def _store_of(effect: str) -> str:
-    return effect.partition(".")[0]
+def _store_of(operation_name: str) -> str:
+    return operation_name.partition(".")[0]
 
 
 def with_fault_injection(stores: Stores, injector: FaultInjector) -> Stores:

@@ -59,16 +59,16 @@ class Ballots:
                     claimed_view = prepared.certificate.view if prepared is not None else -1
                     self._record_claim(sender, height, view, claimed_view)
 
-    def _vote(self, sender: bytes, kind: str, height: int, view: int, vote_hash: bytes) -> None:
+    def _vote(self, sender: bytes, vote_type: str, height: int, view: int, vote_hash: bytes) -> None:
         height_votes = self._votes_by_height.setdefault(height, {})
-        earlier_hash = height_votes.get((sender, kind, view))
+        earlier_hash = height_votes.get((sender, vote_type, view))
         if earlier_hash is None:
-            height_votes[sender, kind, view] = vote_hash
+            height_votes[sender, vote_type, view] = vote_hash
             self.votes += 1
             self.votes_by_sender[sender] = self.votes_by_sender.get(sender, 0) + 1
         elif earlier_hash != vote_hash:
             self._contradiction(
-                f"{sender.hex()[:8]}: two of {kind} at height {height}, view {view}: "
+                f"{sender.hex()[:8]}: two of {vote_type} at height {height}, view {view}: "
                 f"{earlier_hash.hex()[:16]} and {vote_hash.hex()[:16]}"
             )
         if height > self._highest_height:
@@ -90,13 +90,13 @@ class Ballots:
         commit_view = self._commit_views.get(height, {}).get(sender, -1)
         if claimed_view < commit_view < new_view:
             self._contradiction(
-                f"{sender.hex()[:8]}: sealed at height {height} in view {commit_view}, and went to view {new_view} "
+                f"{sender.hex()[:8]}: committed at height {height} in view {commit_view}, and went to view {new_view} "
                 f"with a claim of view {claimed_view}"
             )
 
-    def _contradiction(self, text: str) -> None:
-        if text not in self.contradictions:
-            self.contradictions.append(text)
+    def _contradiction(self, description: str) -> None:
+        if description not in self.contradictions:
+            self.contradictions.append(description)
 
     def _forget(self, min_height: int) -> None:
         for height in [height for height in self._votes_by_height if height < min_height]:

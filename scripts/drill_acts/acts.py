@@ -53,10 +53,10 @@ class Drill:
         self._old_release_nodes = old_release_nodes
         self._store_outage_s = store_outage_s
 
-    async def play(self, name: str) -> None:
+    async def play(self, scenario_name: str) -> None:
         """Run one scenario, and wait until commits and reads continue."""
-        scenario = self._transcript.begin(name)
-        await ACTS[name](self)
+        scenario = self._transcript.begin(scenario_name)
+        await ACTS[scenario_name](self)
         done_s = time.monotonic()
         await self._load.more(COMMITS_TO_AWAIT, TIMEOUT_S)
         for reader in self._readers:
@@ -67,7 +67,7 @@ class Drill:
         """Upgrade the nodes to the current release, one at a time."""
         self._transcript.remark(f"all nodes run {OLDER}")
         for index in range(self._cluster.size):
-            await self._end(index)
+            await self._stop_node(index)
             self._old_release_nodes.discard(index)
             await self._start(index)
             await self._load.more(COMMITS_TO_AWAIT, TIMEOUT_S)
@@ -129,8 +129,10 @@ class Drill:
     async def change_key(self) -> None:
         """Replace node-1's validator key after a suspected theft."""
         await self._transcript.type("consilium node new-key node-1")
-        key = load_node_key(self._cluster.nodes[1].config().key_path).public.hex()
-        await self._wait_for_status(1, lambda status: status["node_id"] == key and status["healthy"])
+        public_key_hex = load_node_key(self._cluster.nodes[1].config().key_path).public.hex()
+        await self._wait_for_status(
+            1, lambda status: status["node_id"] == public_key_hex and status["healthy"]
+        )
         await self._wait_for_status(
             0, lambda status: all(validator["connected"] for validator in status["validators"])
         )
@@ -150,7 +152,7 @@ class Drill:
 
     # --- shared steps of scenarios ----------------------------------------------------------------------------------
 
-    async def _end(self, index: int) -> None:
+    async def _stop_node(self, index: int) -> None:
         pid = self._cluster.pid(index)
         await self._cluster.stop_node(index)
         self._transcript.record_command(f"kill {pid}", f"node-{index} has ended")

@@ -24,26 +24,26 @@ class Reader:
     """An async context manager in which one institution repeatedly reads a record that another stores."""
 
     cluster: LocalCluster
-    keeper: int
-    reader: int
-    records: Sequence[bytes] = ()
+    custodian_index: int
+    reader_index: int
+    record_ids: Sequence[bytes] = ()
     reads_s: list[float] = field(default_factory=list)
     """The monotonic time of each successful read, in seconds."""
     refused: list[tuple[float, str]] = field(default_factory=list)
     """The time and the error code of each failed read."""
 
     async def __aenter__(self) -> Reader:
-        author, patient = self.cluster.session(self.keeper), Wallet.create("patient", "patient")
+        author, patient = self.cluster.session(self.custodian_index), Wallet.create("patient", "patient")
         await sdk.recording.enrol(author, "patient", patient)
-        owner = self.cluster.session(self.keeper, patient)
+        owner = self.cluster.session(self.custodian_index, patient)
         patient = await sdk.recording.open_compartments(owner, patient, author.identity, lambda wallet: None)
         fields = sdk.recording.HeaderFields("Observation", "1", "application/fhir+json")
         payload = sdk.recording.Payload(RAW, fields)
-        self.records = (await sdk.recording.import_records(author, patient.identity, [payload])).records
+        self.record_ids = (await sdk.recording.import_records(author, patient.identity, [payload])).records
         now_ms = time.time_ns() // 1_000_000
         await sdk.consenting.grant(
             owner,
-            self.cluster.session(self.reader).identity,
+            self.cluster.session(self.reader_index).identity,
             ["TREAT"],
             not_before_ms=now_ms - HOUR_MS,
             not_after_ms=now_ms + 30 * 24 * HOUR_MS,
@@ -59,12 +59,14 @@ class Reader:
 
     async def read_once(self) -> None:
         """Request access and read the record. Raises Refused, TimeoutError, or ValueError if the content is wrong."""
-        session = self.cluster.session(self.reader)
+        session = self.cluster.session(self.reader_index)
         async with asyncio.timeout(READ_TIMEOUT_S):
-            access_request = await sdk.reading.request(session, "TREAT", record_ids=self.records)
-            (record,) = await sdk.reading.fetch(session, access_request, self.cluster.clients[self.keeper])
+            access_request = await sdk.reading.request(session, "TREAT", record_ids=self.record_ids)
+            (record,) = await sdk.reading.fetch(
+                session, access_request, self.cluster.clients[self.custodian_index]
+            )
         if record.payload != RAW:
-            raise ValueError(f"node-{self.keeper} returned a record with the wrong content")
+            raise ValueError(f"node-{self.custodian_index} returned a record with the wrong content")
 
     async def _read(self) -> None:
         while True:

@@ -22,7 +22,7 @@ LINES_SHOWN: Final = 12
 
 
 @dataclass
-class Act:
+class ScenarioRecord:
     """The record of one scenario. Times are monotonic seconds."""
 
     name: str
@@ -36,7 +36,7 @@ class Act:
     reads: int = 0
     reads_refused: int = 0
 
-    def judge(self, acknowledged_s: Sequence[float], readers: Sequence[Reader]) -> None:
+    def count_activity(self, acknowledged_s: Sequence[float], readers: Sequence[Reader]) -> None:
         """Count the acknowledgements and reads that happened during this scenario."""
         for reader in readers:
             self.reads += sum(self.began_s <= time_s <= self.ended_s for time_s in reader.reads_s)
@@ -67,11 +67,11 @@ class Transcript:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.acts: list[Act] = []
+        self.acts: list[ScenarioRecord] = []
 
-    def begin(self, name: str) -> Act:
+    def begin(self, name: str) -> ScenarioRecord:
         """Start recording the next scenario."""
-        scenario = Act(name, time.monotonic())
+        scenario = ScenarioRecord(name, time.monotonic())
         self.acts.append(scenario)
         self._show(f"\n== {name}")
         return scenario

@@ -66,11 +66,11 @@ def _nothing() -> None:
     """Do nothing: a new process does not inherit the injected fault."""
 
 
-def _syscall_injector(name: str) -> Callable[[FaultTarget], Repair]:
+def _syscall_injector(fault_name: str) -> Callable[[FaultTarget], Repair]:
     """Return a function that injects the named system call fault into the running process."""
 
     def inject(target: FaultTarget) -> Repair:
-        (target.folder / FAULT_FILE).write_text(name, "utf-8")
+        (target.folder / FAULT_FILE).write_text(fault_name, "utf-8")
         if target.child is not None:
             target.child.mark.send(signal.SIGUSR1)
         return _nothing
@@ -78,13 +78,15 @@ def _syscall_injector(name: str) -> Callable[[FaultTarget], Repair]:
     return inject
 
 
-def _system(name: str, code: str, *, may_go_on: bool = False, is_short: bool = False) -> Fault:
+def _syscall_fault(
+    fault_name: str, error_code: str, *, may_go_on: bool = False, is_short: bool = False
+) -> Fault:
     return Fault(
-        name,
-        code,
-        running=_syscall_injector(name),
+        fault_name,
+        error_code,
+        running=_syscall_injector(fault_name),
         starting=lambda target: _nothing,
-        program=name,
+        program=fault_name,
         may_go_on=may_go_on,
         is_short=is_short,
     )
@@ -97,9 +99,9 @@ def _other_owner(target: FaultTarget) -> Repair:
         return lambda: target.data.chmod(0o700)
     original_stat = target.data.stat()
 
-    def change_owner(user: int) -> None:
+    def change_owner(user_id: int) -> None:
         for path in (target.data, *target.data.rglob("*")):
-            os.chown(path, user, -1)
+            os.chown(path, user_id, -1)
 
     mode = original_stat.st_mode & 0o777
     target.data.chmod(0o700)
@@ -176,13 +178,13 @@ def _silent_store(target: FaultTarget) -> Repair:
 
 
 FAULTS: Final = (
-    _system("full", "store.full", is_short=True),
-    _system("quota", "store.full"),
-    _system("too large", "store.full"),
-    _system("read-only", "store.read_only"),
-    _system("no rights", "store.no_rights"),
-    _system("i/o error", "store.io_error"),
-    _system("open files", "store.too_many_files", may_go_on=True),
+    _syscall_fault("full", "store.full", is_short=True),
+    _syscall_fault("quota", "store.full"),
+    _syscall_fault("too large", "store.full"),
+    _syscall_fault("read-only", "store.read_only"),
+    _syscall_fault("no rights", "store.no_rights"),
+    _syscall_fault("i/o error", "store.io_error"),
+    _syscall_fault("open files", "store.too_many_files", may_go_on=True),
     Fault("other owner", "store.no_rights", starting=_other_owner, program="other owner"),
     Fault("not mounted", "store.missing", starting=_not_mounted, is_short=True),
     Fault("genesis of another network", "store.wrong_chain", starting=_genesis(_of_another_network)),

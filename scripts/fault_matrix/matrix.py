@@ -168,13 +168,13 @@ class Matrix:
             await self._cluster.clients[VICTIM].transaction(transaction_id)
         await self._commit(VICTIM)
 
-    def _launch(self, fault: str = "none") -> None:
+    def _launch(self, fault_name: str = "none") -> None:
         config = self._node.config()
         clusters.forget_ports(config)
         self._child = processes.start_node(
             self._node.path,
             owned=True,
-            program=(sys.executable, "-P", str(Path(struck_node.__file__)), fault),
+            program=(sys.executable, "-P", str(Path(struck_node.__file__)), fault_name),
             environment=clock_environment(self._cluster.folder, config),
         )
 

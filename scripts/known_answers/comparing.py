@@ -46,7 +46,7 @@ class StepOutcome:
 
 
 def judge(expectation: Asked, outcome: StepOutcome) -> str:
-    """Return the expected answer if the actual one differs from it, or an empty string."""
+    """Return the expected answer as text if a step's outcome differs from it, and an empty string if they agree."""
     expected_text = (
         expectation.verdict if expectation.why is None else f"{expectation.verdict} {expectation.why}"
     )

@@ -103,23 +103,27 @@ def name_of(raw_case: Any, position: int) -> str:
 
 
 def read_case(
-    folder: Path, metadata: Mapping[str, Any], name: str, raw_case: Any, adapter: type[Adapter]
+    folder: Path, metadata: Mapping[str, Any], case_name: str, raw_case: Any, adapter: type[Adapter]
 ) -> KnownCase:
     """Parse a case for replay. If it cannot be replayed, the result has the reason."""
     try:
         if not isinstance(raw_case, dict):
             raise NotReplayable("expected an object")
         return (
-            _second_form(folder, metadata, name, raw_case, adapter)
+            _second_form(folder, metadata, case_name, raw_case, adapter)
             if "input" in raw_case
-            else _first_form(folder, metadata, name, raw_case, adapter)
+            else _first_form(folder, metadata, case_name, raw_case, adapter)
         )
     except (NotReplayable, Refused) as error:
-        return KnownCase(name, trouble=str(error))
+        return KnownCase(case_name, trouble=str(error))
 
 
 def _first_form(
-    folder: Path, metadata: Mapping[str, Any], name: str, raw_case: Mapping[str, Any], adapter: type[Adapter]
+    folder: Path,
+    metadata: Mapping[str, Any],
+    case_name: str,
+    raw_case: Mapping[str, Any],
+    adapter: type[Adapter],
 ) -> KnownCase:
     case = _case(folder, metadata, raw_case, _names(raw_case.get("files", [])))
     facts = {key: value for key, value in raw_case.items() if key not in (*ADAPTER_FIELDS, *RESERVED_FIELDS)}
@@ -128,11 +132,13 @@ def _first_form(
     if "steps" in raw_case:
         steps = _objects(raw_case["steps"], "steps")
         expectations = [_parse_step(case, number, raw_step) for number, raw_step in enumerate(steps)]
-        return KnownCase(name, expectations, facts)
+        return KnownCase(case_name, expectations, facts)
     raw_steps = adapter.steps(case)
     if raw_steps is not None and any("expect" in raw_step for raw_step in raw_steps):
         return KnownCase(
-            name, [_parse_step(case, number, raw_step) for number, raw_step in enumerate(raw_steps)], facts
+            case_name,
+            [_parse_step(case, number, raw_step) for number, raw_step in enumerate(raw_steps)],
+            facts,
         )
     if raw_steps is None and ("refused" in raw_case or _has_lines(case)):
         raw_steps = _lines(case) if _has_lines(case) else _longest(_json(case, case.files[0]))
@@ -140,18 +146,22 @@ def _first_form(
         expectations = _number_steps(
             case, raw_steps, 0, _parse_rejections(raw_case.get("refused", []), has_codes=True)
         )
-        return KnownCase(name, expectations, facts)
+        return KnownCase(case_name, expectations, facts)
     verdict, reason = _verdict(raw_case), raw_case.get("why")
     expectations = [Asked(Step(case, number, {"file": file})) for number, file in enumerate(case.files)]
     if not expectations:
         raise NotReplayable("it has neither steps nor files")
     return KnownCase(
-        name, [*expectations[:-1], replace(expectations[-1], verdict=verdict, why=reason)], facts
+        case_name, [*expectations[:-1], replace(expectations[-1], verdict=verdict, why=reason)], facts
     )
 
 
 def _second_form(
-    folder: Path, metadata: Mapping[str, Any], name: str, raw_case: Mapping[str, Any], adapter: type[Adapter]
+    folder: Path,
+    metadata: Mapping[str, Any],
+    case_name: str,
+    raw_case: Mapping[str, Any],
+    adapter: type[Adapter],
 ) -> KnownCase:
     expect = raw_case.get("expect", {})
     if not isinstance(expect, dict):
@@ -184,7 +194,7 @@ def _second_form(
             elif reasons_by_step:
                 raw_steps = _longest(document)
     if raw_steps is not None:
-        return KnownCase(name, _number_steps(case, raw_steps, 1, reasons_by_step), facts)
+        return KnownCase(case_name, _number_steps(case, raw_steps, 1, reasons_by_step), facts)
     if reasons_by_step:
         raise NotReplayable(f"its adapter does not say what the steps of {' '.join(case.files)} are")
     verdict, answer_facts = _answer(expect.get("answer"))
@@ -193,7 +203,7 @@ def _second_form(
         Asked(Step(case, number, {"file": file}), verdicts_by_file.get(file, ACCEPT))
         for number, file in enumerate(case.files, 1)
     ]
-    return KnownCase(name, expectations, facts | answer_facts)
+    return KnownCase(case_name, expectations, facts | answer_facts)
 
 
 def _case(
@@ -216,11 +226,11 @@ def _names(value: Any) -> list[str]:
     return names
 
 
-def _parse_step(case: Case, number: int, raw_step: Mapping[str, Any]) -> Asked:
+def _parse_step(case: Case, step_number: int, raw_step: Mapping[str, Any]) -> Asked:
     step_fields = {key: value for key, value in raw_step.items() if key not in STEP_ANSWERS}
     reason = raw_step.get("why")
     return Asked(
-        Step(case, number, step_fields, _time_ms(step_fields)),
+        Step(case, step_number, step_fields, _time_ms(step_fields)),
         _verdict(raw_step),
         reason,
         raw_step.get("answer"),
@@ -253,8 +263,8 @@ def _number_steps(
     return expectations
 
 
-def _verdict(raw: Mapping[str, Any]) -> str:
-    verdict = raw.get("expect", ACCEPT)
+def _verdict(raw_step: Mapping[str, Any]) -> str:
+    verdict = raw_step.get("expect", ACCEPT)
     if verdict not in (ACCEPT, REFUSE, EITHER):
         raise NotReplayable(f"expect is {str(verdict)[:100]!r}: known are {ACCEPT}, {REFUSE} and {EITHER}")
     return str(verdict)
@@ -313,8 +323,8 @@ def _lines(case: Case) -> list[Mapping[str, Any]]:
     return _objects([_parse_json(line, f"{name}, line {index}") for index, line in enumerate(lines)], name)
 
 
-def _json(case: Case, name: str) -> Any:
-    return _parse_json(case.read(name), name)
+def _json(case: Case, file_name: str) -> Any:
+    return _parse_json(case.read(file_name), file_name)
 
 
 def _parse_json(raw: bytes, location: str) -> Any:

@@ -29,7 +29,7 @@ LEAD_MS: Final = 60_000
 QUIET: Final = {"log": {"level": "warning"}}
 STEP_TIMEOUT_S: Final = 600.0
 """A step may wait for a whole file's other steps, as a remittance waits for its claims."""
-SPEAKERS: Final = {"client": "client", "ledger": "ledger", "reader": "other"}
+ORIGIN_LABELS: Final = {"client": "client", "ledger": "ledger", "reader": "other"}
 """The name that the report uses for each origin of an error."""
 
 Progress = Callable[[str], None]
@@ -75,7 +75,7 @@ async def replay(
     small_cases = [case for case in ready_cases if not case.is_large]
     groups = ([small_cases] if small_cases else []) + [[case] for case in ready_cases if case.is_large]
     for number, group in enumerate(groups):
-        timed_steps = in_time([outcomes[case] for case in group], adapter)
+        timed_steps = order_by_time([outcomes[case] for case in group], adapter)
         if not timed_steps:
             continue
         step_count = sum(len(case.asked) for case in group)
@@ -93,7 +93,7 @@ async def replay(
     return replayed
 
 
-def in_time(outcomes: Iterable[Outcome], adapter: type[Adapter]) -> list[tuple[int, Outcome, Asked]]:
+def order_by_time(outcomes: Iterable[Outcome], adapter: type[Adapter]) -> list[tuple[int, Outcome, Asked]]:
     """Order the steps of all cases by time, keeping each case's own order.
 
     A step with no time, or an earlier one, follows the previous step. Steps before a case's first time happen at
@@ -121,7 +121,7 @@ def in_time(outcomes: Iterable[Outcome], adapter: type[Adapter]) -> list[tuple[i
     )
 
 
-def moments(
+def group_by_time(
     timed_steps: Sequence[tuple[int, Outcome, Asked]], adapter: type[Adapter]
 ) -> Iterator[list[tuple[int, Outcome, Asked]]]:
     """Group the steps that run together, at the time of the last of them.
@@ -135,12 +135,12 @@ def moments(
         if group and at_ms >= until_ms:
             yield group
             group = []
-        lasts_ms = at_ms + 1
+        step_until_ms = at_ms + 1
         if outcome.case.is_large:
-            lasts_ms = (
+            step_until_ms = (
                 adapter.lasts_ms(replace(expectation.step, at_ms=at_ms)) or (at_ms // DAY_MS + 1) * DAY_MS
             )
-        until_ms = min(until_ms, lasts_ms) if group else lasts_ms
+        until_ms = min(until_ms, step_until_ms) if group else step_until_ms
         group.append(timed_step)
     if group:
         yield group
@@ -176,7 +176,7 @@ async def _replay(
     progress: Progress,
 ) -> float:
     started_s = time.monotonic()
-    for steps in moments(timed_steps, type(replayer)):
+    for steps in group_by_time(timed_steps, type(replayer)):
         await _reach(cluster, steps[-1][0] // replayer.whole_ms * replayer.whole_ms)
         progress(f"{time.strftime('%Y-%m-%d', time.gmtime(steps[-1][0] / 1000))}: {len(steps)} steps")
         await _run_concurrently(replayer, steps)
@@ -204,9 +204,9 @@ async def _run_concurrently(replayer: Adapter, steps: Sequence[tuple[int, Outcom
             (outcome, replace(expectation, step=replace(expectation.step, at_ms=at_ms)))
         )
 
-    async def run_in_order(chain: Sequence[tuple[Outcome, Asked]]) -> None:
+    async def run_in_order(entity_steps: Sequence[tuple[Outcome, Asked]]) -> None:
         async with semaphore:
-            for outcome, expectation in chain:
+            for outcome, expectation in entity_steps:
                 if not outcome.trouble:
                     await _step(replayer, outcome, expectation)
 
@@ -237,7 +237,7 @@ async def _answer(replayer: Adapter, step: Step) -> StepOutcome:
         reason_codes = replayer.whys.get(refusal.code)
         if reason_codes is None:
             return StepOutcome(failed=str(refusal))
-        return StepOutcome(SPEAKERS[refused_by(refusal)], refusal.code, reason_codes)
+        return StepOutcome(ORIGIN_LABELS[refused_by(refusal)], refusal.code, reason_codes)
     except Exception as error:  # noqa: BLE001 - a fault in one case is reported, and ends none of the others
         return StepOutcome(failed=_fault(error))
 

@@ -63,8 +63,8 @@ def shapes() -> str:
     names_by_prefix = {
         prefix: name.lower() for name, prefix in vars(keys).items() if isinstance(prefix, bytes)
     }
-    for name, kind in OFF_CHAIN_TYPES.items():
-        builder.name(kind, name)
+    for name, type_name in OFF_CHAIN_TYPES.items():
+        builder.name(type_name, name)
     for contract in contracts:
         for spec in contract.operations:
             result = None if spec.result is None else builder.name(spec.result)
@@ -72,12 +72,12 @@ def shapes() -> str:
         for event in contract.events:
             events[event.name] = builder.name(event.data)
         for slot in contract.slots:
-            kind = builder.name(slot.kind)
-            slot_description = [slot.prefix.hex(), list(slot.parts), kind]
-            state.setdefault(names_by_prefix.get(slot.prefix, kind.lower()), slot_description)
+            type_name = builder.name(slot.kind)
+            slot_description = [slot.prefix.hex(), list(slot.parts), type_name]
+            state.setdefault(names_by_prefix.get(slot.prefix, type_name.lower()), slot_description)
             if slot.prefix not in names_by_prefix:
                 # Add a qualified name too, because another application may claim the same short name.
-                state.setdefault(f"{contract.name}.{kind.lower().rpartition('.')[2]}", slot_description)
+                state.setdefault(f"{contract.name}.{type_name.lower().rpartition('.')[2]}", slot_description)
     return HEAD + "".join(
         f"\n// {comment}\nexport const {name} = {{\n{''.join(_rows(table))}}};\n"
         for name, comment, table in (

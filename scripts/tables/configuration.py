@@ -16,16 +16,17 @@ UNITS = (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10))
 def page() -> str:
     """Generate the configuration reference, with a heading, a description and a table for each section."""
     return "\n\n".join(
-        f"## `[{name}]`\n\n{prose(kind.__doc__ or '')}\n\n{_keys(kind)}" for name, kind in SECTIONS.items()
+        f"## `[{name}]`\n\n{prose(section_type.__doc__ or '')}\n\n{_keys(section_type)}"
+        for name, section_type in SECTIONS.items()
     )
 
 
 def _keys(section_type: type[Section]) -> str:
-    hints = get_type_hints(section_type, include_extras=True)
+    annotations_by_key = get_type_hints(section_type, include_extras=True)
     rows = []
     for field in msgspec.structs.fields(section_type):
         default = field.default_factory() if callable(field.default_factory) else field.default
-        description, bounds = _describe_key(field.name, hints[field.name])
+        description, bounds = _describe_key(field.name, annotations_by_key[field.name])
         rows.append((f"`{field.name}`", _default(field.name, default), bounds, prose(description)))
     return table(("key", "default", "bounds", "what"), rows)
 
@@ -38,14 +39,14 @@ def _default(name: str, value: Any) -> str:
     return f"`{value:_}`" + (f" ({size})" if size[-1] == "B" else "")
 
 
-def _describe_key(name: str, hint: Any) -> tuple[str, str]:
+def _describe_key(name: str, annotation: Any) -> tuple[str, str]:
     """Return a key's description and bounds from its type annotations."""
     description, minimum, maximum = "", None, None
-    for meta in hint.__metadata__:
+    for meta in annotation.__metadata__:
         description = meta.description or description
         minimum = meta.ge if meta.ge is not None else minimum
         maximum = meta.le if meta.le is not None else maximum
-    base_type = get_args(hint)[0]
+    base_type = get_args(annotation)[0]
     if get_origin(base_type) is Literal:
         return description, code(get_args(base_type))
     if minimum is None:

@@ -110,16 +110,16 @@ def _operation(spec: OperationSpec) -> str:
     return f"- **`{spec.name}`** {' '.join(filter(None, sentences))}<br>{' '.join(detail_sentences)}"
 
 
-def _field(kind: type[codec.Wire], name: str) -> str:
+def _field(wire_type: type[codec.Wire], field_name: str) -> str:
     """Format a field, with its allowed values if it is a literal type."""
-    allowed_values = _words(typing.get_type_hints(kind)[name])
-    return f"`{name}`" + (f" ({code(allowed_values)})" if allowed_values else "")
+    allowed_values = _literal_values(typing.get_type_hints(wire_type)[field_name])
+    return f"`{field_name}`" + (f" ({code(allowed_values)})" if allowed_values else "")
 
 
-def _words(hint: Any) -> tuple[str, ...]:
-    if typing.get_origin(hint) is Literal:
-        return typing.get_args(hint)
-    return next(filter(None, map(_words, typing.get_args(hint))), ())
+def _literal_values(annotation: Any) -> tuple[str, ...]:
+    if typing.get_origin(annotation) is Literal:
+        return typing.get_args(annotation)
+    return next(filter(None, map(_literal_values, typing.get_args(annotation))), ())
 
 
 def _paragraphs(text: str, module: ModuleType) -> list[str]:
@@ -174,11 +174,11 @@ def changes() -> str:
     """Return a table of the changes that institutions vote on."""
     rows = [
         (
-            f"`{kind.__name__}`",
-            code(kind.__struct_fields__),
-            " ".join(_paragraphs(kind.__doc__ or "", ballot)),
+            f"`{change_type.__name__}`",
+            code(change_type.__struct_fields__),
+            " ".join(_paragraphs(change_type.__doc__ or "", ballot)),
         )
-        for kind in typing.get_args(ballot.Change)
+        for change_type in typing.get_args(ballot.Change)
     ]
     return table(("change", "fields", "effect"), rows)
 
@@ -210,14 +210,15 @@ def reasons() -> str:
 def _reasons(contracts: Sequence[Contract]) -> str:
     """Return a table that lists, for each reason, the fields that are on the chain for that reason."""
     fields_by_reason: dict[str, dict[str, list[str]]] = {}
-    for _, kind in sorted(wire_types(contracts).items()):
-        for field, reason in reasons_of(kind).items():
-            fields_by_reason.setdefault(reason, {}).setdefault(kind.__name__, []).append(field)
+    for _, wire_type in sorted(wire_types(contracts).items()):
+        for field, reason in reasons_of(wire_type).items():
+            fields_by_reason.setdefault(reason, {}).setdefault(wire_type.__name__, []).append(field)
     rows = [
         (
             prose(reason),
             "; ".join(
-                f"`{kind}`: {', '.join(field_names)}" for kind, field_names in sorted(fields_by_type.items())
+                f"`{type_name}`: {', '.join(field_names)}"
+                for type_name, field_names in sorted(fields_by_type.items())
             ),
         )
         for reason, fields_by_type in sorted(fields_by_reason.items())
@@ -232,14 +233,16 @@ def wire_types(contracts: Sequence[Contract]) -> dict[str, type[codec.Wire]]:
         pending_types += [spec.body for spec in contract.operations]
         pending_types += [spec.result for spec in contract.operations if spec.result is not None]
         pending_types += [slot.kind for slot in contract.slots]
-        pending_types += [kind.data for kind in contract.events]
+        pending_types += [event_kind.data for event_kind in contract.events]
     types_by_name: dict[str, type[codec.Wire]] = {}
     while pending_types:
-        kind = pending_types.pop()
-        types_by_name[f"{kind.__module__}.{kind.__name__}"] = kind
-        hints = typing.get_type_hints(kind, include_extras=True)
+        wire_type = pending_types.pop()
+        types_by_name[f"{wire_type.__module__}.{wire_type.__name__}"] = wire_type
+        annotations_by_field = typing.get_type_hints(wire_type, include_extras=True)
         nested_types = [
-            nested_type for field in kind.__struct_fields__ for nested_type in _wire_types_in(hints[field])
+            nested_type
+            for field in wire_type.__struct_fields__
+            for nested_type in _wire_types_in(annotations_by_field[field])
         ]
         pending_types += [
             nested_type
@@ -249,7 +252,7 @@ def wire_types(contracts: Sequence[Contract]) -> dict[str, type[codec.Wire]]:
     return types_by_name
 
 
-def _wire_types_in(hint: object) -> list[type[codec.Wire]]:
-    if isinstance(hint, type) and issubclass(hint, codec.Wire):
-        return [hint]
-    return [wire_type for argument in typing.get_args(hint) for wire_type in _wire_types_in(argument)]
+def _wire_types_in(annotation: object) -> list[type[codec.Wire]]:
+    if isinstance(annotation, type) and issubclass(annotation, codec.Wire):
+        return [annotation]
+    return [wire_type for argument in typing.get_args(annotation) for wire_type in _wire_types_in(argument)]

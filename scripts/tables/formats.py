@@ -130,15 +130,15 @@ DOCUMENTS: Final[Mapping[str, int]] = {
 def page(builder: ShapeBuilder | None = None) -> str:
     """Return the definitions of every type that is stored or sent. The types are also collected in `builder`."""
     builder = builder or ShapeBuilder()
-    kinds = {name: builder.name(kind) for name, kind in KINDS.items()}
-    for kind in PARTS:
-        builder.name(kind)
+    kinds = {name: builder.name(wire_type) for name, wire_type in KINDS.items()}
+    for wire_type in PARTS:
+        builder.name(wire_type)
     shared_contracts = [contract for version in sorted(SHARED, reverse=True) for contract in SHARED[version]]
     for contract in dict.fromkeys((*shared_contracts, *plugins.in_every_version())):
         builder.add_contract(contract)
     table = {
         "kinds": kinds,
-        "versions": {builder.name(kind): version for kind, version in VERSIONS.items()},
+        "versions": {builder.name(wire_type): version for wire_type, version in VERSIONS.items()},
         "documents": DOCUMENTS,
         "operations": dict(sorted(builder.operations.items())),
         "events": dict(sorted(builder.events.items())),

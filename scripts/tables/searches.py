@@ -10,7 +10,10 @@ from scripts.tables.markdown import code, table
 def names() -> str:
     """Return a table of each resource type's search parameters, listing the common ones once."""
     common = set(parameters(COMMON))
-    rows = [(f"`{kind}`", code(name for name in parameters(kind) if name not in common)) for kind in types()]
+    rows = [
+        (f"`{resource_type}`", code(name for name in parameters(resource_type) if name not in common))
+        for resource_type in types()
+    ]
     return table(("type", "parameters"), [("every type", code(sorted(common))), *rows])
 
 

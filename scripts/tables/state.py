@@ -29,7 +29,7 @@ class Family(NamedTuple):
     """The documentation of one key prefix: its parts with their widths in bytes, and its value."""
 
     parts: tuple[tuple[str, int], ...]
-    kind: str
+    type_name: str
     description: str
 
 
@@ -38,8 +38,8 @@ def families() -> dict[bytes, Family]:
     families_by_prefix = {}
     for match in SENTENCE.finditer(Path(keys.__file__).read_text(encoding="utf-8")):
         parts = tuple((part["name"].strip(), _bytes(part["width"])) for part in PART.finditer(match["parts"]))
-        kind = match["kind"].rpartition(".")[2]
-        families_by_prefix[match["prefix"].encode()] = Family(parts, kind, match["said"] or "")
+        type_name = match["kind"].rpartition(".")[2]
+        families_by_prefix[match["prefix"].encode()] = Family(parts, type_name, match["said"] or "")
     return families_by_prefix
 
 
@@ -57,7 +57,10 @@ def page() -> str:
         family = documented_families.get(prefix) or Family(
             tuple(("id", width) for width in slot.parts), "", ""
         )
-        if documented_families.get(prefix) and (tuple(width for _, width in family.parts), family.kind) != (
+        if documented_families.get(prefix) and (
+            tuple(width for _, width in family.parts),
+            family.type_name,
+        ) != (
             slot.parts,
             slot.kind.__name__,
         ):

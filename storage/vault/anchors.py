@@ -39,7 +39,7 @@ class AnchorIndex:
 
     def follow(self, anchors: Sequence[tuple[bytes, bytes]], cursor: Place, *, sync: bool = False) -> None:
         """Index (envelope digest, record id) pairs, and move the cursor to `cursor`."""
-        writes: list[Write] = [(schema.ANCHORED + digest, record) for digest, record in anchors]
+        writes: list[Write] = [(schema.ANCHORED + digest, record_id) for digest, record_id in anchors]
         raw_cursor = cursor.height.to_bytes(8, "big") + cursor.index.to_bytes(4, "big")
         self._store.write([*writes, (schema.ANCHORS_SEEN, raw_cursor)], sync=sync)
 
@@ -72,10 +72,10 @@ class AnchorIndex:
         rows = self._store.iterate(schema.ANCHORED, start=schema.ANCHORED + first_digest, limit=limit)
         return set(takewhile(last_digest.__ge__, (key[1:] for key, _ in rows)))
 
-    def anchored(self, after: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-        """Return up to `limit` (envelope digest, record id) pairs in digest order, starting after `after`."""
-        start = schema.ANCHORED + after + (b"\x00" if after else b"")
+    def anchored(self, after_digest: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+        """Return up to `limit` (envelope digest, record id) pairs in digest order, starting after `after_digest`."""
+        start = schema.ANCHORED + after_digest + (b"\x00" if after_digest else b"")
         return [
-            (key[1:], record)
-            for key, record in self._store.iterate(schema.ANCHORED, start=start, limit=limit)
+            (key[1:], record_id)
+            for key, record_id in self._store.iterate(schema.ANCHORED, start=start, limit=limit)
         ]

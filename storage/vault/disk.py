@@ -129,9 +129,9 @@ class Vault:
     def receive(self, digest: bytes) -> Incoming:
         if self.erased(digest):
             raise Refused("vault.deleted")
-        stream = os.urandom(_STREAM_ID_BYTES)
-        self._store.write([(schema.RECEIVING + stream, b"")], sync=False)
-        return Receiving(self, self._store, digest, stream)
+        stream_id = os.urandom(_STREAM_ID_BYTES)
+        self._store.write([(schema.RECEIVING + stream_id, b"")], sync=False)
+        return Receiving(self, self._store, digest, stream_id)
 
     def resume(self, digest: bytes) -> Incoming:
         if self.erased(digest):
@@ -140,26 +140,26 @@ class Vault:
             for key, upload_row in list(self._store.iterate(schema.RECEIVING)):
                 if upload_row and key[1:] not in self._active_streams and not self._can_resume(upload_row):
                     self.abandon(key[1:])
-            stream = self._unfinished_stream(digest)
-            if stream is None:
-                stream = os.urandom(_STREAM_ID_BYTES)
+            stream_id = self._unfinished_stream(digest)
+            if stream_id is None:
+                stream_id = os.urandom(_STREAM_ID_BYTES)
                 upload_row = digest + self._clock_ms().to_bytes(8, "big")
-                self._store.write([(schema.RECEIVING + stream, upload_row)], sync=False)
-            self._active_streams.add(stream)
-        return ResumableUpload(self, self._store, digest, stream)
+                self._store.write([(schema.RECEIVING + stream_id, upload_row)], sync=False)
+            self._active_streams.add(stream_id)
+        return ResumableUpload(self, self._store, digest, stream_id)
 
     def received(self, digest: bytes) -> int:
-        stream = self._unfinished_stream(digest)
-        if stream is None:
+        stream_id = self._unfinished_stream(digest)
+        if stream_id is None:
             return 0
         # Chunks are contiguous, so binary search finds the first missing one.
         lower_bound, upper_bound = 0, 1
-        while self._has_piece(stream, upper_bound - 1):
+        while self._has_piece(stream_id, upper_bound - 1):
             lower_bound, upper_bound = upper_bound, 2 * upper_bound
         while upper_bound - lower_bound > 1:
             middle = (lower_bound + upper_bound) // 2
             lower_bound, upper_bound = (
-                (middle, upper_bound) if self._has_piece(stream, middle - 1) else (lower_bound, middle)
+                (middle, upper_bound) if self._has_piece(stream_id, middle - 1) else (lower_bound, middle)
             )
         return lower_bound * PIECE_BYTES
 
@@ -232,7 +232,7 @@ class Vault:
 
     # ---- streams
 
-    def adopt(self, digest: bytes, stream: bytes, size: int) -> None:
+    def adopt(self, digest: bytes, stream_id: bytes, size: int) -> None:
         """Commit the verified chunks of an upload as an envelope, replacing any earlier copy.
 
         Raises Refused `vault.deleted` if the envelope has been erased.
@@ -242,31 +242,31 @@ class Vault:
                 raise Refused("vault.deleted")
             old_row = self._row(digest)
             writes: list[Write] = [
-                (schema.RECEIVING + stream, None),
+                (schema.RECEIVING + stream_id, None),
                 (schema.ENVELOPE + digest, None),
-                (schema.ENVELOPE_SIZE + digest, Row(size, self._clock_ms(), stream).encode()),
+                (schema.ENVELOPE_SIZE + digest, Row(size, self._clock_ms(), stream_id).encode()),
                 *(old_row.without_pieces() if old_row is not None else []),
                 *([(schema.DELETED + schema.ENVELOPE + digest, b"")] if old_row is not None else []),
             ]
             self._write(writes, old_row is None, size - (old_row.size if old_row is not None else 0))
-            self._active_streams.discard(stream)
+            self._active_streams.discard(stream_id)
 
-    def abandon(self, stream: bytes) -> None:
+    def abandon(self, stream_id: bytes) -> None:
         """Delete the chunks of an unfinished upload."""
         # Only one chunk is in memory at a time.
-        keys = [key for key, _ in self._store.iterate(schema.PIECE + stream)]
+        keys = [key for key, _ in self._store.iterate(schema.PIECE + stream_id)]
         writes: list[Write] = [(key, None) for key in keys]
-        writes.append((schema.RECEIVING + stream, None))
+        writes.append((schema.RECEIVING + stream_id, None))
         if keys:
-            writes.append((schema.DELETED + schema.PIECE + stream, b""))
+            writes.append((schema.DELETED + schema.PIECE + stream_id, b""))
         self._store.write(writes, sync=False)
-        self._active_streams.discard(stream)
+        self._active_streams.discard(stream_id)
 
-    def leave(self, digest: bytes, stream: bytes) -> None:
+    def leave(self, digest: bytes, stream_id: bytes) -> None:
         """Keep an unfinished stream for resumption, unless its envelope has been erased."""
-        self._active_streams.discard(stream)
+        self._active_streams.discard(stream_id)
         if self.erased(digest):
-            self.abandon(stream)
+            self.abandon(stream_id)
 
     def _can_resume(self, upload_row: bytes) -> bool:
         """Return whether a stream's RECEIVING row allows resuming it."""
@@ -282,19 +282,19 @@ class Vault:
                 return key[1:]
         return None
 
-    def _has_piece(self, stream: bytes, number: int) -> bool:
-        return len(self._store.get(schema.piece_key(stream, number)) or b"") == PIECE_BYTES
+    def _has_piece(self, stream_id: bytes, chunk_number: int) -> bool:
+        return len(self._store.get(schema.piece_key(stream_id, chunk_number)) or b"") == PIECE_BYTES
 
     def _pieces(self, digest: bytes, row: Row) -> Iterator[bytes]:
         hasher = self.hasher()
-        for number, key in enumerate(row.piece_keys()):
-            piece = self._read_row(key, digest)
-            if piece is None:
+        for chunk_number, key in enumerate(row.piece_keys()):
+            chunk = self._read_row(key, digest)
+            if chunk is None:
                 raise self._missing_chunk_error(digest)
-            hasher.update(piece)
-            if (number + 1) * PIECE_BYTES >= row.size and hasher.digest() != digest:
+            hasher.update(chunk)
+            if (chunk_number + 1) * PIECE_BYTES >= row.size and hasher.digest() != digest:
                 raise Refused("vault.damaged", f"the envelope {digest.hex()[:16]} was altered on this disk")
-            yield piece
+            yield chunk
 
     def _read_row(self, key: bytes, digest: bytes) -> bytes | None:
         """Read one of an envelope's rows. Corruption raises `vault.damaged`, because a good copy can replace it."""

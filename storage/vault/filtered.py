@@ -33,7 +33,7 @@ class FilteredStore:
 
     def __init__(self, store: KeyValue) -> None:
         self._store = store
-        self._filters = {kind: new_key_filter(bytes_max=FILTER_BYTES_MAX) for kind in FILTERED}
+        self._filters = {key_prefix: new_key_filter(bytes_max=FILTER_BYTES_MAX) for key_prefix in FILTERED}
         self._unloaded = list(FILTERED)
         self._lock = threading.Lock()
 
@@ -45,14 +45,18 @@ class FilteredStore:
 
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
         keys = [key for key, value in writes if len(key) == KEY_BYTES and value is not None]
-        digests_by_kind = {kind: [key[1:] for key in keys if key[:1] == kind] for kind in FILTERED}
-        if count := sum(map(len, digests_by_kind.values())):
+        digests_by_prefix = {
+            key_prefix: [key[1:] for key in keys if key[:1] == key_prefix] for key_prefix in FILTERED
+        }
+        if digest_count := sum(map(len, digests_by_prefix.values())):
             # The filters are updated first, so that a reader never misses a stored row.
             with self._lock:
-                for kind, digests in digests_by_kind.items():
-                    self._filters[kind].note(digests)
-                row_limit = min(LOADED_PER_WRITTEN * count, LOADED_MAX)
-                self._unloaded = [kind for kind in self._unloaded if self._load(kind, row_limit)]
+                for key_prefix, digests in digests_by_prefix.items():
+                    self._filters[key_prefix].note(digests)
+                row_limit = min(LOADED_PER_WRITTEN * digest_count, LOADED_MAX)
+                self._unloaded = [
+                    key_prefix for key_prefix in self._unloaded if self._load(key_prefix, row_limit)
+                ]
         self._store.write(writes, sync=sync)
 
     def iterate(
@@ -75,12 +79,15 @@ class FilteredStore:
     def close(self) -> None:
         self._store.close()
 
-    def _load(self, kind: bytes, row_limit: int) -> bool:
-        """Add the next existing digests of a kind to its filter, and return whether more can be loaded."""
-        key_filter = self._filters[kind]
+    def _load(self, key_prefix: bytes, row_limit: int) -> bool:
+        """Add the next stored digests under a key prefix to its filter, and return whether more can be loaded."""
+        key_filter = self._filters[key_prefix]
         try:
             digests = [
-                key[1:] for key, _ in self._store.iterate(kind, start=kind + key_filter.upto, limit=row_limit)
+                key[1:]
+                for key, _ in self._store.iterate(
+                    key_prefix, start=key_prefix + key_filter.upto, limit=row_limit
+                )
             ]
         except StoreFailed:
             return False  # The remaining digests stay uncovered, so their readers get the store's error.

@@ -61,14 +61,14 @@ class Bucket:
         for refusal in self._run_concurrently(put, list(objects)).values():
             raise refusal
 
-    def get(self, name: str, offset: int, length: int) -> bytes | None:
+    def get(self, object_name: str, offset: int, length: int) -> bytes | None:
         """Return up to `length` bytes from offset `offset`, or None if the object is missing or ends before that
         offset.
         """
 
         async def read(s3: Any) -> bytes:
             response = await s3.get_object(
-                **self._object_parameters(name), Range=f"bytes={offset}-{offset + length - 1}"
+                **self._object_parameters(object_name), Range=f"bytes={offset}-{offset + length - 1}"
             )
             async with response["Body"] as body:
                 if offset and response["ResponseMetadata"]["HTTPStatusCode"] != PARTIAL_CONTENT:
@@ -82,10 +82,10 @@ class Bucket:
 
         return self._client.wait(self._client.find(read, ABSENT | OUT_OF_RANGE, moved_bytes=length))
 
-    def size(self, name: str) -> int | None:
+    def size(self, object_name: str) -> int | None:
         """Return an object's size in bytes, or None if it is missing."""
         head = self._client.wait(
-            self._client.find(lambda s3: s3.head_object(**self._object_parameters(name)), ABSENT)
+            self._client.find(lambda s3: s3.head_object(**self._object_parameters(object_name)), ABSENT)
         )
         return None if head is None else head.get("ContentLength")
 
@@ -97,14 +97,14 @@ class Bucket:
         first_piece = self.get(name, 0, piece_bytes)
         return None if first_piece is None else self._pieces(name, first_piece, piece_bytes)
 
-    def _pieces(self, name: str, piece: bytes, piece_bytes: int) -> Iterator[bytes]:
+    def _pieces(self, object_name: str, chunk: bytes, piece_bytes: int) -> Iterator[bytes]:
         offset = 0
-        while piece:
-            yield piece
-            if len(piece) < piece_bytes:
+        while chunk:
+            yield chunk
+            if len(chunk) < piece_bytes:
                 return
             offset += piece_bytes
-            piece = self.get(name, offset, piece_bytes) or b""
+            chunk = self.get(object_name, offset, piece_bytes) or b""
 
     # --- multipart uploads --------------------------------------------------------------------------------------------
 
@@ -164,39 +164,45 @@ class Bucket:
         """
         return self._run_concurrently(self._purge, names)
 
-    async def _purge(self, name: str) -> None:
-        await self._delete(name)
+    async def _purge(self, object_name: str) -> None:
+        await self._delete(object_name)
         async for _ in Retry(attempts=PURGE_ROUNDS_MAX).schedule():
             # Anything listed now, including version "null", was only hidden by the plain deletion.
-            versions, upload_ids = await self._versions(name), await self._uploads(name)
-            for version in versions:
-                await self._delete_version(name, version)
+            version_ids, upload_ids = await self._versions(object_name), await self._uploads(object_name)
+            for version_id in version_ids:
+                await self._delete_version(object_name, version_id)
             for upload_id in upload_ids:
-                await self._abort(name, upload_id)
-            if not versions and not upload_ids:
-                if not await self._exists(name):
+                await self._abort(object_name, upload_id)
+            if not version_ids and not upload_ids:
+                if not await self._exists(object_name):
                     return
-                await self._delete(name)
-        raise Refused("vault.unavailable", f"{name} still exists although the store confirmed its deletion")
+                await self._delete(object_name)
+        raise Refused(
+            "vault.unavailable", f"{object_name} still exists although the store confirmed its deletion"
+        )
 
     async def _delete(self, name: str, **version: str) -> None:
         await self._client.find(
             lambda s3: s3.delete_object(**self._object_parameters(name), **version), ABSENT
         )
 
-    async def _delete_version(self, name: str, version: str) -> None:
+    async def _delete_version(self, object_name: str, version_id: str) -> None:
         try:
-            await self._delete(name, VersionId=version)
+            await self._delete(object_name, VersionId=version_id)
         except Refused as refusal:
-            detail = f"a version of {name} cannot be deleted; is there an object lock? {refusal.detail}"
+            detail = (
+                f"a version of {object_name} cannot be deleted; is there an object lock? {refusal.detail}"
+            )
             raise Refused("vault.unavailable", detail) from None
 
-    async def _abort(self, name: str, upload_id: str) -> None:
-        parameters = {**self._object_parameters(name), "UploadId": upload_id}
+    async def _abort(self, object_name: str, upload_id: str) -> None:
+        parameters = {**self._object_parameters(object_name), "UploadId": upload_id}
         await self._client.find(lambda s3: s3.abort_multipart_upload(**parameters), NO_UPLOAD)
 
-    async def _exists(self, name: str) -> bool:
-        head = await self._client.find(lambda s3: s3.head_object(**self._object_parameters(name)), ABSENT)
+    async def _exists(self, object_name: str) -> bool:
+        head = await self._client.find(
+            lambda s3: s3.head_object(**self._object_parameters(object_name)), ABSENT
+        )
         return head is not None
 
     # ---- listing
@@ -214,32 +220,32 @@ class Bucket:
                 for listed_object in page.get("Contents", [])
             )
 
-    async def _versions(self, name: str) -> list[str]:
+    async def _versions(self, object_name: str) -> list[str]:
         """Return the ids of an object's versions and delete markers."""
         markers = {"KeyMarker": "NextKeyMarker", "VersionIdMarker": "NextVersionIdMarker"}
         versions: list[dict[str, str]] = []
         was_listed = False
-        async for page in self._pages("list_object_versions", name, markers, none_for=UNSUPPORTED):
+        async for page in self._pages("list_object_versions", object_name, markers, none_for=UNSUPPORTED):
             was_listed = True
             versions += [*page.get("Versions", []), *page.get("DeleteMarkers", [])]
         if not was_listed and await self._keeps_versions():
             raise Refused(
                 "vault.unavailable", "the bucket is versioned, but the store does not list versions"
             )
-        return [version["VersionId"] for version in versions if version["Key"] == self._key(name)]
+        return [version["VersionId"] for version in versions if version["Key"] == self._key(object_name)]
 
     async def _keeps_versions(self) -> bool:
         bucket = self._address.bucket
         versioning = await self._client.find(lambda s3: s3.get_bucket_versioning(Bucket=bucket), UNSUPPORTED)
         return bool(versioning and versioning.get("Status"))
 
-    async def _uploads(self, name: str) -> list[str]:
+    async def _uploads(self, object_name: str) -> list[str]:
         """Return the ids of all unfinished uploads of an object, from any client."""
         markers = {"KeyMarker": "NextKeyMarker", "UploadIdMarker": "NextUploadIdMarker"}
         uploads: list[dict[str, str]] = []
-        async for page in self._pages("list_multipart_uploads", name, markers, none_for=UNSUPPORTED):
+        async for page in self._pages("list_multipart_uploads", object_name, markers, none_for=UNSUPPORTED):
             uploads += page.get("Uploads", [])
-        return [upload["UploadId"] for upload in uploads if upload["Key"] == self._key(name)]
+        return [upload["UploadId"] for upload in uploads if upload["Key"] == self._key(object_name)]
 
     async def _pages(
         self, operation: str, prefix: str, markers: Mapping[str, str], none_for: frozenset[str] = frozenset()
@@ -322,11 +328,11 @@ class Bucket:
 
         return await self._client.ask(read_field, moved_bytes=moved_bytes)
 
-    def _key(self, name: str) -> str:
-        return self._address.prefix + name
+    def _key(self, object_name: str) -> str:
+        return self._address.prefix + object_name
 
-    def _object_parameters(self, name: str) -> dict[str, str]:
-        return {"Bucket": self._address.bucket, "Key": self._key(name)}
+    def _object_parameters(self, object_name: str) -> dict[str, str]:
+        return {"Bucket": self._address.bucket, "Key": self._key(object_name)}
 
 
 def _md5(body: bytes) -> str:

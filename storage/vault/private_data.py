@@ -68,12 +68,12 @@ class PrivateDataIndex:
         raw = self._store.get(schema.LETTER + digest)
         if raw is None:
             return None
-        envelope, institution, size = _ENTRY_HEAD.unpack_from(raw)
-        return PrivateDataEntry(envelope, institution, size, raw[_ENTRY_HEAD.size :])
+        vault_digest, institution, size = _ENTRY_HEAD.unpack_from(raw)
+        return PrivateDataEntry(vault_digest, institution, size, raw[_ENTRY_HEAD.size :])
 
-    def has_envelope(self, envelope: bytes) -> bool:
+    def has_envelope(self, vault_digest: bytes) -> bool:
         """Return whether the vault entry with this digest is private data."""
-        return self._store.get(schema.LETTER_AS + envelope) is not None
+        return self._store.get(schema.LETTER_AS + vault_digest) is not None
 
     def digests(self) -> set[bytes]:
         """Return the digests of all indexed private data."""

@@ -251,24 +251,26 @@ class S3Vault:
                 raise Refused("vault.deleted")
             self._index.write([(schema.RECEIVING + row, b"") for row in rows], sync=True)
 
-    def adopt(self, sizes: dict[bytes, int], upload_id: str | None = None) -> None:
+    def adopt(self, sizes_by_digest: dict[bytes, int], upload_id: str | None = None) -> None:
         """Index verified, completely uploaded objects.
 
         `upload_id` is their multipart upload id, if any. Raises Refused `vault.deleted`, after which `scrub` deletes
         them.
         """
         with self._lock:
-            if any(self.erased(digest) for digest in sizes):  # It was erased during the upload.
+            if any(self.erased(digest) for digest in sizes_by_digest):  # It was erased during the upload.
                 raise Refused("vault.deleted")
-            old_rows = {digest: self._row(digest) for digest in sizes}
-            new_sizes = {digest: size for digest, size in sizes.items() if old_rows[digest] is None}
+            old_rows = {digest: self._row(digest) for digest in sizes_by_digest}
+            new_sizes = {digest: size for digest, size in sizes_by_digest.items() if old_rows[digest] is None}
             now_ms = self._clock_ms()
-            writes: list[Write] = [(schema.RECEIVING + digest, None) for digest in sizes]
+            writes: list[Write] = [(schema.RECEIVING + digest, None) for digest in sizes_by_digest]
             for digest, row in old_rows.items():
                 if row is not None and (deletion := self._on_disk.deletion(digest, row)):
                     writes += [*deletion, (schema.ENVELOPE_SIZE + digest, row._replace(stream=b"").encode())]
             if upload_id is not None:
-                writes += [(schema.RECEIVING + digest + upload_id.encode(), None) for digest in sizes]
+                writes += [
+                    (schema.RECEIVING + digest + upload_id.encode(), None) for digest in sizes_by_digest
+                ]
             writes += [
                 (schema.ENVELOPE_SIZE + digest, Row(size, now_ms, b"").encode())
                 for digest, size in new_sizes.items()

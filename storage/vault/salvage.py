@@ -102,24 +102,24 @@ def make_consistent(store: KeyValue) -> None:
         if store.get(schema.ENVELOPE_SIZE + digest) is not None or store.get(schema.ENVELOPE + digest):
             deletions: list[Write] = [(schema.ENVELOPE_SIZE + digest, None), (schema.ENVELOPE + digest, None)]
             store.write([*deletions, (schema.DELETED + schema.ENVELOPE + digest, b"")], sync=False)
-    count = size_bytes = 0
-    streams = set()
+    envelope_count = size_bytes = 0
+    referenced_stream_ids = set()
     for _, raw in store.iterate(schema.ENVELOPE_SIZE):
         row = row_in(raw)
-        count, size_bytes = count + 1, size_bytes + row.size
-        streams.add(row.stream)
-    for stream in _streams(store):
-        if stream not in streams:
+        envelope_count, size_bytes = envelope_count + 1, size_bytes + row.size
+        referenced_stream_ids.add(row.stream)
+    for stream_id in _streams(store):
+        if stream_id not in referenced_stream_ids:
             store.write(
-                [(schema.RECEIVING + stream, b"")], sync=False
+                [(schema.RECEIVING + stream_id, b"")], sync=False
             )  # The vault deletes these when it opens.
-    store.write([totals_write(Totals(count, size_bytes)), (schema.ANCHORS_SEEN, None)], sync=True)
+    store.write([totals_write(Totals(envelope_count, size_bytes)), (schema.ANCHORS_SEEN, None)], sync=True)
 
 
 def _streams(store: KeyValue) -> Iterator[bytes]:
     """Yield the ids of the streams that have chunks, reading one row of each."""
     start_key = schema.PIECE
     while rows := list(store.iterate(schema.PIECE, start=start_key, limit=1)):
-        stream = rows[0][0][1:9]
-        yield stream
-        start_key = schema.PIECE + stream + b"\xff" * 5
+        stream_id = rows[0][0][1:9]
+        yield stream_id
+        start_key = schema.PIECE + stream_id + b"\xff" * 5

@@ -18,24 +18,24 @@ class StreamVault(Protocol):
 
     def hasher(self) -> Hasher: ...
 
-    def adopt(self, digest: bytes, stream: bytes, size: int) -> None:
+    def adopt(self, digest: bytes, stream_id: bytes, size: int) -> None:
         """Commit the stream as an envelope."""
 
-    def abandon(self, stream: bytes) -> None:
+    def abandon(self, stream_id: bytes) -> None:
         """Discard the stream."""
 
-    def leave(self, digest: bytes, stream: bytes) -> None:
+    def leave(self, digest: bytes, stream_id: bytes) -> None:
         """Keep the stream for resumption."""
 
 
 class Receiving:
     """An upload that writes chunks without syncing. The final synced row makes them all durable."""
 
-    def __init__(self, vault: StreamVault, store: KeyValue, digest: bytes, stream: bytes) -> None:
+    def __init__(self, vault: StreamVault, store: KeyValue, digest: bytes, stream_id: bytes) -> None:
         self._vault = vault
         self._store = store
         self._digest = digest
-        self._stream = stream
+        self._stream_id = stream_id
         self._hasher = vault.hasher()
         self._buffer = bytearray()
         self._piece_number = 0
@@ -64,12 +64,12 @@ class Receiving:
         if self._buffer:
             self._put(bytes(self._buffer))
             self._buffer.clear()
-        self._vault.adopt(self._digest, self._stream, self._size)
+        self._vault.adopt(self._digest, self._stream_id, self._size)
         self._is_open = False
         return self._size
 
     def _put(self, piece: bytes) -> None:
-        self._store.write([(schema.piece_key(self._stream, self._piece_number), piece)], sync=False)
+        self._store.write([(schema.piece_key(self._stream_id, self._piece_number), piece)], sync=False)
         self._piece_number += 1
 
     def __enter__(self) -> Receiving:
@@ -78,7 +78,7 @@ class Receiving:
     def __exit__(self, *_: object) -> None:
         if self._is_open:
             self._is_open = False
-            self._vault.abandon(self._stream)
+            self._vault.abandon(self._stream_id)
 
 
 class ResumableUpload(Receiving):
@@ -87,10 +87,10 @@ class ResumableUpload(Receiving):
     Invalid data discards the whole stream.
     """
 
-    def __init__(self, vault: StreamVault, store: KeyValue, digest: bytes, stream: bytes) -> None:
-        super().__init__(vault, store, digest, stream)
-        while len(piece := store.get(schema.piece_key(stream, self._piece_number)) or b"") == PIECE_BYTES:
-            self._hasher.update(piece)
+    def __init__(self, vault: StreamVault, store: KeyValue, digest: bytes, stream_id: bytes) -> None:
+        super().__init__(vault, store, digest, stream_id)
+        while len(chunk := store.get(schema.piece_key(stream_id, self._piece_number)) or b"") == PIECE_BYTES:
+            self._hasher.update(chunk)
             self._piece_number += 1
             self._size += PIECE_BYTES
 
@@ -105,7 +105,7 @@ class ResumableUpload(Receiving):
     def __exit__(self, *_: object) -> None:
         if self._is_open:
             self._is_open = False
-            self._vault.leave(self._digest, self._stream)
+            self._vault.leave(self._digest, self._stream_id)
 
     @contextmanager
     def _discard_if_invalid(self) -> Iterator[None]:
@@ -114,5 +114,5 @@ class ResumableUpload(Receiving):
         except Refused as refusal:
             if refusal.code != "vault.unavailable":  # An unavailable disk does not mean that the data is bad.
                 self._is_open = False
-                self._vault.abandon(self._stream)
+                self._vault.abandon(self._stream_id)
             raise

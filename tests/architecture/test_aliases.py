@@ -15,7 +15,7 @@ from tests.tables import for_each
 
 
 @for_each("alias", sorted(ALIASES))
-def test_an_alias_is_its_target(alias):
+def test_a_module_alias_imports_the_same_module_as_its_target(alias):
     target = importlib.import_module(f"consilium.{ALIASES[alias]}")
     assert importlib.import_module(f"consilium.{alias}") is target
     assert target.__name__ == target.__spec__.name == f"consilium.{ALIASES[alias]}"

@@ -66,7 +66,7 @@ def test_applications_use_only_the_api():
         ("from consilium.appkit import plugins as p\np.rulebook()", "consilium.appkit.plugins.rulebook"),
     ],
 )
-def test_a_violation_is_named(source, name):
+def test_the_application_api_check_reports_a_forbidden_import(source, name):
     own = "consilium.applications.alpha"
     assert [found for _, found in violations(source, own, own)] == [name]
 

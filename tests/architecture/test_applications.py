@@ -80,7 +80,7 @@ def test_a_manifest_lists_exactly_the_hooks_that_the_application_provides_and_us
         ("from . import hooks\nhooks.TAKE", (set(), set())),
     ],
 )
-def test_the_scan_tells_providers_from_callers(source, expected):
+def test_the_hook_scan_distinguishes_providers_from_callers(source, expected):
     assert hooks_in(ast.parse(source)) == expected
 
 

@@ -69,5 +69,5 @@ def test_the_product_reads_the_time_only_through_the_clock_module():
         ("import time\ntime.gmtime()\ntime.gmtime(0)\ntime.sleep(1)\nloop.time()", [2]),
     ],
 )
-def test_the_rule_finds_each_spelling(source, lines):
+def test_the_clock_check_detects_each_way_of_reading_the_time(source, lines):
     assert clock_reads(source) == lines

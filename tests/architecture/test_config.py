@@ -31,7 +31,7 @@ def _read() -> set[str]:
     )
 
 
-def test_every_section_that_is_read_exists() -> None:
+def test_every_configuration_section_that_the_code_reads_exists() -> None:
     """`config.s3` without a section would end every node at its start, and nothing else."""
     names = set(Config.__struct_fields__)
     read = {

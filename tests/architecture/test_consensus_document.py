@@ -38,7 +38,7 @@ def citations(path: Path) -> list[str]:
     return [name for group in CITATION.findall(text) for name in re.findall(r'"([^"]+)"', group)]
 
 
-def test_citations_are_found() -> None:
+def test_the_citation_scan_finds_references_to_the_consensus_document() -> None:
     assert "Tallies" in citations(PROJECT / "consensus" / "votes.py")
     assert citations(PROJECT / "consensus" / "receiving.py") == ["Tallies", "Evidence"]
 

@@ -19,7 +19,7 @@ EXCEPTIONS = {
     "This is the shared mechanism.": ("runtime/periodic.py:periodically",),
     "The loop consumes a queue, and pauses only for a rate limit or for its turn.": (
         "node/consensus/evidence_reporter.py:run",
-        "p2p/mesh.py:_work",
+        "p2p/mesh.py:_deliver_messages",
         "runtime/logging/writer.py:_run",
     ),
     "An event starts each round, and the time limit is only a fallback or a pause between attempts.": (

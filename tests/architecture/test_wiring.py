@@ -58,5 +58,5 @@ def test_the_product_does_not_depend_on_the_layout_of_test_clusters() -> None:
         ("node.config.folder.parent.glob('*/card.json')", "looks above a folder"),
     ],
 )
-def test_the_rule_finds_each_kind_of_dependency(source: str, finding: str) -> None:
+def test_the_layout_check_detects_each_kind_of_dependency_on_test_clusters(source: str, finding: str) -> None:
     assert findings(source) == {finding}

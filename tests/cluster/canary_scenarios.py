@@ -168,7 +168,9 @@ async def write_with_sdk(journey):
 
 
 async def consent_to_research(journey):
-    await datasets_demo._permit(journey.cluster.session(0, journey.patient), journey.sessions[CLINIC])
+    await datasets_demo._grant_research_consent(
+        journey.cluster.session(0, journey.patient), journey.sessions[CLINIC]
+    )
 
 
 async def send_to_gateway(journey):

@@ -126,7 +126,7 @@ def proposal_in(output):
     return re.search(r"governance vote\s+([0-9a-f]+)", output)[1]
 
 
-async def test_an_old_copy_of_the_folder_opens_nothing_new(tmp_path):
+async def test_an_old_copy_of_a_nodes_folder_cannot_decrypt_new_records(tmp_path):
     async with LocalCluster(4, names=NAMES, settings={"custodian": {"repair": True}}) as cluster:
         network, operator = (one := Network(cluster, tmp_path)), one.operator
         managed, absent = await network.enrol(is_managed=True), await network.enrol(is_managed=False)

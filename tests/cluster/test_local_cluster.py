@@ -154,7 +154,7 @@ async def test_a_stopped_cluster_picks_new_ports_if_its_old_ones_are_taken(tmp_p
     assert node.running() is None
 
 
-async def test_an_observer_can_be_cut_off_too() -> None:
+async def test_an_observer_can_be_isolated_from_the_cluster() -> None:
     async with LocalCluster(cuttable=True, observers=1) as cluster:
         observer = await cluster.join_observer()
         met = await cluster.commit(0)

@@ -26,7 +26,9 @@ def named(cluster: LocalCluster) -> None:
         write_peers(path, [type(one)(key=one.key, address=one.address, name=name) for one, name in peers])
 
 
-async def test_a_consent_is_granted_by_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_consent_can_be_granted_to_an_institution_by_its_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", "a sentence of several words")
     monkeypatch.setenv("CONSILIUM_NAMES", str(tmp_path / "names"))
     book = AddressBook(tmp_path / "names")

@@ -119,7 +119,7 @@ def test_a_declaration_without_a_route_is_not_published():
     assert names(capabilities_in(statement([limited], "", ""))) == ["Flag read"]
 
 
-def test_the_lists_of_several_components_are_merged():
+def test_capability_lists_from_several_components_are_merged():
     first = DeclaredCapabilities({"Flag": ("read",)}, profiles={"Flag": ["urn:a"]}, instantiates=["urn:c"])
     second = DeclaredCapabilities(
         details={"Flag": {"supportedProfile": ["urn:a", "urn:b"], "searchInclude": []}}

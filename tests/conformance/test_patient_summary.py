@@ -73,7 +73,7 @@ async def test_the_summaries_of_public_sample_charts_are_valid(fhir_validator, t
         assert await errors_in(fhir_validator, summary_of(path.read_bytes())) == [], path.name
 
 
-async def test_an_authors_error_does_not_cause_a_false_claim(fhir_validator):
+async def test_a_summary_with_an_invalid_record_does_not_claim_the_ips_profile(fhir_validator):
     status = concept("http://hl7.org/fhir/ValueSet/condition-clinical", "active")
     problem = {
         "resourceType": "Condition",

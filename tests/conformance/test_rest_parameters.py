@@ -118,7 +118,7 @@ async def test_lenient_handling_reports_what_it_ignored(gateway):
     assert history["link"][0]["url"].endswith("/_history?_count=5")
 
 
-async def test_a_registration_moves_the_standard_warning_to_a_tag(gateway):
+async def test_a_client_can_register_to_get_the_partial_results_warning_as_a_tag(gateway):
     who = gateway.patient
     await gateway.send("POST", "Flag", flag(who), 201)
     gateway.tokens["tags"] = replace(gateway.tokens[TOKEN], outcome_as_tag=True)

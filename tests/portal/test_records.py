@@ -30,7 +30,9 @@ MENU = [
 ]
 
 
-async def test_a_patient_reads_saves_and_erases(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_a_patient_reads_saves_and_erases_their_records(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
     page, ward, ada = visitor.page, consilium_cluster.session(0), consilium_cluster.patient
     recorded = json.loads(chart())["entry"]
     await sdk.fhir.import_bundle(ward, ada.wallet, chart(), consilium_cluster.clients)

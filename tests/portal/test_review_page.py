@@ -34,7 +34,7 @@ async def command(*words: object, status: int = 0) -> Any:
     return json.loads(done.stdout)
 
 
-async def test_a_reviewer_and_an_operator_empty_the_queue(
+async def test_a_reviewer_and_an_operator_empty_the_review_queue(
     consilium_cluster: Any, visitor: Visitor, tmp_path: Path, reserved_port
 ) -> None:
     cluster, page, node = consilium_cluster, visitor.page, consilium_cluster.nodes[1].path

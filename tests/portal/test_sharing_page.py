@@ -32,7 +32,9 @@ LINES = 250
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
-async def test_a_patient_shares_and_sees_who_read(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_a_patient_shares_records_and_sees_who_read_them(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
     page, ada = visitor.page, consilium_cluster.patient
     ward, clinic = consilium_cluster.session(0), consilium_cluster.session(1)
     await sdk.fhir.import_bundle(ward, ada.wallet, generate_bundle(seed=1), consilium_cluster.clients)

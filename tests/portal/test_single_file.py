@@ -15,7 +15,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 WILLING = 3
 
 
-async def test_a_page_from_disk_logs_in(consilium_cluster: Any, visitor: Visitor, tmp_path: Path) -> None:
+async def test_a_user_can_log_in_from_a_portal_page_opened_from_disk(
+    consilium_cluster: Any, visitor: Visitor, tmp_path: Path
+) -> None:
     settings = consilium_cluster.nodes[WILLING].path / "consilium.toml"
     await consilium_cluster.kill(WILLING)
     settings.write_text(

@@ -37,7 +37,7 @@ def request(name, **elements):
 
 
 @pytest.mark.parametrize(("language", "locale"), [("en", "en-GB"), ("de", "de-DE")])
-def test_dosage_vectors(describe, language, locale):
+def test_dosages_are_displayed_as_the_test_vectors_expect(describe, language, locale):
     entries = describe(*(request("A", dosageInstruction=row["dosage"]) for row in DOSAGES), locale=locale)[
         "entries"
     ]
@@ -49,7 +49,7 @@ def test_dosage_vectors(describe, language, locale):
             assert entry["value"].startswith(UNSUPPORTED[language]), row
 
 
-def test_result_vectors(run_node):
+def test_results_are_displayed_as_the_test_vectors_expect(run_node):
     resources = [
         {"resourceType": "Observation", "code": {"text": "A"}} | row["observation"] for row in RESULTS
     ]
@@ -61,7 +61,7 @@ def test_result_vectors(run_node):
         assert entry["incomplete"] == ("only the source" in row["en"])
 
 
-def test_list_vectors_in_either_order_of_records(run_node):
+def test_clinical_lists_match_the_test_vectors_in_either_record_order(run_node):
     cases = [(row, row["resources"][::step]) for row in LISTS for step in (1, -1)]
     charts = [chart(*resources, unconfirmed=row.get("unconfirmed", ())) for row, resources in cases]
     for (row, _), built in zip(cases, build(run_node, *charts), strict=True):
@@ -74,13 +74,13 @@ def test_list_vectors_in_either_order_of_records(run_node):
         assert set(row["contradictions"]) <= {text for line in lines for text in texts(line["warnings"])}
 
 
-def test_course_vectors(run_node):
+def test_courses_are_displayed_as_the_test_vectors_expect(run_node):
     for row, built in zip(COURSES, build(run_node, *(chart(row["order"]) for row in COURSES)), strict=True):
         [line] = built["medications"]["current"]
         assert any("may have ended" in text for text in texts(line["warnings"])) == row["over"], row
 
 
-def test_directive_vectors(run_node):
+def test_directives_are_displayed_as_the_test_vectors_expect(run_node):
     charts = build(run_node, *(chart(row["resource"]) for row in DIRECTIVES))
     for row, built in zip(DIRECTIVES, charts, strict=True):
         assert [line["title"] for line in built["banner"]["flags"]] == (

@@ -9,7 +9,7 @@ def read(run_node, *texts):
     return json.loads(run_node("uploads.mjs", given=json.dumps(texts)))
 
 
-def test_every_form_gives_the_same_card(run_node):
+def test_every_input_format_gives_the_same_health_card(run_node):
     jws = OtherIssuer().sign(claims())
     forms = (
         f"{jws}\r\n",
@@ -23,7 +23,7 @@ def test_every_form_gives_the_same_card(run_node):
     assert [one["lotNumber"] for one in card["resources"]] == ["M42"]
 
 
-def test_other_input_is_refused(run_node):
+def test_input_that_is_not_a_health_card_is_rejected(run_node):
     issuer = OtherIssuer()
     jws = issuer.sign(claims())
     inputs = (

@@ -25,7 +25,7 @@ UNCOMMON = [
 ]
 
 
-def test_both_implementations_agree(run_node):
+def test_javascript_and_python_agree_on_which_passphrases_are_common(run_node):
     expected = [one in COMMON for one in COMMON + UNCOMMON]
     assert [is_common(one) for one in COMMON + UNCOMMON] == expected
     assert json.loads(run_node("passphrases.mjs", given=json.dumps(COMMON + UNCOMMON))) == [

@@ -54,13 +54,13 @@ def test_a_custodian_that_is_behind_is_asked_again(read: Read, reader: str) -> N
 
 
 @pytest.mark.parametrize("reader", ATTEMPTS)
-def test_any_other_refusal_is_final(read: Read, reader: str) -> None:
+def test_a_read_is_not_retried_after_a_permanent_error(read: Read, reader: str) -> None:
     result = read(reader, [REVOKED], [REVOKED])
     assert (result["outcome"], result["requests"][0]) == (REVOKED, 1)
 
 
 @pytest.mark.parametrize("reader", ATTEMPTS)
-def test_the_attempts_are_bounded(read: Read, reader: str) -> None:
+def test_the_attempts_to_read_from_a_custodian_are_bounded(read: Read, reader: str) -> None:
     result = read(reader, [STALE] * 10, [STALE] * 10)
     assert (result["outcome"], result["requests"][0]) == (STALE, ATTEMPTS[reader])
 

@@ -49,6 +49,6 @@ def test_each_golden_receipt_gives_its_expected_result(
     assert {name: proves.get(theirs) for name, theirs in names.items()} == expected
 
 
-def test_flipped_bytes_prove_nothing(results: dict[str, dict[str, Any]]) -> None:
+def test_a_receipt_with_flipped_bytes_fails_verification(results: dict[str, dict[str, Any]]) -> None:
     assert {name: result["survivors"] for name, result in results.items() if result["survivors"]} == {}
     assert sum("proves" in result for result in results.values()) > 5

@@ -71,7 +71,7 @@ def facts(*consents: dict[str, Any], **given: Any) -> dict[str, Any]:
     }
 
 
-def test_purposes_contain_each_other_as_on_the_ledger(ask: Ask) -> None:
+def test_the_browsers_purpose_hierarchy_matches_the_ledgers(ask: Ask) -> None:
     assert ask(("en", "parents")) == [PARENT]
 
 
@@ -224,7 +224,7 @@ def test_the_predicted_access_matches_the_ledgers_decision(ask: Ask) -> None:
     assert len(set(found)) == 5
 
 
-def test_one_request_is_one_access(ask: Ask) -> None:
+def test_the_access_log_shows_one_request_as_one_access(ask: Ask) -> None:
     request = {
         "type": "Decided",
         "transaction": "aa",
@@ -247,7 +247,7 @@ def test_one_request_is_one_access(ask: Ask) -> None:
     ]
 
 
-def test_requests_that_follow_each_other_are_one_visit(ask: Ask) -> None:
+def test_the_access_log_groups_consecutive_requests_into_one_visit(ask: Ask) -> None:
     minute = 60_000
     times = [
         (90, "read", LEE),

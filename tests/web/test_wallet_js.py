@@ -28,7 +28,7 @@ def test_golden_wallets_open(client: Client, name: str) -> None:
         assert opened[field] == golden[field]
 
 
-def test_python_opens_what_javascript_made(client: Client) -> None:
+def test_python_opens_a_wallet_that_javascript_created(client: Client) -> None:
     made = client("make", label="Ada", passphrase=PASSPHRASE)
     opened = Wallet.opened(bytes.fromhex(made["file"]), PASSPHRASE)
     assert (opened.identity.hex(), opened.label, opened.role) == (made["identity"], "Ada", "patient")
@@ -37,7 +37,7 @@ def test_python_opens_what_javascript_made(client: Client) -> None:
     assert client("restore", words=made["words"].upper())["identity"] == made["identity"]
 
 
-def test_javascript_opens_what_python_made_and_loses_nothing(client: Client) -> None:
+def test_javascript_opens_a_python_wallet_without_losing_data(client: Client) -> None:
     kept = KeptCompartment(b"\x05" * 16, 3, make_compartment(2, 3))
     mine = Wallet.create("Grace").keeping(kept).speaking_for(b"\x07" * 16)
     opened = client("open", file=mine.sealed(PASSPHRASE, CHEAP).hex(), passphrase=PASSPHRASE)

@@ -8,7 +8,7 @@ from consilium.ledger.genesis import genesis_to_json
 from tests.unit.client.witnessing.cases import cases
 
 
-def test_each_case_has_its_expected_result(run_node):
+def test_javascript_verifies_each_witness_proof_with_the_expected_result(run_node):
     given = [
         {
             "receipt": case.receipt.hex(),

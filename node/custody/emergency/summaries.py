@@ -180,9 +180,9 @@ class SummaryService:
         return signers[0], signers[1]
 
     def _require_holder(
-        self, signer: Signer, key: bytes, digest: Digest, state: StateReader, now_ms: int
+        self, signer: Signer, summary_key_id: bytes, digest: Digest, state: StateReader, now_ms: int
     ) -> None:
-        summary_key = summaries.SUMMARY_KEYS.get(state, key)
+        summary_key = summaries.SUMMARY_KEYS.get(state, summary_key_id)
         if summary_key is None or signer.identity not in summary_key.holders:
             raise Refused("summary.not_a_holder", signer.identity.hex())
         error_code = identity.key_standing(state, signer.identity, signer.key, now_ms)

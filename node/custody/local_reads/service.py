@@ -194,22 +194,22 @@ class LocalReadService:
             )
 
     def _context(
-        self, identifier: bytes, patient: bytes, denied_ids: frozenset[bytes], state: StateReader
+        self, record_id: bytes, patient: bytes, denied_ids: frozenset[bytes], state: StateReader
     ) -> tuple[Context, bytes]:
         """Return a record's encryption context and envelope digest from the chain."""
-        record = records.RECORDS.get(state, identifier)
+        record = records.RECORDS.get(state, record_id)
         compartment = None if record is None else records.COMPARTMENTS.get(state, record.compartment)
         if (
             record is None
             or compartment is None
             or (compartment.patient, record.author) != (patient, self.institution)
         ):
-            raise Refused("readings.not_recorded_here", identifier.hex())
+            raise Refused("readings.not_recorded_here", record_id.hex())
         if record.envelope == tombstones.BLANK or tombstones.covered(state, patient, record):
-            raise Refused("erasure.erased", identifier.hex())
+            raise Refused("erasure.erased", record_id.hex())
         if not denied_ids.isdisjoint((record.compartment, *record.also)):
             raise Refused("readings.denied", patient.hex())
-        context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
+        context = Context(self._chain_id, record_id, record.compartment, record.epoch, record.author)
         return context, record.envelope
 
     def _head(self, digest: bytes) -> EnvelopeHead:

@@ -47,7 +47,7 @@ class Failure(NamedTuple):
     is_lost: bool = False
 
 
-class _Prepared(NamedTuple):
+class _PreparedSharing(NamedTuple):
     deals: list[Deal]
     sharing: resharing.NewSharing
 
@@ -100,7 +100,7 @@ class Coordinator:
 
     async def _collect(
         self, plan: Plan, epochs: Mapping[Step, records.Epoch], dealers: Sequence[bytes]
-    ) -> tuple[dict[Step, _Prepared], dict[Step, Failure]]:
+    ) -> tuple[dict[Step, _PreparedSharing], dict[Step, Failure]]:
         """Collect the deals. If an epoch has too few shares, try those that the patient's wallet has delivered."""
         replies_by_dealer = await self._request_deals(DealRequest(plan, list(epochs)), dealers)
         prepared_steps, failures = await asyncio.to_thread(_prepare, plan, epochs, replies_by_dealer)
@@ -125,7 +125,7 @@ class Coordinator:
         return dict(zip(dealers, replies, strict=True))
 
     async def _stage(
-        self, plan: Plan, prepared_steps: Mapping[Step, _Prepared]
+        self, plan: Plan, prepared_steps: Mapping[Step, _PreparedSharing]
     ) -> tuple[list[resharing.Confirmation], list[Step]]:
         """Send each new custodian its parcels. Return the valid confirmations and the rejected steps."""
         steps = list(prepared_steps)
@@ -177,7 +177,7 @@ class Coordinator:
     async def _commit(
         self,
         plan: Plan,
-        prepared_steps: Mapping[Step, _Prepared],
+        prepared_steps: Mapping[Step, _PreparedSharing],
         confirmations: list[resharing.Confirmation],
     ) -> dict[Step, Failure]:
         body = resharing.Reshare(
@@ -189,14 +189,14 @@ class Coordinator:
 
 def _prepare(
     plan: Plan, epochs: Mapping[Step, records.Epoch], replies_by_dealer: Mapping[bytes, DealReply | None]
-) -> tuple[dict[Step, _Prepared], dict[Step, Failure]]:
+) -> tuple[dict[Step, _PreparedSharing], dict[Step, Failure]]:
     """Choose the deals of each epoch, and compute its new commitments."""
     complete_replies = {
         dealer: reply
         for dealer, reply in replies_by_dealer.items()
         if reply is not None and len(reply.deals) == len(epochs)
     }
-    prepared_steps: dict[Step, _Prepared] = {}
+    prepared_steps: dict[Step, _PreparedSharing] = {}
     failures: dict[Step, Failure] = {}
     for position, (step, epoch) in enumerate(epochs.items()):
         offered_deals = [
@@ -217,7 +217,7 @@ def _prepare(
 
 def _combine_deals(
     offered_deals: Sequence[Deal], plan: Plan, step: Step, epoch: records.Epoch
-) -> _Prepared | None:
+) -> _PreparedSharing | None:
     chosen_deals = deals.choose_deals(offered_deals, plan, epoch.point)
     if chosen_deals is None:
         return None
@@ -225,6 +225,6 @@ def _combine_deals(
         commitments = list(deals.new_commitments(chosen_deals, plan, epoch.point))
     except Refused:
         return None
-    return _Prepared(
+    return _PreparedSharing(
         chosen_deals, resharing.NewSharing(step.compartment, step.epoch, step.generation, commitments)
     )

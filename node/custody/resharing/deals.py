@@ -15,19 +15,19 @@ from consilium.node.custody.resharing.messages import Deal, Plan, Step
 _PLAN: Final = Tag("consilium/resharing-plan/1")
 
 
-def make_deal(held_share: ShareParcel, plan: Plan, step: Step, recipients: Sequence[bytes]) -> Deal:
-    """Split this custodian's key share into sub-shares for the new custodians, whose X25519 keys are `recipients`."""
-    secret = redistribution.split_share(held_share.share, plan.threshold, len(recipients))
+def make_deal(held_share: ShareParcel, plan: Plan, step: Step, recipient_keys: Sequence[bytes]) -> Deal:
+    """Split this custodian's key share into sub-shares for the new custodians, whose X25519 keys are `recipient_keys`."""
+    secret = redistribution.split_share(held_share.share, plan.threshold, len(recipient_keys))
     label = _label(held_share.key.chain_id, plan, step, held_share.share.index, secret.commitments)
-    parcels = sharing.encrypt_key_shares(secret, label, tuple(recipients))
+    parcels = sharing.encrypt_key_shares(secret, label, tuple(recipient_keys))
     return Deal(held_share.key.commitments, held_share.share.index, label.commitments, parcels)
 
 
-def choose_deals(offered_deals: Sequence[Deal], plan: Plan, point: bytes) -> list[Deal] | None:
-    """Return the first sufficient set of well-formed deals from one sharing of `point`, or None."""
+def choose_deals(offered_deals: Sequence[Deal], plan: Plan, public_key: bytes) -> list[Deal] | None:
+    """Return the first sufficient set of well-formed deals from one sharing of `public_key`, or None."""
     deals_by_source: dict[tuple[bytes, ...], dict[int, Deal]] = {}
     for deal in offered_deals:
-        if len(deal.parcels) == len(plan.terms.custodians) and _is_well_formed(deal, plan, point):
+        if len(deal.parcels) == len(plan.terms.custodians) and _is_well_formed(deal, plan, public_key):
             deals_by_index = deals_by_source.setdefault(deal.source, {})
             deals_by_index.setdefault(deal.index, deal)
             if len(deals_by_index) == len(deal.source):
@@ -35,13 +35,13 @@ def choose_deals(offered_deals: Sequence[Deal], plan: Plan, point: bytes) -> lis
     return None
 
 
-def new_commitments(deals: Sequence[Deal], plan: Plan, point: bytes) -> tuple[bytes, ...]:
+def new_commitments(deals: Sequence[Deal], plan: Plan, public_key: bytes) -> tuple[bytes, ...]:
     """Return the commitments that the deals produce. Raises Refused `sealing.*` unless they keep the public key."""
     is_distinct = len({deal.index for deal in deals}) == len(deals)
     if not is_distinct or any(len(deal.commitments) != plan.threshold for deal in deals):
         raise Refused("sealing.bad_share", "the deals do not match the re-sharing plan")
     commitments = redistribution.combine_commitments([deal.commitments for deal in deals], _weights(deals))
-    if commitments[0] != point:
+    if commitments[0] != public_key:
         raise Refused("sealing.bad_share", "the deals do not add up to the compartment's public key")
     return commitments
 
@@ -65,8 +65,8 @@ def new_share(
     return ShareParcel(PARCEL_VERSION, key, share)
 
 
-def _is_well_formed(deal: Deal, plan: Plan, point: bytes) -> bool:
-    if deal.source[0] != point or len(deal.commitments) != plan.threshold:
+def _is_well_formed(deal: Deal, plan: Plan, public_key: bytes) -> bool:
+    if deal.source[0] != public_key or len(deal.commitments) != plan.threshold:
         return False
     try:
         return redistribution.deals_own_share(deal.commitments, deal.source, deal.index)
@@ -79,7 +79,7 @@ def _weights(deals: Sequence[Deal]) -> tuple[bytes, ...]:
 
 
 def _label(
-    chain_id: bytes, plan: Plan, step: Step, dealer: int, commitments: tuple[bytes, ...]
+    chain_id: bytes, plan: Plan, step: Step, dealer_index: int, commitments: tuple[bytes, ...]
 ) -> CompartmentKey:
     """Bind a deal's parcels to its plan, so that they can be neither deposited nor used for another plan."""
-    return CompartmentKey(chain_id, _PLAN.digest(codec.encode((plan, step)))[:16], dealer, commitments)
+    return CompartmentKey(chain_id, _PLAN.digest(codec.encode((plan, step)))[:16], dealer_index, commitments)

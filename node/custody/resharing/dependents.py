@@ -33,7 +33,7 @@ async def dependents(chain: ChainStore, institution: bytes, validators: Validato
     patients: set[bytes] = set()
     unreadable_patients: set[bytes] = set()
 
-    def pick(rows: Iterator[state_scan.Row]) -> Iterator[bool]:
+    def find_dependent_epochs(rows: Iterator[state_scan.Row]) -> Iterator[bool]:
         state = chain.state
         network = placement.membership(state, validators, chain.tip.time_ms)
         for _, key, value in rows:
@@ -56,5 +56,5 @@ async def dependents(chain: ChainStore, institution: bytes, validators: Validato
                 unreadable_patients.add(compartment_state.patient)
             yield is_unreadable
 
-    unreadable_flags = await state_scan.search(chain, pick)
+    unreadable_flags = await state_scan.search(chain, find_dependent_epochs)
     return Dependents(len(unreadable_flags), len(patients), sum(unreadable_flags), len(unreadable_patients))

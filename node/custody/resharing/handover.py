@@ -49,9 +49,9 @@ class Handover:
         self._shares = shares
         self._vault = vault
 
-    def lacks_header_key(self, state: StateReader, identifier: bytes) -> bool:
+    def lacks_header_key(self, state: StateReader, record_id: bytes) -> bool:
         """Return whether this institution became a custodian by re-sharing and cannot open the record's header."""
-        record = records.RECORDS.get(state, identifier)
+        record = records.RECORDS.get(state, record_id)
         history = None if record is None else sharings.history(state, record.compartment, record.epoch)
         if record is None or history is None or self._wallet.identity not in history.added:
             return False
@@ -59,14 +59,14 @@ class Handover:
             return False
         if self._shares.handed_key(record.envelope) is not None:
             return False
-        if self._header_key(identifier, record, None) is None:
+        if self._header_key(record_id, record, None) is None:
             return True
         self._shares.put_handed_keys({record.envelope: OWN_SLOT}, sync=False)
         return False
 
-    def lacks_conditions(self, state: StateReader, identifier: bytes, time_ms: int) -> bool:
+    def lacks_conditions(self, state: StateReader, consent_id: bytes, time_ms: int) -> bool:
         """Return whether this institution must enforce a consent's conditions and cannot open them."""
-        stored_consent = consent.CONSENTS.get(state, identifier)
+        stored_consent = consent.CONSENTS.get(state, consent_id)
         if (
             stored_consent is None
             or stored_consent.obligations is None
@@ -84,29 +84,29 @@ class Handover:
             is None
         )
 
-    def has_envelope(self, state: StateReader, identifier: bytes) -> bool:
+    def has_envelope(self, state: StateReader, record_id: bytes) -> bool:
         """Return whether a record's envelope is here, without which its header key cannot be verified."""
-        record = records.RECORDS.get(state, identifier)
+        record = records.RECORDS.get(state, record_id)
         return record is not None and self._vault.has(record.envelope)
 
     def serve(self, sender: bytes, request: HandoverRequest) -> HandoverReply:
         """Return those of the requested items that belong with `sender` as a current custodian."""
         state = Overlay(self._state())
-        recipient = identity.require_role(state, sender, identity.CUSTODIAN).encryption_key
+        recipient_key = identity.require_role(state, sender, identity.CUSTODIAN).encryption_key
         reply = HandoverReply([], [])
-        for identifier in request.records:
-            record, key = records.RECORDS.get(state, identifier), None
+        for record_id in request.records:
+            record, key = records.RECORDS.get(state, record_id), None
             if record is not None and sender in _custodians(state, record.compartment, record.epoch):
-                key = self._header_key(identifier, record, self._shares.handed_key(record.envelope))
-            reply.header_keys.append(None if key is None else boxes.seal_to(recipient, key))
-        for identifier in request.consents:
-            stored_consent, handed_conditions = consent.CONSENTS.get(state, identifier), None
+                key = self._header_key(record_id, record, self._shares.handed_key(record.envelope))
+            reply.header_keys.append(None if key is None else boxes.seal_to(recipient_key, key))
+        for consent_id in request.consents:
+            stored_consent, handed_conditions = consent.CONSENTS.get(state, consent_id), None
             if (
                 stored_consent is not None
                 and stored_consent.obligations
                 and _is_patient_custodian(state, sender, stored_consent.patient)
             ):
-                handed_conditions = self._hand_conditions(stored_consent.obligations, recipient)
+                handed_conditions = self._hand_conditions(stored_consent.obligations, recipient_key)
             reply.conditions.append(handed_conditions)
         return reply
 
@@ -114,12 +114,12 @@ class Handover:
         """Durably store the valid items of a reply, and ignore the others."""
         state = Overlay(self._state())
         valid_keys: dict[bytes, bytes] = {}
-        for identifier, encrypted_key in zip(request.records, reply.header_keys, strict=False):
-            record = records.RECORDS.get(state, identifier)
-            if record and encrypted_key and self._header_key(identifier, record, encrypted_key) is not None:
+        for record_id, encrypted_key in zip(request.records, reply.header_keys, strict=False):
+            record = records.RECORDS.get(state, record_id)
+            if record and encrypted_key and self._header_key(record_id, record, encrypted_key) is not None:
                 valid_keys[record.envelope] = encrypted_key
-        for identifier, handed_conditions in zip(request.consents, reply.conditions, strict=False):
-            stored_consent = consent.CONSENTS.get(state, identifier)
+        for consent_id, handed_conditions in zip(request.consents, reply.conditions, strict=False):
+            stored_consent = consent.CONSENTS.get(state, consent_id)
             if (
                 stored_consent is None
                 or handed_conditions is None
@@ -140,12 +140,14 @@ class Handover:
         # The eraser may have passed in the meantime.
         self._shares.erase_handed_keys([digest for digest in valid_keys if self._vault.erased(digest)])
 
-    def _hand_conditions(self, digest: bytes, recipient: bytes) -> HandedConditions | None:
+    def _hand_conditions(self, digest: bytes, recipient_key: bytes) -> HandedConditions | None:
         encrypted_conditions = self._conditions(digest)
         if encrypted_conditions is None:
             return None
         key = self._conditions_key(encrypted_conditions, self._shares.handed_key(digest))
-        return HandedConditions(encrypted_conditions, None if key is None else boxes.seal_to(recipient, key))
+        return HandedConditions(
+            encrypted_conditions, None if key is None else boxes.seal_to(recipient_key, key)
+        )
 
     def _conditions(self, digest: bytes) -> bytes | None:
         with suppress(Refused):
@@ -162,10 +164,8 @@ class Handover:
             return conditions_key(encrypted_conditions, self._wallet.encryption, handed_key)
         return None
 
-    def _header_key(
-        self, identifier: bytes, record: records.Record, handed_key: bytes | None
-    ) -> bytes | None:
-        context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
+    def _header_key(self, record_id: bytes, record: records.Record, handed_key: bytes | None) -> bytes | None:
+        context = Context(self._chain_id, record_id, record.compartment, record.epoch, record.author)
         with suppress(Refused):
             return header_key_of(self._head(record), context, self._wallet.encryption, handed_key)
         return None

@@ -123,7 +123,7 @@ class ShareHolder:
         """
         view, plan = self.view(), request.plan
         identities = [identity.IDENTITIES.get(view.state, custodian) for custodian in plan.terms.custodians]
-        recipients = [
+        recipient_keys = [
             custodian_identity.encryption_key
             for custodian_identity in identities
             if custodian_identity is not None
@@ -139,7 +139,7 @@ class ShareHolder:
                 held_share = (
                     self._wallet_share(epoch_id) if request.from_wallet else self._best_share(epoch_id, epoch)
                 )
-                deal = None if held_share is None else deals.make_deal(held_share, plan, step, recipients)
+                deal = None if held_share is None else deals.make_deal(held_share, plan, step, recipient_keys)
             reply.deals.append(deal)
         return reply
 
@@ -161,12 +161,12 @@ class ShareHolder:
         if None in new_shares:
             return StageReply(None, [position for position, share in enumerate(new_shares) if share is None])
         staged_shares, new_sharings = [], []
-        for step, parcel in zip(request.steps, filter(None, new_shares), strict=True):
-            ciphertext = boxes.seal_to(key.public, codec.encode(parcel))
+        for step, new_share in zip(request.steps, filter(None, new_shares), strict=True):
+            ciphertext = boxes.seal_to(key.public, codec.encode(new_share))
             staged_shares.append(
                 StagedShare(step.compartment, step.epoch, sender, terms.expires_ms, ciphertext)
             )
-            commitments = list(parcel.key.commitments)
+            commitments = list(new_share.key.commitments)
             new_sharings.append(
                 resharing.NewSharing(step.compartment, step.epoch, step.generation, commitments)
             )
@@ -192,15 +192,15 @@ class ShareHolder:
         tip_state, certified_state = self._ledger.tip_state(), self._ledger.certified_state()
         adopted_shares, dropped_shares, waiting_count = [], [], 0
         for staged_share in self._shares.staged():
-            parcel = self._decrypt_share(staged_share.encrypted_share)
+            decrypted_share = self._decrypt_share(staged_share.encrypted_share)
             if resharing.live_epoch(tip_state, *staged_share.epoch_id) is None:
                 dropped_shares.append(staged_share)
-            elif not _belongs_to(parcel, _epoch(tip_state, staged_share.epoch_id)):
+            elif not _belongs_to(decrypted_share, _epoch(tip_state, staged_share.epoch_id)):
                 if time_ms >= staged_share.expires_ms and not _belongs_to(
-                    parcel, _epoch(certified_state, staged_share.epoch_id)
+                    decrypted_share, _epoch(certified_state, staged_share.epoch_id)
                 ):
                     dropped_shares.append(staged_share)
-            elif _belongs_to(parcel, _epoch(certified_state, staged_share.epoch_id)):
+            elif _belongs_to(decrypted_share, _epoch(certified_state, staged_share.epoch_id)):
                 adopted_shares.append(staged_share)
             else:
                 waiting_count += 1
@@ -265,8 +265,8 @@ class ShareHolder:
     def _best_share(self, epoch_id: Place, epoch: records.Epoch) -> ShareParcel | None:
         """Return the share of the current sharing, or else the stored share of an earlier one."""
         for ciphertext in self._shares.candidates(*epoch_id):
-            if _belongs_to(parcel := self._decrypt_share(ciphertext), epoch):
-                return parcel
+            if _belongs_to(decrypted_share := self._decrypt_share(ciphertext), epoch):
+                return decrypted_share
         old_share = self._decrypt_share(self._shares.share(*epoch_id) or b"")
         return old_share if old_share is not None and old_share.key.point == epoch.point else None
 
@@ -308,5 +308,5 @@ def _epoch(state: StateReader, epoch_id: Place) -> records.Epoch | None:
     return records.EPOCHS.get(state, epoch_id[0], records.epoch_bytes(epoch_id[1]))
 
 
-def _belongs_to(parcel: ShareParcel | None, epoch: records.Epoch | None) -> bool:
-    return parcel is not None and epoch is not None and parcel.key.commitments == tuple(epoch.commitments)
+def _belongs_to(share: ShareParcel | None, epoch: records.Epoch | None) -> bool:
+    return share is not None and epoch is not None and share.key.commitments == tuple(epoch.commitments)

@@ -78,7 +78,7 @@ class RepairPolicy:
 
 
 class Repair:
-    """Keeps this custodian's shares, header keys and conditions in line with the ledger.
+    """Keeps this custodian's shares, header keys and conditions consistent with the ledger.
 
     `is_current` says whether the node has caught up since its start, and `confirm` raises Refused unless it has
     every decided block. `vault` must hide erased data. `is_lost` says whether no node has a record's envelope.
@@ -205,11 +205,11 @@ class Repair:
         retired_epochs, backlog.retired = backlog.retired, set()
         view = self.holder.view()
         self._drop_finished(view)
-        suspects = {self._suspects.popleft() for _ in range(len(self._suspects))}
-        for task in filter(None, map(backlog.epochs.get, suspects)):
+        suspect_epochs = {self._suspects.popleft() for _ in range(len(self._suspects))}
+        for task in filter(None, map(backlog.epochs.get, suspect_epochs)):
             if task.is_unused:  # A wallet has delivered shares, which ends the long pause.
                 task.failure, task.due_s = None, monotonic_s() + DELIVERY_S
-        for epoch_id in retired_epochs | suspects:
+        for epoch_id in retired_epochs | suspect_epochs:
             self._survey.examine_epoch(epoch_id, view)
         self.report = report(backlog, self._survey, unsettled_count, is_enabled=self._policy.is_enabled)
         return has_more
@@ -219,18 +219,18 @@ class Repair:
         backlog = self._backlog
         for epoch_id in _rotated(backlog.epochs):
             self._survey.examine_epoch(epoch_id, view)
-        for record in _rotated(backlog.header_keys):
-            if not self._handover.lacks_header_key(view.state, record):
-                del backlog.header_keys[record]
+        for record_id in _rotated(backlog.header_keys):
+            if not self._handover.lacks_header_key(view.state, record_id):
+                del backlog.header_keys[record_id]
             else:
                 # No header key can be verified without the envelope, whose loss the node reports separately.
-                backlog.header_keys[record].has_records = not self._is_lost(record)
-        for consent in _rotated(backlog.conditions):
-            if not self._handover.lacks_conditions(view.state, consent, view.time_ms):
-                del backlog.conditions[consent]
-        for key in list(backlog.removals):
-            if not resharing.is_unnoted_removal(view.state, key, view.network):
-                backlog.removals.remove(key)
+                backlog.header_keys[record_id].has_records = not self._is_lost(record_id)
+        for consent_id in _rotated(backlog.conditions):
+            if not self._handover.lacks_conditions(view.state, consent_id, view.time_ms):
+                del backlog.conditions[consent_id]
+        for validator_key in list(backlog.removals):
+            if not resharing.is_unnoted_removal(view.state, validator_key, view.network):
+                backlog.removals.remove(validator_key)
                 self._survey.rescan()
 
     def _plan_due_work(self, reachable: frozenset[bytes]) -> tuple[_Batches, HandoverRequest]:
@@ -241,26 +241,34 @@ class Repair:
             if epoch is not None and self.holder.institution not in epoch.custodians:
                 backlog.epochs[epoch_id].postpone(monotonic_s(), None)  # A future custodian only waits.
             elif epoch is not None:
-                passed_over = self._passed_over(epoch_id, epoch, reachable)
-                target = placement.target(epoch, view.network, [passed_over] if passed_over else [])
+                skipped_member = self._passed_over(epoch_id, epoch, reachable)
+                target_placement = placement.target(
+                    epoch, view.network, [skipped_member] if skipped_member else []
+                )
                 step = Step(*epoch_id, sharings.generation(view.state, *epoch_id) + 1)
-                groups.setdefault((target, passed_over, tuple(epoch.custodians)), []).append((step, epoch))
+                groups.setdefault((target_placement, skipped_member, tuple(epoch.custodians)), []).append(
+                    (step, epoch)
+                )
         batches: _Batches = []
-        for (target, passed_over, _), step_epochs in groups.items():
-            terms = resharing.Terms(list(target.custodians), passed_over, view.time_ms + VALIDITY_MS)
-            epochs_per_batch = batch_size(target.threshold)
+        for (target_placement, skipped_member, _), step_epochs in groups.items():
+            terms = resharing.Terms(
+                list(target_placement.custodians), skipped_member, view.time_ms + VALIDITY_MS
+            )
+            epochs_per_batch = batch_size(target_placement.threshold)
             epoch_batches = [
                 dict(step_epochs[start : start + epochs_per_batch])
                 for start in range(0, len(step_epochs), epochs_per_batch)
             ]
-            batches += [(Plan(terms, target.threshold), epoch_batch) for epoch_batch in epoch_batches]
-        ready_records = []
-        for record in _due_keys(backlog.header_keys, HEADER_KEYS_MAX):
-            if self._handover.has_envelope(view.state, record):
-                ready_records.append(record)
+            batches += [
+                (Plan(terms, target_placement.threshold), epoch_batch) for epoch_batch in epoch_batches
+            ]
+        ready_record_ids = []
+        for record_id in _due_keys(backlog.header_keys, HEADER_KEYS_MAX):
+            if self._handover.has_envelope(view.state, record_id):
+                ready_record_ids.append(record_id)
             else:
-                backlog.header_keys[record].postpone(monotonic_s(), None)
-        return batches, HandoverRequest(ready_records, _due_keys(backlog.conditions, CONSENTS_MAX))
+                backlog.header_keys[record_id].postpone(monotonic_s(), None)
+        return batches, HandoverRequest(ready_record_ids, _due_keys(backlog.conditions, CONSENTS_MAX))
 
     def _passed_over(
         self, epoch_id: Place, epoch: records.Epoch, reachable: frozenset[bytes]

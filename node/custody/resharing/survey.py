@@ -148,16 +148,16 @@ class Survey:
     def _scan_page(self, cursor: bytes, view: LedgerView) -> None:
         rows = list(self._chain.state_rows(cursor, STATE_PAGE))
         for _, key, _ in rows:
-            kind, identifier = key[:1], key[1:]
-            if kind == keys.EPOCH:
+            key_prefix, identifier = key[:1], key[1:]
+            if key_prefix == keys.EPOCH:
                 self.examine_epoch(
                     (identifier[:ID_BYTES], int.from_bytes(identifier[ID_BYTES:], "big")), view
                 )
-            elif kind == keys.RECORD and self.is_in_force:
+            elif key_prefix == keys.RECORD and self.is_in_force:
                 self._examine_record(identifier, view)
-            elif kind == keys.CONSENT:
+            elif key_prefix == keys.CONSENT:
                 self._examine_consent(identifier, view, 0.0)
-            elif kind == keys.RETIRED:
+            elif key_prefix == keys.RETIRED:
                 self._examine_removal(identifier, view)
         if len(rows) == STATE_PAGE:
             self._scan_cursor = rows[-1][0]
@@ -197,27 +197,29 @@ class Survey:
             if self._holder.institution in reshare_event.added:
                 self._examine_patient(event.subjects[0], reshare_event.compartment, view)
 
-    def _examine_anchor(self, anchored: records.Anchored, view: LedgerView) -> None:
+    def _examine_anchor(self, anchor_event: records.Anchored, view: LedgerView) -> None:
         """Examine a new record, whose writer may have encrypted its header before the last re-sharing."""
-        is_reshared = self._reshared.get(anchored.compartment)
+        is_reshared = self._reshared.get(anchor_event.compartment)
         if is_reshared is None:
-            is_reshared = self._reshared[anchored.compartment] = self._note_use(anchored.compartment, view)
+            is_reshared = self._reshared[anchor_event.compartment] = self._note_use(
+                anchor_event.compartment, view
+            )
         if is_reshared and self._backlog.is_full:
             self.rescan()
         elif is_reshared:
-            self._examine_record(anchored.record, view)
+            self._examine_record(anchor_event.record, view)
 
-    def _note_use(self, identifier: bytes, view: LedgerView) -> bool:
+    def _note_use(self, compartment_id: bytes, view: LedgerView) -> bool:
         """Note that a compartment's current epoch has records, and return whether it has been re-shared."""
-        compartment = records.COMPARTMENTS.get(view.state, identifier)
+        compartment = records.COMPARTMENTS.get(view.state, compartment_id)
         if compartment is None:
             return False
-        task = self._backlog.epochs.get((identifier, compartment.epoch))
+        task = self._backlog.epochs.get((compartment_id, compartment.epoch))
         if task is not None and task.is_unused:
             task.due_s = monotonic_s()
         if task is not None:
             task.has_records = True
-        return bool(sharings.generation(view.state, identifier, compartment.epoch))
+        return bool(sharings.generation(view.state, compartment_id, compartment.epoch))
 
     def _examine_patient(self, patient: bytes, compartment: bytes, view: LedgerView) -> None:
         """Examine a patient's consents, and the records of one compartment."""
@@ -237,14 +239,16 @@ class Survey:
             cursor = page[-1][0]
             yield from (event for _, event in page)
 
-    def _examine_record(self, record: bytes, view: LedgerView) -> None:
-        if record not in self._backlog.header_keys and self._handover.lacks_header_key(view.state, record):
-            self._backlog.header_keys[record] = _task(0.0)
+    def _examine_record(self, record_id: bytes, view: LedgerView) -> None:
+        if record_id not in self._backlog.header_keys and self._handover.lacks_header_key(
+            view.state, record_id
+        ):
+            self._backlog.header_keys[record_id] = _task(0.0)
 
-    def _examine_consent(self, identifier: bytes, view: LedgerView, wait_s: float) -> None:
-        is_known = identifier in self._backlog.conditions
-        if not is_known and self._handover.lacks_conditions(view.state, identifier, view.time_ms):
-            self._backlog.conditions[identifier] = _task(wait_s)
+    def _examine_consent(self, consent_id: bytes, view: LedgerView, wait_s: float) -> None:
+        is_known = consent_id in self._backlog.conditions
+        if not is_known and self._handover.lacks_conditions(view.state, consent_id, view.time_ms):
+            self._backlog.conditions[consent_id] = _task(wait_s)
 
     def _examine_removal(self, key: bytes, view: LedgerView) -> None:
         if self.is_in_force and resharing.is_unnoted_removal(view.state, key, view.network):
@@ -258,11 +262,11 @@ def _task(wait_s: float) -> Task:
 
 def _moves_with(institution: bytes, epoch: records.Epoch, network: placement.Membership) -> bool:
     """Return whether the epoch must move, and the institution is one of its present or future custodians."""
-    target = placement.target(epoch, network)
-    if target == placement.current(epoch):
+    target_placement = placement.target(epoch, network)
+    if target_placement == placement.current(epoch):
         return False
     has_coordinator = any(custodian in network.operators for custodian in epoch.custodians)
-    return institution in epoch.custodians or (has_coordinator and institution in target.custodians)
+    return institution in epoch.custodians or (has_coordinator and institution in target_placement.custodians)
 
 
 def _turn(institution: bytes, epoch: records.Epoch, network: placement.Membership) -> int:

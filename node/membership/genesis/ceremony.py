@@ -187,7 +187,7 @@ def read_card(path: Path) -> FoundingCard:
 
 
 def build_genesis(
-    network: str, cards: Sequence[FoundingCard], time_ms: int, terms: Terms = NO_TERMS
+    network_name: str, cards: Sequence[FoundingCard], time_ms: int, terms: Terms = NO_TERMS
 ) -> Genesis:
     """Build the genesis document for these founders. The order of the cards does not matter.
 
@@ -216,7 +216,7 @@ def build_genesis(
             raise Refused("founding.bad_terms", f"{institution.hex()} is not a founder")
     genesis = Genesis(
         GENESIS_VERSION,
-        network,
+        network_name,
         time_ms,
         [Validator(bytes(card.node_key), card.institution) for card in sorted_cards],
         [

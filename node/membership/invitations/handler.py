@@ -120,10 +120,10 @@ class InvitationHandler:
                 async with asyncio.timeout(ANSWER_S):
                     await self._advance(invitee)
             current_progress, _ = await self._progress(invitee)
-            answer = Answer(current_progress)
+            response = Answer(current_progress)
         except Refused as refusal:
-            answer = Answer(code=refusal.code, detail=refusal.detail)
-        return encode_json(answer)
+            response = Answer(code=refusal.code, detail=refusal.detail)
+        return encode_json(response)
 
     async def _load_invitations(self) -> None:
         changed_ns = await asyncio.to_thread(self._store.changed_ns)

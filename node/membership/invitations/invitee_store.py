@@ -136,7 +136,7 @@ class InvitationStore:
                 raise Refused("invitation.used", f"it was used by node {invitee.arrival.card.node_key.hex()}")
             if invitee.arrival is None and invitee.ends_ms <= wall_ms():
                 raise Refused("invitation.over")
-            if fault := _fault(invitee, arrival, chain_id):
+            if fault := _arrival_problem(invitee, arrival, chain_id):
                 raise Refused("founding.bad_card", fault)
             invitee = msgspec.structs.replace(invitee, arrival=arrival)
             self._write(invitee)
@@ -188,10 +188,10 @@ def _keys(arrival: Arrival) -> tuple[bytes, ...]:
     return card.node_key, card.key, card.encryption_key, card.author_point
 
 
-def _fault(invitee: Visitor, arrival: Arrival, chain_id: bytes) -> str | None:
+def _arrival_problem(invitee: Visitor, arrival: Arrival, chain_id: bytes) -> str | None:
     card = arrival.card
-    if fault := card_fault(card):
-        return fault
+    if problem := card_fault(card):
+        return problem
     digest = ballot.admission_digest(
         chain_id=chain_id,
         key=bytes(card.key),

@@ -34,7 +34,7 @@ STATUS_S: Final = 5.0
 def issue(
     config: Config,
     name: str,
-    node: NodeRole,
+    node_role: NodeRole,
     roles: Sequence[Role],
     ends_ms: int,
     *,
@@ -51,25 +51,25 @@ def issue(
     own_key = files.load_node_key(config.key_path).public
     address = address or _address(config)
     ceremony.check_address(address)
-    host = Peer(Hex32(own_key), address, config.node.name)
+    inviting_peer = Peer(Hex32(own_key), address, config.node.name)
     seed = secrets.token_bytes(SEED_BYTES)
     invitation = with_checksum(
         Invitation(
             format=FORMAT,
             network=genesis.network,
             name=name,
-            node=node,
+            node=node_role,
             roles=list(roles),
             ends_ms=ends_ms,
             seed=Hex32(seed),
             host=Hex32(own_key),
-            nodes=[host, *(peer for peer in config.p2p.peers if peer.key != own_key)],
+            nodes=[inviting_peer, *(peer for peer in config.p2p.peers if peer.key != own_key)],
             rules=dict(rules),
             genesis=genesis_value(genesis),
         )
     )
     InvitationStore(config.folder).invite(
-        Visitor(Hex32(SigningKey(seed).public), name, node, list(roles), ends_ms)
+        Visitor(Hex32(SigningKey(seed).public), name, node_role, list(roles), ends_ms)
     )
     return invitation
 

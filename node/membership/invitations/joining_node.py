@@ -51,7 +51,7 @@ FIRST_GENESIS: Final = ".genesis.json"
 STORES: Final = "founding"
 ANSWER_BYTES_MAX: Final = 64 * 1024
 
-After = Callable[[str], None]
+StepCallback = Callable[[str], None]
 """A callback that receives the name of each completed step."""
 
 
@@ -60,7 +60,7 @@ def prepare(
     invitation: Invitation,
     endpoints: NodeEndpoints,
     passphrase: tuple[str, str] | None = None,
-    on_step: After = lambda step: None,
+    on_step: StepCallback = lambda step: None,
     environment: Mapping[str, str] = os.environ,
 ) -> Config:
     """Create the invitee's node folder, or resume a partly created one.
@@ -126,27 +126,31 @@ async def hand_in(invitation: Invitation, arrival: Arrival) -> Progress:
 
     Raises Refused `invitation.no_answer` if the node is unreachable, or the error that the node returns.
     """
-    host = invitation.inviting
-    chain_id, address = invitation.document().chain_id, Address(host.host, host.port)
+    inviting_peer = invitation.inviting
+    chain_id, address = invitation.document().chain_id, Address(inviting_peer.host, inviting_peer.port)
     try:
-        raw = await visit(invitation.key, chain_id, bytes(host.key), address, encode_json(arrival))
-        answer = decode_json(raw[:ANSWER_BYTES_MAX], Answer)
+        raw = await visit(invitation.key, chain_id, bytes(inviting_peer.key), address, encode_json(arrival))
+        response = decode_json(raw[:ANSWER_BYTES_MAX], Answer)
     except InviteeRequestFailed as request_failure:
         if str(request_failure) == SHUT_OUT:
             raise Refused(
-                "invitation.unknown", f"{host.name or host.address} closed the connection"
+                "invitation.unknown", f"{inviting_peer.name or inviting_peer.address} closed the connection"
             ) from None
         reason = (
-            f"another node answers at {host.address}"
+            f"another node answers at {inviting_peer.address}"
             if str(request_failure) == OTHER_NODE
             else str(request_failure)
         )
-        raise Refused("invitation.no_answer", f"{host.name}, {host.address}: {reason}") from None
+        raise Refused(
+            "invitation.no_answer", f"{inviting_peer.name}, {inviting_peer.address}: {reason}"
+        ) from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise Refused("invitation.no_answer", f"{host.name}, {host.address}: {error}") from None
-    if answer.progress is None:
-        raise Refused(answer.code, answer.detail)
-    return answer.progress
+        raise Refused(
+            "invitation.no_answer", f"{inviting_peer.name}, {inviting_peer.address}: {error}"
+        ) from None
+    if response.progress is None:
+        raise Refused(response.code, response.detail)
+    return response.progress
 
 
 def _refuse_founder(folder: Path) -> None:
@@ -162,7 +166,7 @@ def _make_keys(
     invitation: Invitation,
     endpoints: NodeEndpoints,
     passphrase: tuple[str, str] | None,
-    on_step: After,
+    on_step: StepCallback,
 ) -> None:
     staging_folder, staged_folder = folder / STAGING_FOLDER, folder / STAGED_FOLDER
     shutil.rmtree(staging_folder, ignore_errors=True)
@@ -190,7 +194,7 @@ def _make_keys(
     on_step("keys in their places")
 
 
-def _make_stores(config: Config, on_step: After) -> None:
+def _make_stores(config: Config, on_step: StepCallback) -> None:
     """Create the stores in a staging folder, then install them like a restored backup."""
     if not {*files.names_in(config.data_dir)} & {*FOLDERS, RESTORED_FOLDER}:
         staging_folder = config.data_dir / STORES

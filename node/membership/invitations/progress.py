@@ -79,26 +79,26 @@ def progress(invitee: Visitor, ledger: Ledger) -> tuple[Progress, Operation | No
     ):
         return Progress("candidate"), None
     if is_member:
-        identifier = proposal_id(invitee, "validator")
+        next_proposal_id = proposal_id(invitee, "validator")
         next_operation = operation(
-            "governance.propose", Propose(identifier, AddValidator(key, card.institution))
+            "governance.propose", Propose(next_proposal_id, AddValidator(key, card.institution))
         )
     elif rules.shared_version(state, ledger.tip_ms) >= ONE_VOTE_FROM:
-        identifier = proposal_id(invitee, "member")
-        member = AdmitMember(invitee.name, admission, None if invitee.node == "observer" else key)
-        next_operation = operation("governance.admit", Admit(identifier, member))
+        next_proposal_id = proposal_id(invitee, "member")
+        member_change = AdmitMember(invitee.name, admission, None if invitee.node == "observer" else key)
+        next_operation = operation("governance.admit", Admit(next_proposal_id, member_change))
     else:
-        identifier = proposal_id(invitee, "institution")
-        next_operation = operation("governance.propose", Propose(identifier, admission))
-    proposal = ballot.PROPOSALS.get(state, identifier)
+        next_proposal_id = proposal_id(invitee, "institution")
+        next_operation = operation("governance.propose", Propose(next_proposal_id, admission))
+    proposal = ballot.PROPOSALS.get(state, next_proposal_id)
     if proposal is None:
-        return Progress("proposing", proposal=Hex16(identifier)), next_operation
+        return Progress("proposing", proposal=Hex16(next_proposal_id)), next_operation
     if proposal.outcome == "open" and ledger.tip_ms < proposal.expires_ms:
-        return _voting(proposal, identifier, validators, ledger), None
+        return _voting(proposal, next_proposal_id, validators, ledger), None
     details_by_outcome = {"open": "the proposal has lapsed", "accepted": "its time as a candidate is over"}
     return Progress(
         "refused",
-        proposal=Hex16(identifier),
+        proposal=Hex16(next_proposal_id),
         detail=details_by_outcome.get(proposal.outcome, f"the proposal was {proposal.outcome}"),
     ), None
 
@@ -106,8 +106,10 @@ def progress(invitee: Visitor, ledger: Ledger) -> tuple[Progress, Operation | No
 def describe_progress(invitee_progress: Progress) -> str:
     """Format an invitee's progress for display."""
     if invitee_progress.stage == "voting":
-        votes = "1 more vote" if invitee_progress.needed == 1 else f"{invitee_progress.needed} more votes"
-        return f"waits for {votes}, of {', '.join(invitee_progress.waiting)}"
+        votes_text = (
+            "1 more vote" if invitee_progress.needed == 1 else f"{invitee_progress.needed} more votes"
+        )
+        return f"waits for {votes_text}, of {', '.join(invitee_progress.waiting)}"
     sentences = {
         "invited": "its card has not come yet",
         "proposing": "the inviting institution is about to propose it",
@@ -126,15 +128,15 @@ def proposal_id(invitee: Visitor, proposal_kind: str) -> bytes:
 
 
 def _voting(
-    proposal: ballot.Proposal, identifier: bytes, validators: ValidatorSet, ledger: Ledger
+    proposal: ballot.Proposal, open_proposal_id: bytes, validators: ValidatorSet, ledger: Ledger
 ) -> Progress:
-    unapproving = [
+    unapproving_validators = [
         validator for validator in validators.validators if validator.institution not in proposal.approvals
     ]
     names = [
         ledger.names.get(validator.key) or f"institution {validator.institution.hex()}"
-        for validator in unapproving
+        for validator in unapproving_validators
     ]
     needed_votes = governance.votes_needed(proposal.change, validators, ledger.state, 0)
-    missing_votes = needed_votes - (len(validators.validators) - len(unapproving))
-    return Progress("voting", sorted({*names}), missing_votes, Hex16(identifier))
+    missing_votes = needed_votes - (len(validators.validators) - len(unapproving_validators))
+    return Progress("voting", sorted({*names}), missing_votes, Hex16(open_proposal_id))

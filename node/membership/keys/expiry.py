@@ -65,9 +65,12 @@ class ExpiringItem:
 
 def certificates(config: Config) -> Iterator[ExpiringItem]:
     """Yield the expiry of each readable TLS certificate of the node and its FHIR endpoint."""
-    for name, chain in (("rpc", config.rpc.tls_certificate), ("gateway", config.gateway.tls_certificate)):
-        if chain:
-            path = config.folder / chain
+    for name, certificate_file in (
+        ("rpc", config.rpc.tls_certificate),
+        ("gateway", config.gateway.tls_certificate),
+    ):
+        if certificate_file:
+            path = config.folder / certificate_file
             with suppress(Refused, ValueError):
                 yield of_certificate(
                     name, path, x509.load_pem_x509_certificates(read_bounded(path, CHAIN_BYTES_MAX))
@@ -105,13 +108,13 @@ def of_governance(
             proposal = ballot.PROPOSALS.get(state, proposal_id)
             if proposal is None or proposal.outcome != "open" or tip_ms >= proposal.expires_ms:
                 continue
-            begins_ms, name = proposal.expires_ms - ballot.PROPOSAL_LIFETIME_MS, proposal_id.hex()
+            begins_ms, proposal_hex = proposal.expires_ms - ballot.PROPOSAL_LIFETIME_MS, proposal_id.hex()
             if institution not in (*proposal.approvals, *proposal.rejections):
-                description = f"the time to vote on proposal {name}"
-                yield ExpiringItem("vote", name, description, begins_ms, proposal.expires_ms)
+                description = f"the time to vote on proposal {proposal_hex}"
+                yield ExpiringItem("vote", proposal_hex, description, begins_ms, proposal.expires_ms)
             elif proposal.proposer == institution:
-                description = f"the voting period of this institution's proposal {name}"
-                yield ExpiringItem("proposal", name, description, begins_ms, proposal.expires_ms)
+                description = f"the voting period of this institution's proposal {proposal_hex}"
+                yield ExpiringItem("proposal", proposal_hex, description, begins_ms, proposal.expires_ms)
 
 
 async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> list[ExpiringItem]:
@@ -143,10 +146,10 @@ def _credentials_in(
         if subject.status != "active" or credential.not_after + AHEAD_MS < tip_ms:
             continue  # The subject is inactive, or the credential expired long ago.
         detail = f"{credential.kind} {key[1:].hex()} of {subject.kind} {credential.subject.hex()}"
-        expiring = ExpiringItem(
+        expiring_item = ExpiringItem(
             "credential", key[1:].hex(), detail, credential.issued_ms, credential.not_after
         )
-        yield (credential.subject, credential.kind, credential.holder), expiring
+        yield (credential.subject, credential.kind, credential.holder), expiring_item
 
 
 class ExpiryWatch:
@@ -179,16 +182,18 @@ class ExpiryWatch:
         """
         is_searching = self._searching  # Read this before the list, which a thread replaces.
         expiring_soon = [
-            (expiring, now_ms) for expiring, now_ms in self._timed_items if expiring.is_near(now_ms)
+            (expiring_item, now_ms)
+            for expiring_item, now_ms in self._timed_items
+            if expiring_item.is_near(now_ms)
         ]
         warnings = [
             {
-                "what": expiring.kind,
-                "name": expiring.name,
-                "reason": expiring.describe(now_ms),
-                "ends_ms": expiring.ends_ms,
+                "what": expiring_item.kind,
+                "name": expiring_item.name,
+                "reason": expiring_item.describe(now_ms),
+                "ends_ms": expiring_item.ends_ms,
             }
-            for expiring, now_ms in expiring_soon[:LISTED_MAX]
+            for expiring_item, now_ms in expiring_soon[:LISTED_MAX]
         ]
         suffix = f", and {len(expiring_soon) - 1} more" if len(expiring_soon) > 1 else ""
         return {
@@ -200,13 +205,13 @@ class ExpiryWatch:
     @property
     def soon(self) -> int:
         """The number of items that expire soon."""
-        return sum(1 for expiring, now_ms in self._timed_items if expiring.is_near(now_ms))
+        return sum(1 for expiring_item, now_ms in self._timed_items if expiring_item.is_near(now_ms))
 
     def left_s(self) -> dict[str, float]:
         """Return the seconds until the first expiry of each kind, for metrics."""
         seconds_by_kind: dict[str, float] = {}
-        for expiring, now_ms in self._timed_items:
-            seconds_by_kind.setdefault(expiring.kind, (expiring.ends_ms - now_ms) / 1000)
+        for expiring_item, now_ms in self._timed_items:
+            seconds_by_kind.setdefault(expiring_item.kind, (expiring_item.ends_ms - now_ms) / 1000)
         return seconds_by_kind
 
     async def run(self) -> None:
@@ -231,11 +236,13 @@ class ExpiryWatch:
     def refresh(self) -> None:
         """Rebuild the list using the last credential search. Blocks on disk I/O."""
         credential_items = self._credentials
-        timed_items = [(expiring, self._wall_ms()) for expiring in certificates(self._config())]
+        timed_items = [(expiring_item, self._wall_ms()) for expiring_item in certificates(self._config())]
         if self._institution is not None:
             tip_ms = self._chain.tip.time_ms
             governance_items = of_governance(self._chain.state, self._validators(), self._institution, tip_ms)
-            timed_items += [(expiring, tip_ms) for expiring in (*governance_items, *(credential_items or ()))]
+            timed_items += [
+                (expiring_item, tip_ms) for expiring_item in (*governance_items, *(credential_items or ()))
+            ]
         self._timed_items = sorted(timed_items, key=lambda pair: pair[0].ends_ms - pair[1])
         if credential_items is not None:
             self._searching = False

@@ -39,8 +39,10 @@ def write_handover(
 ) -> int:
     """Encrypt wallets to the successor's encryption key, and return their number. This blocks."""
 
-    def write(number: int, wallet: bytes | None) -> None:
-        ciphertext = boxes.seal_to(recipient, codec.encode(_Frame(chain_id, institution, number, wallet)))
+    def write(frame_number: int, encoded_wallet: bytes | None) -> None:
+        ciphertext = boxes.seal_to(
+            recipient, codec.encode(_Frame(chain_id, institution, frame_number, encoded_wallet))
+        )
         file.write(len(ciphertext).to_bytes(LENGTH_BYTES, "big") + ciphertext)
 
     file.write(MAGIC)
@@ -58,12 +60,12 @@ def read_handover(path: Path, successor: Wallet, *, chain_id: bytes, institution
         with path.open("rb") as file:
             if file.read(len(MAGIC)) != MAGIC:
                 raise Refused("keys.bad_handover", "it is not a handover file")
-            for number in count():
+            for frame_number in count():
                 frame = _read_frame(file, successor)
                 if (frame.chain_id, frame.institution) != (chain_id, institution):
                     raise Refused("keys.bad_handover", "it comes from another institution or network")
-                if frame.number != number:
-                    raise Refused("keys.bad_handover", f"wallet {number + 1} is missing")
+                if frame.number != frame_number:
+                    raise Refused("keys.bad_handover", f"wallet {frame_number + 1} is missing")
                 if frame.wallet is None:
                     return
                 yield Wallet.decoded(frame.wallet)

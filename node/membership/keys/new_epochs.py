@@ -48,16 +48,16 @@ class EpochDealer:
         self._factor, self._sensitive_threshold_min = factor, sensitive_threshold_min
 
     @classmethod
-    async def of(cls, session: Session, exposed: bytes) -> EpochDealer:
+    async def of(cls, session: Session, exposed_institution: bytes) -> EpochDealer:
         """Read the current membership. The exposed institution stays a custodian only if it is the session's own."""
         clients = {**await institutions.discover(session.rpc), session.identity: session.rpc}
-        candidates = [
+        eligible_institutions = [
             institution
             for institution in clients
-            if institution != exposed or institution == session.identity
+            if institution != exposed_institution or institution == session.identity
         ]
         time_ms, state = await session.tip_ms(), CertifiedState(session.rpc)
-        members = await state.judge(lambda reader: replication.members(reader, candidates))
+        members = await state.judge(lambda reader: replication.members(reader, eligible_institutions))
         factor = await state.judge(lambda reader: replication.factor(reader, time_ms))
         sensitive_threshold_min = (await state.judge(settings.current)).sensitive_threshold_min
         return cls(session, clients, members, factor, sensitive_threshold_min)
@@ -102,13 +102,13 @@ class EpochDealer:
         Raises:
             Refused: if too few custodians responded to decrypt records, or a custodian's error.
         """
-        undelivered = await self._undelivered(renewal)
+        undelivered_epochs = await self._undelivered(renewal)
         height = (await self._session.rpc.status())["certified_height"]
 
         async def send_shares(custodian_id: bytes, client: RpcClient) -> None:
             await CATCH_UP_POLL.poll(client.status, lambda status: status["certified_height"] >= height)
             try:
-                await deposit(client, _shares_of(custodian_id, undelivered))
+                await deposit(client, _shares_of(custodian_id, undelivered_epochs))
             except Refused as refusal:
                 if refusal.code not in ("sealing.bad_share", "custodian.not_ours"):
                     raise
@@ -118,12 +118,12 @@ class EpochDealer:
             return all(
                 sum(custodian_id in served_custodians for custodian_id in epoch.custodians)
                 >= len(epoch.commitments)
-                for epoch, _ in undelivered
+                for epoch, _ in undelivered_epochs
             )
 
         clients_by_custodian = {
             custodian_id: self._clients[custodian_id]
-            for epoch, _ in undelivered
+            for epoch, _ in undelivered_epochs
             for custodian_id in epoch.custodians
             if custodian_id in self._clients
         }
@@ -135,21 +135,21 @@ class EpochDealer:
         self, renewal: PendingRenewal
     ) -> list[tuple[records.BeginEpoch, tuple[bytes, ...]]]:
         """Return the epochs with their shares, except those that the nodes have re-shared in the meantime."""
-        undelivered = []
+        undelivered_epochs = []
         for next_epoch, shares in zip(renewal.epochs, renewal.shares, strict=True):
             stored_epoch = await self._session.state(
                 records.EPOCHS, next_epoch.epoch.compartment, records.epoch_bytes(next_epoch.number)
             )
             if stored_epoch is not None and stored_epoch.commitments == next_epoch.epoch.commitments:
-                undelivered.append((next_epoch.epoch, shares))
-        return undelivered
+                undelivered_epochs.append((next_epoch.epoch, shares))
+        return undelivered_epochs
 
 
 def _shares_of(
-    custodian: bytes, undelivered: Sequence[tuple[records.BeginEpoch, tuple[bytes, ...]]]
+    custodian: bytes, undelivered_epochs: Sequence[tuple[records.BeginEpoch, tuple[bytes, ...]]]
 ) -> list[bytes]:
     return [
         shares[epoch.custodians.index(custodian)]
-        for epoch, shares in undelivered
+        for epoch, shares in undelivered_epochs
         if custodian in epoch.custodians
     ]

@@ -77,26 +77,26 @@ def finish(config: Config) -> None:
     if not (old_log_folder / NOTE_FILE).exists():
         shutil.rmtree(old_log_folder, ignore_errors=True)
         return
-    height, key = read_bounded(old_log_folder / NOTE_FILE, NOTE_BYTES_MAX).decode().split()
+    height_text, key_hex = read_bounded(old_log_folder / NOTE_FILE, NOTE_BYTES_MAX).decode().split()
     pending_path = pending_key_path(config)
     if (
-        pending_path.exists() and load_node_key(pending_path).public.hex() == key
+        pending_path.exists() and load_node_key(pending_path).public.hex() == key_hex
     ):  # Otherwise the key is already installed, and this file is a later one.
         pending_path.replace(config.key_path)
         sync_folder(config.key_path.parent)
     vote_log_folder = config.data_dir / PROMISE_FOLDER
     shutil.rmtree(vote_log_folder, ignore_errors=True)
-    owner = promise_owner(read_genesis(config).chain_id, bytes.fromhex(key))
+    owner = promise_owner(read_genesis(config).chain_id, bytes.fromhex(key_hex))
     vote_log_store = PromiseStore(vote_log_folder, owner, create=True)
     try:
-        VoteLogWriter(vote_log_store).keep(no_promise(int(height)), no_known_batch)
+        VoteLogWriter(vote_log_store).keep(no_promise(int(height_text)), no_known_batch)
     finally:
         vote_log_store.close()
     sync_folder(config.data_dir)
     (old_log_folder / NOTE_FILE).unlink()
     sync_folder(old_log_folder)
     shutil.rmtree(old_log_folder)
-    _log.info("node.key_taken", key=key)
+    _log.info("node.key_taken", key=key_hex)
 
 
 class KeyWatch:

@@ -63,7 +63,7 @@ async def renewal_vote(session: Session, institution: bytes, renewer: bytes) -> 
     A vote from before the institution's last key replacement concerned an earlier theft, and does not count.
     """
 
-    async def authorised() -> ballot.Renewal | None:
+    async def current_authorisation() -> ballot.Renewal | None:
         authorisation = await session.state(ballot.RENEWALS, institution)
         if (
             authorisation is None
@@ -77,11 +77,11 @@ async def renewal_vote(session: Session, institution: bytes, renewer: bytes) -> 
             else None
         )
 
-    if (authorisation := await authorised()) is not None:
+    if (authorisation := await current_authorisation()) is not None:
         return authorisation
     change = ballot.RenewKeys(institution, renewer)
-    proposal = await open_proposal(session, change) or (await keys.propose(session, change))[0]
-    return await authorised() or proposal
+    proposal_id = await open_proposal(session, change) or (await keys.propose(session, change))[0]
+    return await current_authorisation() or proposal_id
 
 
 async def open_proposal(session: Session, change: ballot.KeyChange) -> bytes | None:
@@ -119,7 +119,7 @@ async def renew_patients(
     """
     async with wallets.database.exclusive("key renewal", LOCK_TIMEOUT_S):
         store = await asyncio.to_thread(RenewalStore, wallets.database)
-        run = _Run(
+        run = _RenewalRun(
             session, wallets, passphrase, store, await EpochDealer.of(session, exposed), exposed, progress
         )
         await run.each(_in_pages(store.all()), lambda renewal: renewal.patient, run.resume)
@@ -141,7 +141,7 @@ async def renew_patients(
 
 
 @dataclass(slots=True)
-class _Run:
+class _RenewalRun:
     """One run of `renew_patients`. The methods for one patient return the name under which it is counted, or None."""
 
     session: Session
@@ -205,7 +205,7 @@ class _Run:
             wallet.identity, exposure.accepts_records, is_managed=True, received_wallet=wallet.encoded()
         )
 
-    async def renew_absent(self, vote: ballot.Renewal, patient: bytes) -> str | None:
+    async def renew_absent(self, authorisation: ballot.Renewal, patient: bytes) -> str | None:
         """Start new epochs for the exposed compartments of a patient who does not take part."""
         is_own = self.exposed == self.session.identity == await self._manager_of(patient)
         if is_own and await asyncio.to_thread(self.wallets.of_account, patient) is not None:
@@ -217,7 +217,7 @@ class _Run:
         return await self._renew(
             patient,
             lambda state, compartment, _: exposure.is_exposed(
-                state, compartment, self.exposed, vote.voted_ms
+                state, compartment, self.exposed, authorisation.voted_ms
             ),
         )
 
@@ -256,8 +256,8 @@ class _Run:
         if compartments is None or not (compartments or is_managed):
             return None
         new_epochs = [
-            await self.dealer.generate(compartment_id, general=general)
-            for compartment_id, general in compartments.items()
+            await self.dealer.generate(compartment_id, general=is_general)
+            for compartment_id, is_general in compartments.items()
         ]
         new_keys = (
             NewKeys.generate([new_epoch.secret for new_epoch in new_epochs], received_wallet)
@@ -361,6 +361,6 @@ async def _replaced_ms(session: Session, identity_id: bytes) -> int | None:
 
 async def _in_pages(items: Iterable[_T]) -> AsyncIterator[Sequence[_T]]:
     """Read a blocking iterable in a thread, PATIENTS_AT_ONCE items at a time."""
-    remaining = iter(items)
-    while page := await asyncio.to_thread(lambda: list(islice(remaining, PATIENTS_AT_ONCE))):
+    iterator = iter(items)
+    while page := await asyncio.to_thread(lambda: list(islice(iterator, PATIENTS_AT_ONCE))):
         yield page

@@ -103,9 +103,9 @@ class RenewalStore:
 
     def add(self, renewal: PendingRenewal) -> bool:
         """Store a renewal. Return False if its patient already has one, which must finish first."""
-        patient = self._database.patient_ref(renewal.patient)
+        patient_ref = self._database.patient_ref(renewal.patient)
         with self._database.write() as transaction:
-            row = {"patient": patient, "renewal": transaction.pack(patient, renewal)}
+            row = {"patient": patient_ref, "renewal": transaction.pack(patient_ref, renewal)}
             return transaction.insert_new(PENDING, row) == 1
 
     def remove(self, patient: bytes) -> None:

@@ -87,7 +87,7 @@ async def replace_keys(
     """
 
     async def store(changed_wallet: Wallet) -> None:
-        wallet.take(await asyncio.to_thread(save, wallet.snapshot(), changed_wallet))
+        wallet.adopt_keys(await asyncio.to_thread(save, wallet.snapshot(), changed_wallet))
 
     is_supported = await shared_version(session) >= CUSTODY_VERSION_MIN
     if is_supported:
@@ -126,19 +126,19 @@ async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) 
     Raises Refused `identity.*`, `wallet.*`, or `wallet.not_taken` if the node keeps using the old key.
     """
 
-    async def step(signing: Signing) -> None:
-        wallet.take(await asyncio.to_thread(save, wallet.snapshot(), wallet.with_signing(signing)))
+    async def save_signing_state(signing: Signing) -> None:
+        wallet.adopt_keys(await asyncio.to_thread(save, wallet.snapshot(), wallet.with_signing(signing)))
 
     signing_state = wallet.replacing
     if signing_state.coming is None and signing_state.former is None:
         signing_state = Signing(signing_state.seed, random(SEED_BYTES), None)
-        await step(signing_state)
+        await save_signing_state(signing_state)
     if signing_state.coming is not None:
         next_wallet = wallet.with_signing(Signing(signing_state.coming, None, None))
         if await key_entry(session.rpc, next_wallet.signing.public) is None:
             await identity.add_key(session, next_wallet)
         signing_state = Signing(signing_state.coming, None, wallet.signing.public)
-        await step(signing_state)
+        await save_signing_state(signing_state)
     old_key = signing_state.former or b""
     if not await _until(lambda: _node_uses_key(session, "key", wallet.signing.public)):
         raise Refused("wallet.not_taken", f"after {SWITCH_TIMEOUT_S:g} s; the old key is still valid")
@@ -146,7 +146,7 @@ async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) 
     old_key_entry = await key_entry(session.rpc, old_key)
     if old_key_entry is not None and old_key_entry.revoked_ms is None:
         await identity.revoke_key(session, old_key)
-    await step(Signing(signing_state.seed, None, None))
+    await save_signing_state(Signing(signing_state.seed, None, None))
     return old_key, wallet.signing.public
 
 
@@ -184,7 +184,7 @@ async def replace_node_key(session: Session, old_key: SigningKey, new_key: Signi
 
 
 async def _until(condition: Callable[[], Awaitable[bool]]) -> bool:
-    """Poll a condition, and return whether it held within TAKEN_WITHIN_S."""
+    """Poll a condition, and return whether it became true within SWITCH_TIMEOUT_S."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(SWITCH_TIMEOUT_S):
             return await Retry(first_s=ASK_EVERY_S).poll(condition)

@@ -1,1 +1,1 @@
-"""Notifies patients by Web Push and email that the portal has news, without saying what the news is."""
+"""Notifies patients by Web Push and email that the portal has an update, without revealing what it is."""

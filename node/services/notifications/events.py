@@ -16,7 +16,7 @@ from consilium.ledger import codec
 from consilium.ledger.execution import Event
 from consilium.ledger.state import StateReader
 
-NEWS: Final = ("access.notice", "mandate.issued", ANCHORED.name, COMPLETED.name, CORRECTED.name)
+NON_URGENT: Final = ("access.notice", "mandate.issued", ANCHORED.name, COMPLETED.name, CORRECTED.name)
 URGENT: Final = (
     "disclosure.opened",
     "emergency.declared",
@@ -35,11 +35,13 @@ def urgency_by_kind() -> dict[str, bool]:
     declared_kinds = [
         kind for plugin in plugins.installed().values() for kind in plugin.manifest.urgent_events
     ]
-    return dict.fromkeys(NEWS, False) | dict.fromkeys((*URGENT, *death_kinds, *declared_kinds), True)
+    return dict.fromkeys(NON_URGENT, False) | dict.fromkeys((*URGENT, *death_kinds, *declared_kinds), True)
 
 
 def recipients(events: Iterable[Event], state: StateReader, now_ms: int) -> dict[bytes, bool]:
-    """Return each event's first subject and their current representatives, and whether their news is urgent."""
+    """Return the people to notify (each event's first subject and their current representatives), mapped to whether
+    their notification is urgent.
+    """
 
     @cache
     def representatives_of(patient: bytes) -> list[bytes]:
@@ -68,7 +70,8 @@ def recipients(events: Iterable[Event], state: StateReader, now_ms: int) -> dict
 
 
 def _concerns_representatives(event: Event, state: StateReader) -> bool:
-    """Return False for news of a sensitive record, because a notification would reveal that the record exists.
+    """Return False for an event about a sensitive record, because notifying a representative would reveal that the
+    record exists.
 
     `records.completed` names no record, so representatives are notified of a new record by `records.anchored`.
     """
@@ -79,7 +82,7 @@ def _concerns_representatives(event: Event, state: StateReader) -> bool:
     return event.kind != COMPLETED.name
 
 
-def _is_general(state: StateReader, identifier: bytes) -> bool:
-    record = RECORDS.get(state, identifier)
+def _is_general(state: StateReader, record_id: bytes) -> bool:
+    record = RECORDS.get(state, record_id)
     compartment = None if record is None or record.also else COMPARTMENTS.get(state, record.compartment)
     return compartment is not None and compartment.general

@@ -1,4 +1,4 @@
-"""The complete wording of notifications. No text names a person, an institution or the kind of news."""
+"""The complete wording of notifications. No text names a person, an institution or the kind of event."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class Message(NamedTuple):
     is_urgent: bool = False
 
 
-_NEWS: Final = {
+_NON_URGENT: Final = {
     "en": Message("News in your patient portal", "Log in to see what is new."),
     "de": Message("Neues in Ihrem Patientenportal", "Melden Sie sich an, um zu sehen, was es Neues gibt."),
 }
@@ -48,8 +48,8 @@ _CONFIRMATION: Final = {
 
 
 def news(language: str, *, is_urgent: bool) -> Message:
-    """Return the notification for any news."""
-    return (_URGENT if is_urgent else _NEWS)[language]
+    """Return the generic notification text in a language, in its urgent or non-urgent form."""
+    return (_URGENT if is_urgent else _NON_URGENT)[language]
 
 
 def as_email(message: Message, language: str, portal_url: str) -> Message:

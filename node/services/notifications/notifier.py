@@ -64,27 +64,29 @@ class Notifier:
                 transaction.execute(KEYS.select().where(KEYS.c.name == "vapid")).one().value
             )
 
-    def configure(self, person: bytes, change: calls.NotificationChange) -> calls.NotificationSettings:
+    def configure(self, person_id: bytes, change: calls.NotificationChange) -> calls.NotificationSettings:
         """Apply a person's change, and return their settings. Raises Refused `notifications.*`, `erasure.erased`."""
         with self._database.write() as transaction:
             # This check holds the write lock, so that no address can follow the deletion of the patient's rows.
-            if patient_erased(self._chain.state, person):
-                raise Refused("erasure.erased", person.hex())
-            error = self._settings.apply(transaction, person, change, self._clock_ms())
+            if patient_erased(self._chain.state, person_id):
+                raise Refused("erasure.erased", person_id.hex())
+            error = self._settings.apply(transaction, person_id, change, self._clock_ms())
             settings = self._settings.describe(
-                transaction, person, self._push.public_key if self._push else ""
+                transaction, person_id, self._push.public_key if self._push else ""
             )
         if error is not None:
             raise error
         return settings
 
-    def notify(self, person: bytes) -> None:
-        """Queue ordinary news for one person."""
+    def notify(self, person_id: bytes) -> None:
+        """Queue a non-urgent notification for one person."""
         with self._database.write() as transaction:
-            store.enqueue(transaction, {person: False}, self._clock_ms())
+            store.enqueue(transaction, {person_id: False}, self._clock_ms())
 
     def follow(self) -> bool:
-        """Queue the news in one page of events together with the new position. Return whether more may follow."""
+        """Queue the notifications for one page of events, and store the new event position in the same transaction.
+        Return whether more events may follow.
+        """
         chain, now_ms = self._chain, self._clock_ms()
         # A snapshot skips blocks, and a recovery from a lost quorum discards some.
         oldest_position, newest_position = (
@@ -108,17 +110,17 @@ class Notifier:
         """Attempt some of the notifications that are due, and return whether there were any."""
         batch = await self._database.query(self._due)
         results = await asyncio.gather(*(self._send(http, notification) for notification in batch))
-        for pending, (outcome, reason) in zip(batch, results, strict=True):
-            await self._database.run(self._record, pending, outcome, reason)
+        for notification, (outcome, reason) in zip(batch, results, strict=True):
+            await self._database.run(self._record, notification, outcome, reason)
         return bool(batch)
 
     def _due(self) -> list[Pending]:
         with self._database.read() as transaction:
             return store.due(transaction, self._clock_ms(), SENDS_AT_ONCE)
 
-    async def _send(self, http: aiohttp.ClientSession, pending: Pending) -> tuple[Outcome, str]:
-        channel, section = pending.channel, self._section
-        message = messages.news(channel.language, is_urgent=pending.is_urgent)
+    async def _send(self, http: aiohttp.ClientSession, notification: Pending) -> tuple[Outcome, str]:
+        channel, section = notification.channel, self._section
+        message = messages.news(channel.language, is_urgent=notification.is_urgent)
         if channel.kind == "push" and self._push is not None:
             return await self._push.send(http, channel, message)
         if channel.kind == "push" or not section.smtp_host:
@@ -131,16 +133,16 @@ class Notifier:
             return Outcome.REJECTED, "the confirmation code has expired"
         return await self._mail_calls.run(mail.send, section, self._folder, channel.address, message)
 
-    def _record(self, pending: Pending, outcome: Outcome, reason: str) -> None:
-        now_ms, attempts = self._clock_ms(), pending.failures + 1
+    def _record(self, notification: Pending, outcome: Outcome, reason: str) -> None:
+        now_ms, attempts = self._clock_ms(), notification.failures + 1
         will_retry = outcome is Outcome.RETRY and attempts < ATTEMPTS_MAX
         with self._database.write() as transaction:
             if outcome is Outcome.GONE:
-                store.remove(transaction, pending.key)
+                store.remove(transaction, notification.key)
             elif will_retry:
-                store.postpone(transaction, pending, now_ms + int(BACKOFF.delay_s(attempts) * 1000))
+                store.postpone(transaction, notification, now_ms + int(BACKOFF.delay_s(attempts) * 1000))
             else:
-                store.finish(transaction, pending, now_ms)
+                store.finish(transaction, notification, now_ms)
         if outcome in (Outcome.RETRY, Outcome.REJECTED):
-            event = "notifications.postponed" if will_retry else "notifications.dropped"
-            _log.warning(event, channel=pending.channel.kind, reason=reason, attempts=attempts)
+            log_event = "notifications.postponed" if will_retry else "notifications.dropped"
+            _log.warning(log_event, channel=notification.channel.kind, reason=reason, attempts=attempts)

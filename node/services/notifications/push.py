@@ -50,8 +50,8 @@ def require_usable(channel: Channel, hosts: Sequence[str]) -> None:
     if not is_allowed(channel.address, hosts):
         raise Refused("notifications.bad_subscription", "the operator does not allow this push service")
     try:
-        point = base64.urlsafe_b64decode(channel.p256dh + "==")
-        ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), point)
+        public_key_bytes = base64.urlsafe_b64decode(channel.p256dh + "==")
+        ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), public_key_bytes)
         _subscription(channel)
     except ValueError:
         raise Refused("notifications.bad_subscription", "its address or its key is invalid") from None
@@ -86,16 +86,16 @@ class PushSender:
         if not is_allowed(channel.address, self._hosts):
             return Outcome.REJECTED, "the push service is no longer allowed"
         payload = {"title": message.title, "body": message.body, "urgent": message.is_urgent}
-        padded = msgspec.json.encode(payload).ljust(PAYLOAD_BYTES)
-        encoded = await asyncio.to_thread(self._encoder.get, padded, _subscription(channel))
-        headers = {name: str(value) for name, value in encoded.headers.items()} | {
+        padded_payload = msgspec.json.encode(payload).ljust(PAYLOAD_BYTES)
+        encrypted_message = await asyncio.to_thread(self._encoder.get, padded_payload, _subscription(channel))
+        headers = {name: str(value) for name, value in encrypted_message.headers.items()} | {
             "Content-Type": "application/octet-stream",
             "Urgency": "high" if message.is_urgent else "normal",
         }
         try:
             async with http.post(
                 URL(channel.address, encoded=True),
-                data=encoded.encrypted,
+                data=encrypted_message.encrypted,
                 headers=headers,
                 allow_redirects=False,
                 timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),

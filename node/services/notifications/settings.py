@@ -31,7 +31,7 @@ class Settings:
 
     def __init__(self, section: NotificationsSection) -> None:
         self._section = section
-        self._codes = RateLimiter(CODES_PER_DAY_MAX, DAY_MS)
+        self._code_rate_limiter = RateLimiter(CODES_PER_DAY_MAX, DAY_MS)
 
     def apply(
         self, transaction: DatabaseTransaction, person: bytes, change: calls.NotificationChange, now_ms: int
@@ -81,20 +81,20 @@ class Settings:
             and (not existing_channel.code or is_code_valid(existing_channel, now_ms))
         ):
             return
-        if self._codes.take(person) or self._codes.take(address.lower()):
+        if self._code_rate_limiter.take(person) or self._code_rate_limiter.take(address.lower()):
             raise Refused("notifications.too_many_codes", f"the limit is {CODES_PER_DAY_MAX} a day")
         code = f"{secrets.randbelow(10**CODE_DIGITS):0{CODE_DIGITS}}"
-        key, patient = store.key_of(transaction, person), transaction.database.patient_ref(person)
+        key, patient_ref = store.key_of(transaction, person), transaction.database.patient_ref(person)
         channel = Channel("email", address, change.language, code=code, code_until_ms=now_ms + CODE_VALID_MS)
         store.put(transaction, person, key, channel)
-        store.schedule(transaction, key, patient, "email", now_ms, is_urgent=True)
+        store.schedule(transaction, key, patient_ref, "email", now_ms, is_urgent=True)
 
     def describe(
         self, transaction: DatabaseTransaction, person: bytes, push_key: str
     ) -> calls.NotificationSettings:
         """Return a person's settings."""
         channels = store.channels_of(transaction, person).values()
-        email = next((channel for channel in channels if channel.kind == "email"), None)
+        email_channel = next((channel for channel in channels if channel.kind == "email"), None)
         return calls.NotificationSettings(
             push_key=push_key,
             devices=[
@@ -103,8 +103,8 @@ class Settings:
                 if channel.kind == "push"
             ],
             offers_email=bool(self._section.smtp_host),
-            email="" if email is None else email.address,
-            is_email_confirmed=email is not None and not email.code,
+            email="" if email_channel is None else email_channel.address,
+            is_email_confirmed=email_channel is not None and not email_channel.code,
         )
 
 

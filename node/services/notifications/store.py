@@ -1,6 +1,6 @@
 """The push subscriptions, email addresses and pending notifications. A patient's erasure deletes their rows.
 
-The queue has at most one row for each channel, so news that arrives while a notification waits merges into it.
+The queue has at most one row for each channel, so a new notification merges into one that is already waiting.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class Channel(msgspec.Struct, frozen=True):
 
 
 class Pending(NamedTuple):
-    """A notification that is due. `revision` changes if more news arrives while it is being sent."""
+    """A notification that is due. `revision` changes if another notification is queued while this one is being sent."""
 
     key: bytes
     channel: Channel
@@ -94,9 +94,9 @@ def key_of(transaction: DatabaseTransaction, person: bytes, endpoint: str = "") 
 
 def put(transaction: DatabaseTransaction, person: bytes, key: bytes, channel: Channel) -> None:
     """Store or replace a channel."""
-    patient = transaction.database.patient_ref(person)
+    patient_ref = transaction.database.patient_ref(person)
     transaction.upsert(
-        CHANNELS, {"key": key, "patient": patient, "channel": transaction.pack(patient, channel)}
+        CHANNELS, {"key": key, "patient": patient_ref, "channel": transaction.pack(patient_ref, channel)}
     )
 
 
@@ -106,14 +106,16 @@ def remove(transaction: DatabaseTransaction, key: bytes) -> None:
         transaction.execute(table.delete().where(table.c.key == key))
 
 
-def enqueue(transaction: DatabaseTransaction, urgency: Mapping[bytes, bool], now_ms: int) -> None:
-    """Queue a notification on each confirmed channel of these people. `urgency` says for whom it is urgent."""
+def enqueue(transaction: DatabaseTransaction, urgency_by_person: Mapping[bytes, bool], now_ms: int) -> None:
+    """Queue a notification on each confirmed channel of these people. `urgency_by_person` says for whom it is urgent."""
     urgency_by_ref: dict[bytes, bool] = {
-        transaction.database.patient_ref(person): is_urgent for person, is_urgent in urgency.items()
+        transaction.database.patient_ref(person): is_urgent for person, is_urgent in urgency_by_person.items()
     }
-    refs = list(urgency_by_ref)
-    for start in range(0, len(refs), PEOPLE_PER_STATEMENT):
-        query = CHANNELS.select().where(CHANNELS.c.patient.in_(refs[start : start + PEOPLE_PER_STATEMENT]))
+    patient_refs = list(urgency_by_ref)
+    for start in range(0, len(patient_refs), PEOPLE_PER_STATEMENT):
+        query = CHANNELS.select().where(
+            CHANNELS.c.patient.in_(patient_refs[start : start + PEOPLE_PER_STATEMENT])
+        )
         for row in transaction.execute(query).all():
             channel = transaction.unpack(row.channel, Channel)
             if not channel.code:
@@ -128,15 +130,21 @@ def enqueue(transaction: DatabaseTransaction, urgency: Mapping[bytes, bool], now
 
 
 def schedule(
-    transaction: DatabaseTransaction, key: bytes, patient: bytes, kind: Kind, now_ms: int, *, is_urgent: bool
+    transaction: DatabaseTransaction,
+    key: bytes,
+    patient_ref: bytes,
+    kind: Kind,
+    now_ms: int,
+    *,
+    is_urgent: bool,
 ) -> None:
-    """Queue a notification on one channel, or merge it into the one that is waiting. `patient` is a `PatientRef`."""
+    """Queue a notification on one channel, or merge it into the one that is already waiting."""
     queued_row = transaction.execute(QUEUE.select().where(QUEUE.c.key == key)).first()
     sent_ms = 0 if queued_row is None else queued_row.sent_ms
     due_ms = now_ms if is_urgent else max(now_ms, sent_ms + PAUSE_MS[kind])
     if queued_row is not None and queued_row.due_ms is not None and not is_urgent:
         due_ms, is_urgent = queued_row.due_ms, queued_row.is_urgent
-    row = {"key": key, "patient": patient, "due_ms": due_ms, "is_urgent": is_urgent, "sent_ms": sent_ms}
+    row = {"key": key, "patient": patient_ref, "due_ms": due_ms, "is_urgent": is_urgent, "sent_ms": sent_ms}
     transaction.upsert(
         QUEUE, row | {"revision": 1 if queued_row is None else queued_row.revision + 1, "failures": 0}
     )
@@ -157,19 +165,21 @@ def due(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[Pendi
     ]
 
 
-def finish(transaction: DatabaseTransaction, pending: Pending, now_ms: int) -> None:
-    """Take a notification off the queue. News that has arrived meanwhile stays queued."""
-    statement = QUEUE.update().where(QUEUE.c.key == pending.key)
-    sent_ms = 0 if pending.channel.code else now_ms  # A confirmation code does not delay the first news.
+def finish(transaction: DatabaseTransaction, notification: Pending, now_ms: int) -> None:
+    """Remove a notification from the queue, unless another one has been merged into it in the meantime."""
+    statement = QUEUE.update().where(QUEUE.c.key == notification.key)
+    sent_ms = (
+        0 if notification.channel.code else now_ms
+    )  # A confirmation code does not delay the first notification.
     transaction.execute(
-        statement.where(QUEUE.c.revision == pending.revision).values(due_ms=None, sent_ms=sent_ms)
+        statement.where(QUEUE.c.revision == notification.revision).values(due_ms=None, sent_ms=sent_ms)
     )
 
 
-def postpone(transaction: DatabaseTransaction, pending: Pending, until_ms: int) -> None:
-    """Schedule a retry."""
-    changes = {"due_ms": until_ms, "failures": pending.failures + 1}
-    transaction.execute(QUEUE.update().where(QUEUE.c.key == pending.key).values(changes))
+def postpone(transaction: DatabaseTransaction, notification: Pending, until_ms: int) -> None:
+    """Schedule another attempt to send a notification, and count the failure."""
+    changes = {"due_ms": until_ms, "failures": notification.failures + 1}
+    transaction.execute(QUEUE.update().where(QUEUE.c.key == notification.key).values(changes))
 
 
 def export(transaction: DatabaseTransaction, person: bytes) -> Iterator[tuple[str, object]]:

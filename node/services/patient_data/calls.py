@@ -42,7 +42,7 @@ def run(
     with database.write() if declared_call.is_write else database.read() as transaction:
         # This check holds the write lock, so that no row can follow the deletion of an erased patient's rows.
         current_state = state()
-        patient = representation.require_patient(current_state, call.patient)
+        patient_identity = representation.require_patient(current_state, call.patient)
         capacity = _capacity(current_state, call, time_ms)
         if patient_erased(current_state, call.patient):
             raise Refused("erasure.erased", call.patient.hex())
@@ -50,7 +50,7 @@ def run(
             patient=call.patient,
             signer=call.signer,
             capacity=capacity,
-            is_registered=patient.sponsor == institution
+            is_registered=patient_identity.sponsor == institution
             or reasons.reason_of(current_state, institution, call.patient, time_ms) != reasons.NO_REASON,
             time_ms=time_ms,
             value=arguments,

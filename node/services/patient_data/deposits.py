@@ -42,17 +42,17 @@ def put(transaction: DatabaseTransaction, deposit: Deposit, now_ms: int) -> None
     transaction.execute(TEXTS.delete().where(TEXTS.c.key == key))
     if not deposit.text:
         return
-    patient = database.patient_ref(deposit.patient)
-    count = transaction.execute(sa.select(sa.func.count()).where(TEXTS.c.patient == patient)).scalar_one()
+    patient_ref = database.patient_ref(deposit.patient)
+    count = transaction.execute(sa.select(sa.func.count()).where(TEXTS.c.patient == patient_ref)).scalar_one()
     if count >= DEPOSITS_PER_PATIENT_MAX:
         raise Refused("letters.full", f"the patient has {count} deposits at this institution")
     retention_ms = PERMANENT_MS if deposit.application == PERMANENT_APPLICATION else RETENTION_MS_MAX
     row = {
         "key": key,
-        "patient": patient,
+        "patient": patient_ref,
         "ticket": database.lookup("deposits.ticket", deposit.ticket),
         "last_day": min(deposit.until_ms, now_ms + retention_ms) // DAY_MS,
-        "deposit": transaction.pack(patient, deposit),
+        "deposit": transaction.pack(patient_ref, deposit),
     }
     transaction.insert(TEXTS, row)
 

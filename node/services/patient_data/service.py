@@ -109,7 +109,8 @@ class PatientDataService:
         signed: Signed,
         selector: bytes | None = None,
     ) -> PageValue:
-        """Return the items that follow the first `after`, for the patient who signed the request.
+        """Return one encrypted page of a patient's data, disclosures, consent conditions or research uses, skipping the
+        first `after` items. The patient must sign the request.
 
         For the part `conditions`, `selector` is the consent's id. For the part `research`, it is the transaction of a
         `disclosure.consult` operation, whose sender signs the request in place of the patient.
@@ -149,13 +150,15 @@ class PatientDataService:
                 items, has_more = _page_of(map(codec.encode, proved_disclosures), DISCLOSURES_PER_PAGE_MAX)
         return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), has_more)
 
-    def _consultation(self, patient: bytes, transaction: bytes | None, key: bytes) -> Consultation:
+    def _consultation(self, patient: bytes, transaction_id: bytes | None, key: bytes) -> Consultation:
         """Return the ledger's decision that this key may currently read the patient's accounting."""
         state = self._state()
         first_operation = access.operation_bytes(0)
-        consultation = None if transaction is None else CONSULTATIONS.get(state, transaction, first_operation)
+        consultation = (
+            None if transaction_id is None else CONSULTATIONS.get(state, transaction_id, first_operation)
+        )
         if consultation is None:
-            raise Refused("accounting.unknown", (transaction or b"").hex())
+            raise Refused("accounting.unknown", (transaction_id or b"").hex())
         if (consultation.patient, consultation.key) != (patient, key):
             raise Refused("accounting.denied", "the request was for another patient, or from another key")
         # The block's time may be slightly ahead of this node's clock.
@@ -184,15 +187,15 @@ class PatientDataService:
                 uses.append(ResearchUse(time_ms, entry.disclosure.recipient.hex()))
         return uses
 
-    def _conditions(self, patient: bytes, consent: bytes | None) -> list[bytes]:
-        stored_consent = None if consent is None else CONSENTS.get(self._state(), consent)
+    def _conditions(self, patient: bytes, consent_id: bytes | None) -> list[bytes]:
+        stored_consent = None if consent_id is None else CONSENTS.get(self._state(), consent_id)
         if stored_consent is None or stored_consent.patient != patient or stored_consent.obligations is None:
             return []
         # A patient chooses the digest freely, so it may be that of another patient's record.
         raw = self._envelope(stored_consent.obligations)
         return [raw] if raw is not None and is_sealed_conditions(raw) else []
 
-    def deposit(self, sealed: bytes, signed: Signed) -> bool:
+    def deposit(self, ciphertext: bytes, signed: Signed) -> bool:
         """Durably store or delete the text of the patient who signed the request, and return whether one is stored.
 
         Raises Refused `readings.*`, `identity.*`, `records.not_a_patient`, `database.*`, `sealing.*`, `codec.*`,
@@ -200,7 +203,7 @@ class PatientDataService:
         """
         from consilium.node.services.patient_data import deposits
 
-        deposit = codec.decode(self._decrypt(sealed), Deposit, SEALED_BYTES_MAX)
+        deposit = codec.decode(self._decrypt(ciphertext), Deposit, SEALED_BYTES_MAX)
         digest = deposit_request_digest(self._chain_id, self._reads.institution, deposit, signed.asked_ms)
         self._reads.require_signed(deposit.patient, signed.key, signed.asked_ms, digest, signed.signature)
         require_patient(self._state(), deposit.patient)
@@ -212,28 +215,28 @@ class PatientDataService:
             deposits.put(transaction, deposit, self._clock())
         return bool(deposit.text)
 
-    def deposited(self, sealed: bytes) -> bytes | None:
+    def deposited(self, ciphertext: bytes) -> bytes | None:
         """Return a deposit's text, encrypted for the holder of its ticket, or None if there is none.
 
         Raises Refused `database.*`, `sealing.*`, `codec.*`.
         """
         from consilium.node.services.patient_data import deposits
 
-        ticket_request = codec.decode(self._decrypt(sealed), Ticket, SEALED_BYTES_MAX)
+        ticket_request = codec.decode(self._decrypt(ciphertext), Ticket, SEALED_BYTES_MAX)
         database = self._database()
         database.prepare(deposits.SCHEMA)
         with database.read() as transaction:
             text = deposits.text_of(transaction, ticket_request.ticket, self._clock())
         return None if text is None else boxes.seal_to(ticket_request.reply_to, text.encode())
 
-    def call(self, sealed: bytes) -> bytes:
+    def call(self, ciphertext: bytes) -> bytes:
         """Run the call of a patient or representative to an application, and return its encrypted result.
 
         Raises Refused `sealing.*`, `codec.*`, `readings.*`, and as `calls.run`.
         """
         from consilium.node.services.patient_data import calls
 
-        plaintext, key_pair = boxes.open_sealed_with_pair(self._reads.wallet.encryption, sealed)
+        plaintext, key_pair = boxes.open_sealed_with_pair(self._reads.wallet.encryption, ciphertext)
         signed_call = codec.decode(
             plaintext, patient_call_format.SignedCall, patient_call_format.SEALED_BYTES_MAX
         )
@@ -253,8 +256,8 @@ class PatientDataService:
             with database.write() as transaction:
                 deposits.expire(transaction, self._clock())
 
-    def _decrypt(self, sealed: bytes) -> bytes:
-        return boxes.open_sealed(self._reads.wallet.encryption, sealed)
+    def _decrypt(self, ciphertext: bytes) -> bytes:
+        return boxes.open_sealed(self._reads.wallet.encryption, ciphertext)
 
     def _write_leaves(self, entries: Sequence[DisclosureEntry]) -> Sequence[int]:
         committed_position = readings.log_of(self._state(), self._reads.institution)
@@ -272,9 +275,11 @@ class PatientDataService:
         entries = list(tables.entries_of(transaction, patient))
         yield from (self._with_proof(*entry_and_sequence) for entry_and_sequence in entries[after:])
         logged_disclosures = {entry.disclosure for entry, _ in entries}
-        accounts = (hooks.account for hooks in plugins.privacy_hooks().values() if hooks.account)
+        accounting_hooks = (hooks.account for hooks in plugins.privacy_hooks().values() if hooks.account)
         app_disclosures = dict.fromkeys(
-            disclosure for account in accounts for disclosure in account(transaction, patient)
+            disclosure
+            for accounting_hook in accounting_hooks
+            for disclosure in accounting_hook(transaction, patient)
         )
         unlogged_disclosures = [
             disclosure for disclosure in app_disclosures if disclosure not in logged_disclosures

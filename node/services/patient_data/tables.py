@@ -59,8 +59,8 @@ def append(
         row.patient: row.last for row in transaction.execute(last_number_query)
     }
     entries = [
-        DisclosureEntry(patient, last_number_by_ref.get(ref, 0) + 1, disclosure, random(SALT_BYTES))
-        for patient, ref in refs_by_patient.items()
+        DisclosureEntry(patient, last_number_by_ref.get(patient_ref, 0) + 1, disclosure, random(SALT_BYTES))
+        for patient, patient_ref in refs_by_patient.items()
     ]
     database.keys.create(refs_by_patient.values())
     transaction.load_keys([*refs_by_patient.values()])

@@ -81,7 +81,7 @@ class PatientDiscovery(Protocol):
         """
         ...
 
-    async def part(self, question: SignedLookup, key: bytes, point: bytes) -> Partial:
+    async def part(self, question: SignedLookup, key: bytes, blinded_point: bytes) -> Partial:
         """Return this institution's partial evaluation of a lookup tag, using the key with that digest."""
         ...
 

@@ -68,7 +68,9 @@ class Directory:
         database.prepare(SCHEMA)
         self._database = database
 
-    def register(self, patient: bytes, locator: bytes, sealed: bytes, agreed: str, now_ms: int) -> None:
+    def register(
+        self, patient: bytes, locator: bytes, encrypted_id: bytes, agreed_by: str, now_ms: int
+    ) -> None:
         """Durably register a patient under a locator.
 
         Raises Refused `patients.number_taken` if it belongs to another patient, or `patients.too_many_numbers`.
@@ -79,7 +81,7 @@ class Directory:
                 raise Refused("patients.number_taken", registration.patient.hex())
             if registration is None and self.numbers(patient) >= NUMBERS_PER_PATIENT_MAX:
                 raise Refused("patients.too_many_numbers", f"the limit is {NUMBERS_PER_PATIENT_MAX}")
-            add_entry(transaction, locator, IndexEntry(patient, sealed, agreed, now_ms))
+            add_entry(transaction, locator, IndexEntry(patient, encrypted_id, agreed_by, now_ms))
 
     def note(
         self, digest: bytes, kind: str, institution: bytes, requester: bytes, now_ms: int, limit: int
@@ -127,9 +129,9 @@ class Directory:
 
     def forget(self, patient: bytes) -> int:
         """Remove a patient's identifiers, and return how many there were."""
-        ref = self._database.patient_ref(patient)
+        patient_ref = self._database.patient_ref(patient)
         with self._database.write() as transaction:
-            return transaction.execute(ENTRIES.delete().where(ENTRIES.c.patient == ref)).rowcount
+            return transaction.execute(ENTRIES.delete().where(ENTRIES.c.patient == patient_ref)).rowcount
 
     def erase(self, patient: bytes) -> None:
         """Remove an erased patient from the index and the log, even if a hold keeps their other data."""
@@ -153,8 +155,10 @@ class Directory:
 
 def add_entry(transaction: DatabaseTransaction, locator: bytes, entry: IndexEntry) -> None:
     """Store or replace the registration under a locator."""
-    ref, key = transaction.database.patient_ref(entry.patient), _key_of(transaction, locator)
-    transaction.upsert(ENTRIES, {"locator": key, "patient": ref, "entry": transaction.pack(ref, entry)})
+    patient_ref, key = transaction.database.patient_ref(entry.patient), _key_of(transaction, locator)
+    transaction.upsert(
+        ENTRIES, {"locator": key, "patient": patient_ref, "entry": transaction.pack(patient_ref, entry)}
+    )
 
 
 def add_request(transaction: DatabaseTransaction, digest: bytes, kind: str, entry: LookupLogEntry) -> bool:
@@ -165,8 +169,13 @@ def add_request(transaction: DatabaseTransaction, digest: bytes, kind: str, entr
 
 def add_match(transaction: DatabaseTransaction, patient: bytes, digest: bytes, entry: LookupLogEntry) -> None:
     """Log that a request matched a patient."""
-    ref = transaction.database.patient_ref(patient)
-    row = {"patient": ref, "request": digest, "at_ms": entry.at_ms, "match": transaction.pack(ref, entry)}
+    patient_ref = transaction.database.patient_ref(patient)
+    row = {
+        "patient": patient_ref,
+        "request": digest,
+        "at_ms": entry.at_ms,
+        "match": transaction.pack(patient_ref, entry),
+    }
     transaction.insert_new(MATCHES, row)
 
 

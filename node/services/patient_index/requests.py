@@ -59,48 +59,52 @@ class Requests:
             _log.warning(refusal.code, reason=refusal.detail)
             raise Refused("patients.directory_unusable", refusal.code) from None
 
-    def from_member(self, question: SignedLookup, method: str, payload: bytes) -> tuple[bytes, bytes]:
+    def from_member(self, signed_lookup: SignedLookup, method: str, payload: bytes) -> tuple[bytes, bytes]:
         """Verify and log a member's request. Return its digest and the responsible institution. This blocks."""
         from consilium.node.services.patient_index.directory import Directory
 
-        digest = self.from_identity(question, method, payload)
-        institution = institution_of(self.state(), question.requester)
+        digest = self.from_identity(signed_lookup, method, payload)
+        institution = institution_of(self.state(), signed_lookup.requester)
         if institution is None:
-            raise Refused("patients.not_a_member", question.requester.hex())
+            raise Refused("patients.not_a_member", signed_lookup.requester.hex())
         now_ms, limit = self.clock(), self.questions_per_day
         self.with_database(
             lambda database: Directory(database).note(
-                digest, method, institution, question.requester, now_ms, limit
+                digest, method, institution, signed_lookup.requester, now_ms, limit
             )
         )
         return digest, institution
 
-    def from_identity(self, question: SignedLookup, method: str, payload: bytes) -> bytes:
+    def from_identity(self, signed_lookup: SignedLookup, method: str, payload: bytes) -> bytes:
         """Verify the request of an identity on the ledger, and return its digest."""
-        problem = identity.key_standing(self.state(), question.requester, question.key, self.clock())
-        return self.signed(question, method, payload, problem)
+        problem = identity.key_standing(
+            self.state(), signed_lookup.requester, signed_lookup.key, self.clock()
+        )
+        return self.signed(signed_lookup, method, payload, problem)
 
-    def signed(self, question: SignedLookup, method: str, payload: bytes, key_problem: str | None) -> bytes:
+    def signed(
+        self, signed_lookup: SignedLookup, method: str, payload: bytes, key_problem: str | None
+    ) -> bytes:
         """Verify a request's time and signature, and return its digest.
 
         `key_problem` is the error code if the key may not sign for the requester.
         """
         wallet = self.require_wallet()
-        if self.clock.apart_ms(question.time_ms) > QUESTION_AGE_MS_MAX:
+        if self.clock.apart_ms(signed_lookup.time_ms) > QUESTION_AGE_MS_MAX:
             raise Refused(
-                "patients.stale_question", f"requested at {question.time_ms} ms; it is {self.clock()} ms"
+                "patients.stale_question", f"requested at {signed_lookup.time_ms} ms; it is {self.clock()} ms"
             )
         if key_problem is not None:
-            raise Refused(key_problem, question.requester.hex())
+            raise Refused(key_problem, signed_lookup.requester.hex())
         digest = question_digest(
             self.chain_id,
             wallet.identity,
             method,
-            question.requester,
-            question.key,
-            question.time_ms,
+            signed_lookup.requester,
+            signed_lookup.key,
+            signed_lookup.time_ms,
             payload,
         )
-        if not verify(question.key, digest, question.signature):
-            raise Refused("patients.bad_signature", question.requester.hex())
+        if not verify(signed_lookup.key, digest, signed_lookup.signature):
+            raise Refused("patients.bad_signature", signed_lookup.requester.hex())
         return digest

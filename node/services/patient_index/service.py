@@ -91,13 +91,13 @@ class PatientIndexService:
 
     async def key(self) -> list[bytes]:
         """See `PatientDiscovery`."""
-        installed = await asyncio.to_thread(self._read_key)
-        return [] if installed is None else [codec.encode(deal) for deal in installed.deals]
+        installed_key = await asyncio.to_thread(self._read_key)
+        return [] if installed_key is None else [codec.encode(deal) for deal in installed_key.deals]
 
     async def install_key(self, deals: Sequence[bytes], replace: bool) -> None:
         """See `PatientDiscovery`."""
-        decoded = [codec.decode(raw, Deal, DEAL_BYTES_MAX) for raw in deals]
-        await asyncio.to_thread(self._install, decoded, replace)
+        decoded_deals = [codec.decode(raw, Deal, DEAL_BYTES_MAX) for raw in deals]
+        await asyncio.to_thread(self._install, decoded_deals, replace)
 
     async def part(self, question: SignedLookup, key: bytes, point: bytes) -> Partial:
         """See `PatientDiscovery`."""
@@ -202,8 +202,8 @@ class PatientIndexService:
             )
             if key.chain_id != self._chain_id:
                 raise Refused("patients.bad_deal", "the deals are for another network")
-            installed = self._load()
-            is_different_key = installed is not None and installed.key.point != key.point
+            installed_key = self._load()
+            is_different_key = installed_key is not None and installed_key.key.point != key.point
             if is_different_key and not replace:
                 raise Refused(
                     "patients.other_key",
@@ -232,36 +232,40 @@ class PatientIndexService:
             self._installed = _InstalledKey(deals, key, share)
         return self._installed
 
-    def _evaluate_partial(self, question: SignedLookup, key: bytes, point: bytes) -> Partial:
-        installed = self._read_key()
-        if installed is None or installed.share is None:
+    def _evaluate_partial(self, request: SignedLookup, key_digest: bytes, blinded_point: bytes) -> Partial:
+        installed_key = self._read_key()
+        if installed_key is None or installed_key.share is None:
             raise Refused("patients.no_share")
-        if installed.key.digest() != key:
+        if installed_key.key.digest() != key_digest:
             raise Refused(
-                "patients.other_key", f"this node's tag key is {installed.key.digest().hex()[:16]}…"
+                "patients.other_key", f"this node's tag key is {installed_key.key.digest().hex()[:16]}…"
             )
-        self._requests.from_member(question, "patients.part", key + point)
-        return tagging.make_part(installed.share, installed.key, point)
+        self._requests.from_member(request, "patients.part", key_digest + blinded_point)
+        return tagging.make_part(installed_key.share, installed_key.key, blinded_point)
 
-    def _look_up(self, question: SignedLookup, locator: bytes) -> bytes | None:
-        digest, _ = self._requests.from_member(question, "patients.look", locator)
-        match = self._with_directory(lambda index: index.look(digest, locator))
-        if match is None or identity.standing(self._state(), match[0]) is not None:
+    def _look_up(self, request: SignedLookup, locator: bytes) -> bytes | None:
+        digest, _ = self._requests.from_member(request, "patients.look", locator)
+        index_match = self._with_directory(lambda index: index.look(digest, locator))
+        if index_match is None or identity.standing(self._state(), index_match[0]) is not None:
             return None
-        return None if patient_erased(self._state(), match[0]) else match[1]
+        return None if patient_erased(self._state(), index_match[0]) else index_match[1]
 
-    def _register(self, patient: bytes, locator: bytes, sealed: bytes, agreed: Agreed) -> None:
+    def _register(
+        self, patient: bytes, locator: bytes, encrypted_patient_id: bytes, agreement: Agreed
+    ) -> None:
         wallet, state = self._requests.require_wallet(), self._state()
         account = identity.require(state, patient)
         if account.kind != identity.PATIENT or account.sponsor != wallet.identity:
             raise Refused("patients.not_enrolled_here", patient.hex())
         if patient_erased(state, patient):
             raise Refused("erasure.erased", patient.hex())
-        if len(sealed) != SEALED_PATIENT_BYTES:
+        if len(encrypted_patient_id) != SEALED_PATIENT_BYTES:
             raise Refused(
                 "codec.malformed", f"an encrypted patient id must have {SEALED_PATIENT_BYTES} bytes"
             )
-        self._with_directory(lambda index: index.register(patient, locator, sealed, agreed, self._clock()))
+        self._with_directory(
+            lambda index: index.register(patient, locator, encrypted_patient_id, agreement, self._clock())
+        )
         self.tags.assign(locator, patient)
 
     def _read_lookup_log(self, patient: bytes) -> tuple[int, list[LookupLogEntry]]:

@@ -102,17 +102,19 @@ class EnrolmentTagService:
         return self._requests.with_database(lambda database: work(TagTable(database)))
 
     def _find(
-        self, question: SignedLookup, scope: ScopeValue, via: bytes, locator: bytes
+        self, request: SignedLookup, scope: ScopeValue, via: bytes, locator: bytes
     ) -> tuple[bytes | None, bytes]:
-        digest, institution = self._requests.from_member(question, FIND, scope.payload(via, locator))
+        digest, institution = self._requests.from_member(request, FIND, scope.payload(via, locator))
         self._require_need(scope, via, institution)
-        key, now_ms = self._key(scope, locator), self._requests.clock()
-        lookup = LookupLogEntry(now_ms, institution, question.requester)
-        return self._with_table(lambda table: table.find(key, digest, lookup)), self._nonce(key, now_ms)
+        link_key, now_ms = self._key(scope, locator), self._requests.clock()
+        lookup = LookupLogEntry(now_ms, institution, request.requester)
+        return self._with_table(lambda table: table.find(link_key, digest, lookup)), self._nonce(
+            link_key, now_ms
+        )
 
     def _store(
         self,
-        question: SignedLookup,
+        request: SignedLookup,
         scope: ScopeValue,
         locator: bytes,
         tag: bytes,
@@ -123,7 +125,7 @@ class EnrolmentTagService:
 
         requests, scope_id = self._requests, bytes(scope.id)
         payload = scope.payload(locator, tag, directory_locator, patient)
-        _, institution = requests.from_member(question, STORE, payload)
+        _, institution = requests.from_member(request, STORE, payload)
         self._require_need(scope, scope_id, institution)
         own_institution = requests.require_wallet().identity
         if institution != own_institution and own_institution not in _policy(scope.application).hosts(
@@ -137,41 +139,41 @@ class EnrolmentTagService:
             if patient_erased(requests.state(), patient):
                 raise Refused("erasure.erased", patient.hex())
             require_patient(requests.state(), patient)
-        key, link = (
+        link_key, link = (
             self._key(scope, locator),
             Link(scope.application, scope_id, tag, patient, requests.clock()),
         )
         local_locator = directory_locator if institution == own_institution else None
         self._with_table(
             lambda table: table.store(
-                key, link, local_locator, lambda old_link: self._person_of(old_link) is not None
+                link_key, link, local_locator, lambda old_link: self._person_of(old_link) is not None
             )
         )
 
-    def _unlink(self, question: SignedLookup, scope: ScopeValue) -> int:
-        keys, requests = self._links_of(question, UNLINK, scope), self._requests
+    def _unlink(self, request: SignedLookup, scope: ScopeValue) -> int:
+        link_keys, requests = self._links_of(request, UNLINK, scope), self._requests
         if not _policy(scope.application).may_unlink(
-            requests.state(), bytes(scope.id), question.requester, requests.clock()
+            requests.state(), bytes(scope.id), request.requester, requests.clock()
         ):
             raise Refused("patients.still_enrolled")
-        self._with_table(lambda table: table.delete(keys))
+        self._with_table(lambda table: table.delete(link_keys))
         with self._lock:
-            for key in keys:
-                self._nonces.pop(key, None)
-        return len(keys)
+            for link_key in link_keys:
+                self._nonces.pop(link_key, None)
+        return len(link_keys)
 
-    def _links_of(self, question: SignedLookup, method: str, scope: ScopeValue) -> list[bytes]:
+    def _links_of(self, request: SignedLookup, method: str, scope: ScopeValue) -> list[bytes]:
         """Verify a request that a person signed under their pseudonym, and return the keys of their links."""
-        person, scope_id = question.requester, bytes(scope.id)
+        pseudonym, scope_id = request.requester, bytes(scope.id)
         is_persons_key = _policy(scope.application).signs_for(
-            self._requests.state(), scope_id, person, question.key
+            self._requests.state(), scope_id, pseudonym, request.key
         )
         self._requests.signed(
-            question, method, scope.payload(), None if is_persons_key else "patients.bad_signature"
+            request, method, scope.payload(), None if is_persons_key else "patients.bad_signature"
         )
         scope_filter = (scope.application, scope_id)
         return self._with_table(
-            lambda table: table.keys_where(lambda link: self._person_of(link) == person, scope_filter)
+            lambda table: table.keys_where(lambda link: self._person_of(link) == pseudonym, scope_filter)
         )
 
     def _require_need(self, scope: ScopeValue, via: bytes, institution: bytes) -> None:
@@ -185,14 +187,14 @@ class EnrolmentTagService:
     def _key(self, scope: ScopeValue, locator: bytes) -> bytes:
         return self._with_table(lambda table: table.row_key(scope.application, bytes(scope.id), locator))
 
-    def _nonce(self, key: bytes, now_ms: int) -> bytes:
+    def _nonce(self, link_key: bytes, now_ms: int) -> bytes:
         """Return a link's cached nonce, or a new random one. The cache is ordered by last use."""
         with self._lock:
             nonces = self._nonces
             while nonces and (len(nonces) >= NONCES_MAX or next(iter(nonces.values()))[1] <= now_ms):
                 del nonces[next(iter(nonces))]
-            nonce, _ = nonces.pop(key, (random(NONCE_BYTES), 0))
-            nonces[key] = (nonce, now_ms + NONCE_KEPT_MS)
+            nonce, _ = nonces.pop(link_key, (random(NONCE_BYTES), 0))
+            nonces[link_key] = (nonce, now_ms + NONCE_KEPT_MS)
         return nonce
 
 

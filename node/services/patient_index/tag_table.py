@@ -86,23 +86,23 @@ class TagTable:
 
     def assign(self, directory_locator: bytes, patient: bytes) -> None:
         """Attach the links of a newly registered identifier to its account."""
-        unassigned = (LINKS.c.identifier == self._identifier_key(directory_locator)) & LINKS.c.patient.is_(
+        is_unassigned = (LINKS.c.identifier == self._identifier_key(directory_locator)) & LINKS.c.patient.is_(
             None
         )
         with self._database.write() as transaction:
-            for row in transaction.execute(LINKS.select().where(unassigned)).all():
+            for row in transaction.execute(LINKS.select().where(is_unassigned)).all():
                 _assign(transaction, row.locator, transaction.unpack(row.link, Link), patient)
 
-    def find(self, key: bytes, request: bytes, lookup: LookupLogEntry) -> bytes | None:
+    def find(self, key: bytes, request_digest: bytes, lookup: LookupLogEntry) -> bytes | None:
         """Return the tag under a key, after durably logging the lookup for the person."""
         with self._database.write() as transaction:
             if (link := _get(transaction, key)) is None:
                 return None
             patient_ref = None if link.patient is None else self._database.patient_ref(link.patient)
-            row = {"locator": key, "request": request, "patient": patient_ref}
+            row = {"locator": key, "request": request_digest, "patient": patient_ref}
             transaction.insert_new(LOOKUPS, {**row, "lookup": transaction.pack(patient_ref, lookup)})
             if link.patient is not None:
-                directory.add_match(transaction, link.patient, request, lookup)
+                directory.add_match(transaction, link.patient, request_digest, lookup)
         return link.tag
 
     def keys_where(

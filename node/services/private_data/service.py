@@ -180,14 +180,14 @@ class PrivateDataService:
             raise Refused("letters.bad_signature", key.hex())
         return requester or key
 
-    def _authorize_store(self, request: LetterRequest, size: int) -> tuple[bytes, bytes]:
+    def _authorize_store(self, request: LetterRequest, size_bytes: int) -> tuple[bytes, bytes]:
         """Return the institution to charge, and for guarded data the only object that it is bound to.
 
         Otherwise a link holder could reference the data from another object and guess the passcode without limit.
         """
         state, sender = self._ledger.tip_state(), self._verify_request(request, "letters.leave", b"")
         if request.asker is None:
-            return self._authorize_key_holder(request, size, state), b""
+            return self._authorize_key_holder(request, size_bytes, state), b""
         account = identity.IDENTITIES.get(state, sender)
         is_patient = account is not None and account.kind == identity.PATIENT
         institution = account.sponsor if account is not None and is_patient else institution_of(state, sender)
@@ -195,32 +195,32 @@ class PrivateDataService:
             raise Refused("letters.not_a_member", request.key.hex())
         certified_state = _CertifiedState(self._ledger)
         self._require_referenced(request, certified_state)
-        is_guarded = any(kind.guarded for kind in self._referencing_kinds(request, certified_state))
+        is_guarded = any(data_type.guarded for data_type in self._referencing_kinds(request, certified_state))
         if is_patient and not self._has_right(LetterKind.may_read, request, sender, certified_state):
             raise Refused("letters.not_a_member", request.key.hex())
-        if is_patient and size > OWN_LETTER_BYTES_MAX:
+        if is_patient and size_bytes > OWN_LETTER_BYTES_MAX:
             raise Refused(
                 "letters.bad_size",
-                f"{size} bytes; a patient's private data can have at most {OWN_LETTER_BYTES_MAX}",
+                f"{size_bytes} bytes; a patient's private data can have at most {OWN_LETTER_BYTES_MAX}",
             )
         return institution, request.thing if is_guarded else b""
 
-    def _authorize_key_holder(self, request: LetterRequest, size: int, state: StateReader) -> bytes:
+    def _authorize_key_holder(self, request: LetterRequest, size_bytes: int, state: StateReader) -> bytes:
         """Return the institution to charge for data stored with the state object's own key."""
         certified_state = _CertifiedState(self._ledger)
         self._require_referenced(request, certified_state)
-        for kind in self._referencing_kinds(request, certified_state):
-            readers = kind.readers_of(certified_state, request.thing[len(kind.slot.prefix) :])
+        for data_type in self._referencing_kinds(request, certified_state):
+            readers = data_type.readers_of(certified_state, request.thing[len(data_type.slot.prefix) :])
             members = (
                 reader
                 for reader in readers
                 if len(reader) == ID_BYTES and institution_of(state, reader) == reader
             )
             institution = next(members, None)
-            if institution is None or request.key not in readers or kind.guarded:
+            if institution is None or request.key not in readers or data_type.guarded:
                 continue
-            if size > OWN_LETTER_BYTES_MAX:
-                raise Refused("letters.bad_size", f"{size} bytes; at most {OWN_LETTER_BYTES_MAX}")
+            if size_bytes > OWN_LETTER_BYTES_MAX:
+                raise Refused("letters.bad_size", f"{size_bytes} bytes; at most {OWN_LETTER_BYTES_MAX}")
             return institution
         raise Refused("letters.not_a_member", request.key.hex())
 
@@ -240,18 +240,20 @@ class PrivateDataService:
         """Return the private data types under which the state object references this digest."""
         time_ms = self._time_ms()
         return [
-            kind
-            for kind in self._kinds()
-            if (key_suffix := _key_suffix(kind, request.thing)) is not None
-            and kind.named(state, key_suffix, time_ms) == request.digest
+            data_type
+            for data_type in self._kinds()
+            if (key_suffix := _key_suffix(data_type, request.thing)) is not None
+            and data_type.named(state, key_suffix, time_ms) == request.digest
         ]
 
-    def _has_right(self, right: _Right, request: LetterRequest, reader: bytes, state: StateReader) -> bool:
-        """Return whether the state object grants this reader the right `right`."""
+    def _has_right(
+        self, grants_right: _Right, request: LetterRequest, reader: bytes, state: StateReader
+    ) -> bool:
+        """Return whether the state object passes the check `grants_right` for this reader."""
         time_ms = self._time_ms()
         return any(
-            right(kind, state, request.thing[len(kind.slot.prefix) :], reader, time_ms)
-            for kind in self._referencing_kinds(request, state)
+            grants_right(data_type, state, request.thing[len(data_type.slot.prefix) :], reader, time_ms)
+            for data_type in self._referencing_kinds(request, state)
         )
 
     def _require_readable(
@@ -276,13 +278,13 @@ class PrivateDataService:
         return index_entry, not may_read
 
     def _read_and_encrypt(self, request: LetterRequest, reader: bytes, reply_to: bytes) -> FetchResult:
-        letter, is_guarded = self._read_data(request, reader)
+        private_bytes, is_guarded = self._read_data(request, reader)
         if is_guarded:
             with self._passcode_lock:
-                tries_left = self._tries_left(request, letter)
+                tries_left = self._tries_left(request, private_bytes)
             if tries_left is not None:
                 return FetchResult(None, tries_left)
-        return FetchResult(boxes.seal_to(reply_to, letter))
+        return FetchResult(boxes.seal_to(reply_to, private_bytes))
 
     def _read_data(self, request: LetterRequest, reader: bytes) -> tuple[bytes, bool]:
         """Return the data, and whether this reader needs a passcode."""
@@ -292,13 +294,13 @@ class PrivateDataService:
             raise Refused("letters.not_here", request.digest.hex())
         return from_vault(vault_bytes), is_guarded
 
-    def _tries_left(self, request: LetterRequest, letter: bytes) -> int | None:
+    def _tries_left(self, request: LetterRequest, private_bytes: bytes) -> int | None:
         """Return None if the passcode is correct and the data is not locked, and otherwise the remaining tries."""
         tries_left = TRIES_MAX - self._index.wrong_answers(request.digest)
         if tries_left <= 0 or request.answer is None:  # A missing passcode does not count as a guess.
             return max(0, tries_left)
         passcode_check = check_of(request.answer)
-        if passcode_check == letter[:CHECK_BYTES]:
+        if passcode_check == private_bytes[:CHECK_BYTES]:
             return None
         return max(0, TRIES_MAX - self._index.wrong_answers(request.digest, passcode_check))
 
@@ -320,13 +322,13 @@ class PrivateDataService:
         index_entry = self._index.find(request.digest)
         if index_entry is not None and self._vault.has(index_entry.envelope):
             return None
-        envelope, vault_bytes = in_vault(request.letter)
+        envelope_digest, vault_bytes = in_vault(request.letter)
         # If the vault write then fails, the index entry remains until a retry repairs it or the sweep removes it.
         self._index.add(
             request.digest,
-            PrivateDataEntry(envelope, request.institution, len(request.letter), request.object_key),
+            PrivateDataEntry(envelope_digest, request.institution, len(request.letter), request.object_key),
         )
-        return envelope, vault_bytes
+        return envelope_digest, vault_bytes
 
     def _time_ms(self) -> int:
         return max(self._clock(), self._ledger.tip().time_ms)
@@ -345,7 +347,7 @@ class _CertifiedState:
         return self._values_by_key[key]
 
 
-def _key_suffix(kind: LetterKind, key: bytes) -> bytes | None:
+def _key_suffix(data_type: LetterKind, key: bytes) -> bytes | None:
     """Return the state key without the type's prefix, or None if the key is not of that type."""
-    prefix, size = kind.slot.prefix, sum(kind.slot.parts)
-    return key[len(prefix) :] if key.startswith(prefix) and len(key) == len(prefix) + size else None
+    prefix, suffix_length = data_type.slot.prefix, sum(data_type.slot.parts)
+    return key[len(prefix) :] if key.startswith(prefix) and len(key) == len(prefix) + suffix_length else None

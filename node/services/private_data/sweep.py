@@ -76,28 +76,28 @@ class PrivateDataSweep:
 
     def _find_unreferenced(self) -> set[bytes]:
         """Return the digests that were stored before the scan and are not referenced in state."""
-        unreferenced, time_ms, kinds = self._index.digests(), self._time_ms(), self._kinds()
+        unreferenced_digests, time_ms, data_types = self._index.digests(), self._time_ms(), self._kinds()
         erased_patients, patients_by_digest = set[bytes](), dict[bytes, bytes]()
-        prefixes = tuple(kind.slot.prefix for kind in kinds)
+        prefixes = tuple(data_type.slot.prefix for data_type in data_types)
         for _, key, value in self._chain.state_rows():
             if key.startswith(ERASED_PATIENTS.prefix):
                 erased_patients.add(key.removeprefix(ERASED_PATIENTS.prefix))
             if not key.startswith(prefixes):
                 continue
-            for kind in kinds:
-                if not key.startswith(kind.slot.prefix):
+            for data_type in data_types:
+                if not key.startswith(data_type.slot.prefix):
                     continue
-                state_object = kind.slot.decode(value)
-                referenced_digest = kind.named_by(state_object, time_ms)
-                if referenced_digest not in unreferenced or (
-                    kind.guarded and self._is_bound_elsewhere(referenced_digest, key)
+                state_object = data_type.slot.decode(value)
+                referenced_digest = data_type.named_by(state_object, time_ms)
+                if referenced_digest not in unreferenced_digests or (
+                    data_type.guarded and self._is_bound_elsewhere(referenced_digest, key)
                 ):
                     continue
-                if kind.patient is None:
-                    unreferenced.discard(referenced_digest)
+                if data_type.patient is None:
+                    unreferenced_digests.discard(referenced_digest)
                 else:
-                    patients_by_digest[referenced_digest] = getattr(state_object, kind.patient)
-        return unreferenced.difference(
+                    patients_by_digest[referenced_digest] = getattr(state_object, data_type.patient)
+        return unreferenced_digests.difference(
             digest for digest, patient in patients_by_digest.items() if patient not in erased_patients
         )
 

@@ -122,7 +122,9 @@ class InstitutionCalls:
         return peer in self._peers.connected() and CAPABILITY in self._capabilities_of(peer).split()
 
     async def _route(self, call: CallAsk, requesting_peer: bytes | None) -> bytes | None:
-        """Get the response locally, from the institution's node, or with `far` through a validator."""
+        """Return a call's response from this node, from the institution's node, or through a validator if the call
+        allows that.
+        """
         responder, is_own = self._responder_of(call.institution), call.institution == self._own_institution
         if is_own and (not call.far or responder in (None, self._key)):
             return await self._answer(call.sealed)

@@ -110,7 +110,7 @@ class RelayService:
             )
         await self._threads.run(self._require_relayable, acts)
         for key in sorted({operation.key for operation in acts}):
-            _take(self._key_limiter, key, sum(operation.key == key for operation in acts))
+            _charge_rate_limit(self._key_limiter, key, sum(operation.key == key for operation in acts))
         nonce = bytes(_REQUEST.digest(codec.encode([tuple(operation) for operation in acts])))[:NONCE_BYTES]
         operations = [Operation(operation.operation, operation.body) for operation in acts]
         transaction = self._undecided.get(nonce)
@@ -119,7 +119,7 @@ class RelayService:
             refusal = await self._threads.run(self._dry_run, transaction)
             if refusal is not None:
                 return await self._find_earlier_success(self._wallet, nonce, operations, refusal)
-            _take(self._total_limiter, b"", len(acts))
+            _charge_rate_limit(self._total_limiter, b"", len(acts))
         committed = await self._submit_and_wait(nonce, transaction)
         if committed.leaf.code == OK:
             return committed
@@ -138,13 +138,13 @@ class RelayService:
         if len(self._undecided) > UNDECIDED_MAX:
             self._undecided.popitem(last=False)
         try:
-            committed = await self._ledger.wait(transaction.id, ANSWER_S, certified=True)
+            committed_transaction = await self._ledger.wait(transaction.id, ANSWER_S, certified=True)
         except Refused as refusal:
             if refusal.code == "transaction.expired":
                 self._undecided.pop(nonce, None)
             raise
         self._undecided.pop(nonce, None)
-        return committed
+        return committed_transaction
 
     async def _find_earlier_success(
         self, wallet: Wallet, nonce: bytes, operations: list[Operation], refusal: Refused
@@ -156,9 +156,9 @@ class RelayService:
         if self._search_limiter.take():
             raise refusal
         for earlier_id in await self._threads.run(self._committed_ids, wallet, nonce, operations):
-            committed = await self._ledger.transaction(earlier_id)
-            if committed.leaf.code == OK:
-                return committed
+            committed_transaction = await self._ledger.transaction(earlier_id)
+            if committed_transaction.leaf.code == OK:
+                return committed_transaction
         raise refusal
 
     # Blocking helpers
@@ -239,7 +239,7 @@ class RelayService:
         return max(self._clock_ms(), self._executor.store.tip.time_ms)
 
 
-def _take(limiter: RateLimiter, key: bytes, count: int) -> None:
+def _charge_rate_limit(limiter: RateLimiter, key: bytes, count: int) -> None:
     """Count operations against a rate limit. Raises Refused `carrying.too_often` if they exceed it."""
     if wait_s := limiter.take(key, count):
         detail = (

@@ -33,10 +33,10 @@ class _Pairing(Generic[_C]):
 
 def host_of(state: StateReader, key: bytes, time_ms: int) -> bytes | None:
     """Return the identity for which a key may open a channel. Guests may not, because anyone can create many."""
-    entry = identity.KEYS.get(state, key)
-    if entry is None or identity.key_standing(state, entry.identity, key, time_ms) is not None:
+    key_entry = identity.KEYS.get(state, key)
+    if key_entry is None or identity.key_standing(state, key_entry.identity, key, time_ms) is not None:
         return None
-    return None if identity.require(state, entry.identity).kind == identity.GUEST else entry.identity
+    return None if identity.require(state, key_entry.identity).kind == identity.GUEST else key_entry.identity
 
 
 class Pairings(Generic[_C]):
@@ -46,7 +46,7 @@ class Pairings(Generic[_C]):
         self._new_channel = new_channel
         self._pairings_by_name: dict[bytes, _Pairing[_C]] = {}
 
-    def enter(self, name: bytes, key: bytes, opener: bytes | None, now_ms: int) -> tuple[_C, int]:
+    def enter(self, channel_name: bytes, key: bytes, opener: bytes | None, now_ms: int) -> tuple[_C, int]:
         """Return a channel and the key's participant index. `opener` is the identity that may create the channel.
 
         Raises Refused `rooms.unknown`, `rooms.not_yours` or `rooms.full`.
@@ -56,19 +56,23 @@ class Pairings(Generic[_C]):
             for open_name, pairing in self._pairings_by_name.items()
             if now_ms < pairing.until_ms
         }
-        if name not in self._pairings_by_name:
+        if channel_name not in self._pairings_by_name:
             if opener is None:
                 raise Refused("rooms.unknown", "the pairing code has expired or was never valid")
-            self._make_room(opener)
-            self._pairings_by_name[name] = _Pairing(opener, key, now_ms + LIFETIME_MS, self._new_channel())
-        pairing = self._pairings_by_name[name]
-        keys = (pairing.host_key, name.removeprefix(PREFIX))
-        if key not in keys:
+            self._free_channel_slot(opener)
+            self._pairings_by_name[channel_name] = _Pairing(
+                opener, key, now_ms + LIFETIME_MS, self._new_channel()
+            )
+        pairing = self._pairings_by_name[channel_name]
+        participant_keys = (pairing.host_key, channel_name.removeprefix(PREFIX))
+        if key not in participant_keys:
             raise Refused("rooms.not_yours", key.hex())
-        return pairing.channel, keys.index(key)
+        return pairing.channel, participant_keys.index(key)
 
-    def _make_room(self, host: bytes) -> None:
-        host_channels = [name for name, pairing in self._pairings_by_name.items() if pairing.host == host]
+    def _free_channel_slot(self, host: bytes) -> None:
+        host_channels = [
+            channel_name for channel_name, pairing in self._pairings_by_name.items() if pairing.host == host
+        ]
         if len(host_channels) >= PAIRINGS_PER_HOST_MAX:
             del self._pairings_by_name[host_channels[0]]
         if len(self._pairings_by_name) >= PAIRINGS_MAX:

@@ -163,7 +163,7 @@ class SignalingService:
         now_ms = self._verify(request, method, payload)
         return pairing.host_of(self._state(), request.key, now_ms) if method == SAY else None
 
-    def _open_channel(self, state_key: bytes, room: Room) -> _Channel:
+    def _open_channel(self, state_key: bytes, channel_definition: Room) -> _Channel:
         """Return the in-memory channel, creating it if there is space. Raises Refused `rooms.full`."""
         now_s = asyncio.get_running_loop().time()
         channel = self._channels.get(state_key)
@@ -172,8 +172,8 @@ class SignalingService:
                 self._evict_unused(now_s)
             if len(self._channels) >= self._rooms_max:
                 raise Refused("rooms.full", f"{self._rooms_max} channels are in use")
-            channel = self._channels[state_key] = _Channel(room.until_ms, now_s)
-        channel.until_ms, channel.last_request_s = room.until_ms, now_s
+            channel = self._channels[state_key] = _Channel(channel_definition.until_ms, now_s)
+        channel.until_ms, channel.last_request_s = channel_definition.until_ms, now_s
         return channel
 
     def _evict_unused(self, now_s: float) -> None:
@@ -199,29 +199,34 @@ class SignalingService:
     def _authorize(self, request: SignalingRequest, method: str, payload: bytes) -> tuple[Room, int]:
         """Verify a request, and return its channel and participant index. Blocks on disk I/O."""
         now_ms = self._verify(request, method, payload)
-        room = self._find_room(request.state_key)
-        if room is None:
+        channel_definition = self._find_channel_definition(request.state_key)
+        if channel_definition is None:
             raise Refused("rooms.unknown", request.state_key.hex())
-        side_index = room.side(request.key)
+        side_index = channel_definition.side(request.key)
         if side_index is None:
             raise Refused("rooms.not_yours", request.key.hex())
-        if room.keeper is not None and not (
-            room.keeper == self._institution and (request.passed_on or self._is_first())
+        if channel_definition.keeper is not None and not (
+            channel_definition.keeper == self._institution and (request.passed_on or self._is_first())
         ):
-            raise Refused("rooms.elsewhere", f"the channel is hosted by institution {room.keeper.hex()}")
-        if not room.is_open(now_ms):
-            raise Refused("rooms.closed", f"the channel is open from {room.opens_ms} to {room.until_ms} ms")
-        return room, side_index
+            raise Refused(
+                "rooms.elsewhere", f"the channel is hosted by institution {channel_definition.keeper.hex()}"
+            )
+        if not channel_definition.is_open(now_ms):
+            raise Refused(
+                "rooms.closed",
+                f"the channel is open from {channel_definition.opens_ms} to {channel_definition.until_ms} ms",
+            )
+        return channel_definition, side_index
 
-    def _find_room(self, state_key: bytes) -> Room | None:
+    def _find_channel_definition(self, state_key: bytes) -> Room | None:
         state = self._state()
-        for kind in self._kinds():
-            prefix = kind.slot.prefix
+        for channel_type in self._kinds():
+            prefix = channel_type.slot.prefix
             if (
                 state_key.startswith(prefix)
-                and (room := kind.find(state, state_key[len(prefix) :])) is not None
+                and (channel_definition := channel_type.find(state, state_key[len(prefix) :])) is not None
             ):
-                return room
+                return channel_definition
         return None
 
 

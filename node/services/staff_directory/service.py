@@ -121,9 +121,9 @@ class StaffDirectory:
                 "staff.bad_question",
                 f"the request was signed at {request.asked_ms} ms; this node's clock says {now_ms}",
             )
-        problem = identity.key_standing(state, request.asker, request.key, now_ms)
-        if problem is not None:
-            raise Refused(problem, request.asker.hex())
+        error_code = identity.key_standing(state, request.asker, request.key, now_ms)
+        if error_code is not None:
+            raise Refused(error_code, request.asker.hex())
         if not verify(request.key, digest, request.signature):
             raise Refused("staff.bad_question", f"the request is not signed by {request.asker.hex()}")
 

@@ -39,12 +39,12 @@ async def standing(
         *key: The list's key. Defaults to the session's identity.
     """
     time_ms = await session.tip_ms()
-    owner = key or (session.identity,)
+    list_key = key or (session.identity,)
 
     def read_active(state: StateReader) -> list[Standing[_W]]:
         pairs = [
             (list_entry, things.get(state, list_entry.id))
-            for list_entry in listed.standing(state, time_ms, *owner)
+            for list_entry in listed.standing(state, time_ms, *list_key)
         ]
         return [
             Standing(list_entry.id, list_entry.not_after, state_object)

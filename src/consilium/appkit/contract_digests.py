@@ -46,14 +46,19 @@ def differing(local_text: str, peer_text: str) -> list[str]:
     ]
 
 
-def digest(name: str) -> str:
+def digest(application_name: str) -> str:
     """Return a short hash of the source files and tables of an application's contract."""
-    return _digest([*agreed_files(name), *sorted(plugins.installed()[name].folder.glob("tables/*"))])
+    return _digest(
+        [
+            *agreed_files(application_name),
+            *sorted(plugins.installed()[application_name].folder.glob("tables/*")),
+        ]
+    )
 
 
-def agreed_files(name: str) -> list[Path]:
+def agreed_files(application_name: str) -> list[Path]:
     """Return the source files of an application's contracts, and the application's files that they import."""
-    plugin = plugins.installed()[name]
+    plugin = plugins.installed()[application_name]
     files: list[Path] = []
     pending_modules = list(reversed(plugin.manifest.contracts))
     while pending_modules:
@@ -73,14 +78,16 @@ def _imported(plugin: Plugin, path: Path) -> Iterator[str]:
         return  # Parsing every contract would slow down a node's start.
     package = ".".join((plugin.package, *path.parent.relative_to(plugin.folder).parts))
     for node in ast.walk(ast.parse(source)):
-        names: list[str] = []
+        module_names: list[str] = []
         if isinstance(node, ast.Import):
-            names = [alias.name for alias in node.names]
+            module_names = [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
             module = resolve_name("." * node.level + (node.module or ""), package)
-            names = [module, *(f"{module}.{alias.name}" for alias in node.names)]
+            module_names = [module, *(f"{module}.{alias.name}" for alias in node.names)]
         prefix = f"{plugin.package}."
-        yield from (name.removeprefix(prefix) for name in names if name.startswith(prefix))
+        yield from (
+            module_name.removeprefix(prefix) for module_name in module_names if module_name.startswith(prefix)
+        )
 
 
 def _digest(files: Sequence[Path]) -> str:

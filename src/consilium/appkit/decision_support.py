@@ -52,10 +52,10 @@ async def advise(
     """
     try:
         async with asyncio.timeout(READ_TIMEOUT_S):
-            record_lines, scope = await asyncio.gather(
+            record_entries, scope = await asyncio.gather(
                 records_of(session.rpc, patient), scope_of(session, PURPOSE, patient)
             )
-            opened_records, is_complete = await _read_records(session, patient, record_lines, scope)
+            opened_records, is_complete = await _read_records(session, patient, record_entries, scope)
     except (Refused, TimeoutError) as error:
         return checks.unreadable(error.code if isinstance(error, Refused) else "timeout")
     if not opened_records and not scope.has_all_general:
@@ -66,7 +66,10 @@ async def advise(
 
     def check() -> list[Card]:
         records = _records(
-            patient, opened_records, {line.record: line for line in record_lines}, _names(node)
+            patient,
+            opened_records,
+            {record_entry.record: record_entry for record_entry in record_entries},
+            _names(node),
         )
         return checks.check_orders(
             Chart(records, Rules(tables), dates.day_of(session.clock_ms)), orders, gaps
@@ -76,19 +79,27 @@ async def advise(
 
 
 async def _read_records(
-    session: Session, patient: bytes, lines: Sequence[RecordLine], scope: Scope
+    session: Session, patient: bytes, record_entries: Sequence[RecordLine], scope: Scope
 ) -> tuple[list[Opened], bool]:
     """Return the current records that the reader may see, and whether all of them could be retrieved."""
     institution = (await session.identity_of(session.identity)).sponsor or session.identity
-    visible_lines = [
-        line for line in lines if line.visible and not (line.written is not None and line.written.is_hidden)
+    visible_entries = [
+        record_entry
+        for record_entry in record_entries
+        if record_entry.visible and not (record_entry.written is not None and record_entry.written.is_hidden)
     ]
-    current_lines = newest_lines(lines, [line for line in visible_lines if not line.is_placeholder])
+    current_entries = newest_lines(
+        record_entries, [record_entry for record_entry in visible_entries if not record_entry.is_placeholder]
+    )
     own_record_ids = [
-        line.record for line in current_lines if line.author == institution and not scope.denies(line)
+        record_entry.record
+        for record_entry in current_entries
+        if record_entry.author == institution and not scope.denies(record_entry)
     ]
     other_record_ids = [
-        line.record for line in current_lines if line.author != institution and scope.permits(line)
+        record_entry.record
+        for record_entry in current_entries
+        if record_entry.author != institution and scope.permits(record_entry)
     ]
     try:
         own_read = await own_records.read_own(session, PURPOSE, patient, own_record_ids, partial=True)
@@ -116,52 +127,77 @@ async def _read_records(
 def _records(
     patient: bytes,
     opened_records: Sequence[Opened],
-    lines: Mapping[bytes, RecordLine],
-    names: Mapping[bytes, str],
+    entries_by_record: Mapping[bytes, RecordLine],
+    institution_names: Mapping[bytes, str],
 ) -> list[ChartRecord]:
     """Decode the records. Authors' ids may collide, so each resource and each reference gets the record's id."""
     decoded_records = []
-    targets: defaultdict[bytes, dict[str, str]] = defaultdict(dict)
-    urns: defaultdict[bytes, UrnTargets] = defaultdict(UrnTargets)
-    lines_by_correction = {line.later: line for line in lines.values() if line.later is not None}
+    references_by_author: defaultdict[bytes, dict[str, str]] = defaultdict(dict)
+    urns_by_author: defaultdict[bytes, UrnTargets] = defaultdict(UrnTargets)
+    entries_by_correction = {
+        record_entry.later: record_entry
+        for record_entry in entries_by_record.values()
+        if record_entry.later is not None
+    }
     for opened_record in opened_records:
-        line, resource = lines[opened_record.record], _decoded(opened_record.payload)
-        kind, tags = (
+        record_entry, resource = entries_by_record[opened_record.record], _decoded(opened_record.payload)
+        resource_type, tags = (
             resource.get("resourceType"),
             [meta.get("tag") for meta in values.parts(resource.get("meta"))],
         )
         is_deleted = any(_DELETED in values.codes({"coding": codings}) for codings in tags)
-        if is_deleted or kind not in (_PATIENT_SUPPLIED_TYPES if line.author == patient else RESOURCE_TYPES):
+        if is_deleted or resource_type not in (
+            _PATIENT_SUPPLIED_TYPES if record_entry.author == patient else RESOURCE_TYPES
+        ):
             continue
-        target = f"{kind}/{opened_record.record.hex()}"
-        for alias in filter(None, (f"{kind}/{resource.get('id')}", opened_record.header.fields.full_url)):
+        new_reference = f"{resource_type}/{opened_record.record.hex()}"
+        for alias in filter(
+            None, (f"{resource_type}/{resource.get('id')}", opened_record.header.fields.full_url)
+        ):
             if alias.startswith("urn:"):
-                for version in _versions(line, lines_by_correction):
-                    urns[line.author].add(version.bundle, alias, target, target, version.anchored_ms)
+                for version in _versions(record_entry, entries_by_correction):
+                    urns_by_author[record_entry.author].add(
+                        version.bundle, alias, new_reference, new_reference, version.anchored_ms
+                    )
             else:
-                targets[line.author][alias] = target
+                references_by_author[record_entry.author][alias] = new_reference
         resource["id"] = opened_record.record.hex()
-        author = "the patient" if line.author == patient else names.get(line.author, line.author.hex())
-        is_confirmed = line.author != patient and (line.written is None or line.written.is_confirmed)
+        author = (
+            "the patient"
+            if record_entry.author == patient
+            else institution_names.get(record_entry.author, record_entry.author.hex())
+        )
+        is_confirmed = record_entry.author != patient and (
+            record_entry.written is None or record_entry.written.is_confirmed
+        )
         record = ChartRecord(
             resource,
             author,
             opened_record.record.hex(),
-            line.anchored_ms,
+            record_entry.anchored_ms,
             is_confirmed,
             opened_record.notice or "",
         )
-        decoded_records.append((line, record))
-    for line, record in decoded_records:
-        _rewrite_references(record.resource, targets[line.author], urns[line.author], line)
+        decoded_records.append((record_entry, record))
+    for record_entry, record in decoded_records:
+        _rewrite_references(
+            record.resource,
+            references_by_author[record_entry.author],
+            urns_by_author[record_entry.author],
+            record_entry,
+        )
     return [record for _, record in decoded_records]
 
 
-def _versions(line: RecordLine, lines_by_correction: Mapping[bytes, RecordLine]) -> list[RecordLine]:
+def _versions(
+    record_entry: RecordLine, entries_by_correction: Mapping[bytes, RecordLine]
+) -> list[RecordLine]:
     """Return a record and the versions that it corrects, newest first."""
-    versions = [line]
-    while (previous := lines_by_correction.get(versions[-1].record)) is not None and previous not in versions:
-        versions.append(previous)
+    versions = [record_entry]
+    while (
+        previous_version := entries_by_correction.get(versions[-1].record)
+    ) is not None and previous_version not in versions:
+        versions.append(previous_version)
     return versions
 
 
@@ -184,14 +220,16 @@ def _decoded(payload: bytes) -> dict[str, Any]:
 
 
 def _rewrite_references(
-    resource: Resource, targets: Mapping[str, str], urns: UrnTargets, line: RecordLine
+    resource: Resource, references_by_alias: Mapping[str, str], urns: UrnTargets, record_entry: RecordLine
 ) -> None:
     pending_nodes: list[Any] = [resource]
     while pending_nodes:
         if isinstance(json_node := pending_nodes.pop(), dict):
             reference = values.text(json_node.get("reference"))
-            if target := targets.get(reference) or urns.resolve(reference, [line.bundle], line.anchored_ms):
-                json_node["reference"] = target
+            if new_reference := references_by_alias.get(reference) or urns.resolve(
+                reference, [record_entry.bundle], record_entry.anchored_ms
+            ):
+                json_node["reference"] = new_reference
             pending_nodes += json_node.values()
         elif isinstance(json_node, list):
             pending_nodes += json_node

@@ -66,15 +66,15 @@ def entry_points() -> Iterator[tuple[str, str]]:
     seen_distributions: set[str] = set()
     for folder in sys.path:
         try:
-            entries = sorted(os.listdir(folder or "."))
+            file_names = sorted(os.listdir(folder or "."))
         except OSError:
             continue  # Python also ignores a path entry that it cannot list.
-        for entry in entries:
-            stem, _, suffix = entry.lower().rpartition(".")
+        for file_name in file_names:
+            stem, _, suffix = file_name.lower().rpartition(".")
             distribution = stem.partition("-")[0].replace(".", "_")
             if suffix in ("dist-info", "egg-info") and distribution not in seen_distributions:
                 seen_distributions.add(distribution)
-                yield from _read_entry_points(os.path.join(folder, entry, "entry_points.txt"))
+                yield from _read_entry_points(os.path.join(folder, file_name, "entry_points.txt"))
 
 
 def source_file(folder: Path, module: str) -> Path | None:

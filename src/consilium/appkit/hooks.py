@@ -325,7 +325,7 @@ class Waive(Protocol):
     """Hook `waive`: give up the money that is in escrow for an institution and a subject."""
 
     async def __call__(self, session: Session, subject: bytes) -> bool:
-        """Waive the escrow, and return whether there was one. It submits at most once."""
+        """Waive the escrow, and return whether there was one. The function submits at most one operation."""
 
 
 class Earned(NamedTuple):

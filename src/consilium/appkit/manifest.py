@@ -103,8 +103,10 @@ class Application:
             raise ValueError(f"{self.name!r} is not a valid application name: {NAME_RULE}")
         if not self.contracts or not isinstance(self.contracts, tuple):
             raise ValueError('`contracts` must be a tuple of module names, such as ("contract",)')
-        for declared in (self.provides, self.uses):
-            if not isinstance(declared, tuple) or not all(hasattr(hook, "name") for hook in declared):
+        for declared_hooks in (self.provides, self.uses):
+            if not isinstance(declared_hooks, tuple) or not all(
+                hasattr(hook, "name") for hook in declared_hooks
+            ):
                 raise ValueError("`provides` and `uses` must be tuples of hooks, such as (hooks.PAYMENTS,)")
         if self.provides and not self.hooks:
             raise ValueError('`provides` needs the module that implements them, such as hooks="hooks"')
@@ -118,7 +120,7 @@ class Application:
     @property
     def modules(self) -> tuple[str, ...]:
         """The names of all modules that the manifest declares."""
-        optional = (
+        optional_modules = (
             self.errors,
             self.privacy,
             self.hooks,
@@ -131,4 +133,4 @@ class Application:
             self.demo_data,
             *(store.schema for store in self.stores),
         )
-        return (*self.contracts, self.client, self.commands, *filter(None, optional))
+        return (*self.contracts, self.client, self.commands, *filter(None, optional_modules))

@@ -183,13 +183,13 @@ def missing_libraries(contract: Contract) -> list[str]:
 
 
 @cache
-def _is_installed(pin: str) -> bool:
+def _is_installed(requirement: str) -> bool:
     from importlib import import_module, metadata
 
-    name, _, version = pin.partition("==")
+    library_name, _, version = requirement.partition("==")
     try:
-        import_module(name)
-        return metadata.version(name) == version
+        import_module(library_name)
+        return metadata.version(library_name) == version
     except ImportError:  # This includes `PackageNotFoundError`.
         return False
 
@@ -199,18 +199,18 @@ def demos() -> tuple[str, ...]:
     return tuple(name for name, plugin in installed().items() if plugin.manifest.demo)
 
 
-def providers(hook: str) -> Iterator[Any]:
+def providers(hook_name: str) -> Iterator[Any]:
     """Yield the implementations that `hooks.Hook.providers` returns, and import only the modules that may have one.
 
     A manifest of an earlier release has no `provides`, so its `hooks` module is searched for the name.
     """
     for plugin in installed().values():
-        module, provided = plugin.manifest.hooks, plugin.manifest.provides
+        module, provided_hooks = plugin.manifest.hooks, plugin.manifest.provides
         if module is None:
             continue
-        if any(declared.name == hook for declared in provided):
-            yield plugin.attribute(module, hook)
-        elif not provided and (function := getattr(plugin.module(module), hook, None)):
+        if any(declared_hook.name == hook_name for declared_hook in provided_hooks):
+            yield plugin.attribute(module, hook_name)
+        elif not provided_hooks and (function := getattr(plugin.module(module), hook_name, None)):
             yield function
 
 

@@ -50,10 +50,10 @@ def report(terms: Iterable[str], kinds: tuple[str, ...], tables: Tables) -> None
             )
 
 
-def _is_bare_code(term: str, kinds: tuple[str, ...], tables: Tables) -> bool:
+def _is_bare_code(term: str, resource_types: tuple[str, ...], tables: Tables) -> bool:
     """Return whether a term has SNOMED CT or RxNorm codes but no names.
 
     The classifier judges such codes mostly by their display text.
     """
-    codes, names = Matcher(tables).concept_of(term, kinds)
+    codes, names = Matcher(tables).concept_of(term, resource_types)
     return not names and any(code.system in (RXNORM, SNOMED) for code in codes)

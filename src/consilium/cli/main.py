@@ -78,14 +78,14 @@ def _run_imported() -> None:
     app()
 
 
-def _node(text: str) -> Node:
+def _node(folder_or_address: str) -> Node:
     """Resolve `--node` for any command. The import is deferred so that help pages load quickly."""
     from consilium.appkit.cli import lazy_imports
 
     with lazy_imports.fast_imports():
         from consilium.cli.context.nodes import target
 
-    return target(text)
+    return target(folder_or_address)
 
 
 app = typer.Typer(

@@ -139,22 +139,25 @@ class _FetchedState:
 
 async def judge_all(
     fetch: Callable[[Sequence[bytes]], Awaitable[list[bytes | None]]],
-    rules: Sequence[Callable[[StateReader], _T]],
+    functions: Sequence[Callable[[StateReader], _T]],
 ) -> list[_T]:
     """Run many contract functions like `CertifiedState.judge`, and fetch their keys in batches with `fetch`."""
     results: dict[int, _T] = {}
-    for start in range(0, len(rules), RULES_AT_ONCE):
-        state, pending_rules = _FetchedState(), dict(enumerate(rules[start : start + RULES_AT_ONCE], start))
-        while pending_rules:
+    for start in range(0, len(functions), RULES_AT_ONCE):
+        state, pending_functions = (
+            _FetchedState(),
+            dict(enumerate(functions[start : start + RULES_AT_ONCE], start)),
+        )
+        while pending_functions:
             missing_keys: set[bytes] = set()
-            for index, rule in list(pending_rules.items()):
+            for index, function in list(pending_functions.items()):
                 try:
-                    results[index] = rule(state)
-                    del pending_rules[index]
+                    results[index] = function(state)
+                    del pending_functions[index]
                 except _KeyNotFetched as missing_key_error:
                     missing_keys.add(missing_key_error.key)
                 except InvariantBroken as error:
                     raise Refused("codec.newer_version", str(error)) from None
             keys = sorted(missing_keys)
             state.entries.update(zip(keys, await fetch(keys), strict=True))
-    return [results[index] for index in range(len(rules))]
+    return [results[index] for index in range(len(functions))]

@@ -19,16 +19,16 @@ from consilium.ledger.state import StateReader
 _MASK: Final = b"next-version-ids"
 
 
-def counterpart(record: bytes) -> bytes:
+def counterpart(record_id: bytes) -> bytes:
     """Map the id of a full chain's last version to that of the next chain's first version, and the reverse.
 
     Args:
-        record: Either id.
+        record_id: Either id.
 
     Returns:
         The other id.
     """
-    return bytes(byte ^ mask for byte, mask in zip(record, _MASK, strict=True))
+    return bytes(byte ^ mask for byte, mask in zip(record_id, _MASK, strict=True))
 
 
 def chain_links(

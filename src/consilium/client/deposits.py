@@ -88,13 +88,15 @@ async def resolve(session: Session, institution: bytes, text: str) -> str | None
         return text
     if (node := (await institutions.discover(session.rpc)).get(institution)) is None:
         raise Refused("rpc.unreachable", f"institution {institution.hex()} no longer runs a validator")
-    reply_to = boxes.new_box_key()
+    reply_key = boxes.new_box_key()
     encrypted_ticket = await _sealed_for(
-        session, institution, Ticket(bytes.fromhex(pointer_match[1]), reply_to.public)
+        session, institution, Ticket(bytes.fromhex(pointer_match[1]), reply_key.public)
     )
-    answer = await node.ask("patients.deposited", {"sealed": encrypted_ticket}, DepositedValue)
+    response = await node.ask("patients.deposited", {"sealed": encrypted_ticket}, DepositedValue)
     return (
-        None if answer.sealed is None else boxes.open_sealed(reply_to, answer.sealed).decode(errors="replace")
+        None
+        if response.sealed is None
+        else boxes.open_sealed(reply_key, response.sealed).decode(errors="replace")
     )
 
 

@@ -158,7 +158,7 @@ async def wait_until_visible(
         Refused: `rpc.behind` after `timeout_s`, and other `rpc.*` codes if a client reaches no node.
     """
     if height is None:
-        height = max([await _last_change(rpc) for rpc in clients], default=0)
+        height = max([await _last_changed_height(rpc) for rpc in clients], default=0)
     try:
         async with asyncio.timeout(timeout_s):
             for rpc in clients:
@@ -167,11 +167,11 @@ async def wait_until_visible(
         raise Refused(BEHIND, f"block {height} was not certified within {timeout_s:g} s") from None
 
 
-async def _last_change(rpc: RpcClient) -> int:
+async def _last_changed_height(rpc: RpcClient) -> int:
     """Return the height that must be certified for state to be current. An empty block changes nothing, and an idle
     network certifies it only with the next heartbeat."""
-    tip = int((await rpc.status())["height"])
-    return tip if (await rpc.block(tip)).transactions else tip - 1
+    tip_height = int((await rpc.status())["height"])
+    return tip_height if (await rpc.block(tip_height)).transactions else tip_height - 1
 
 
 async def events_of(

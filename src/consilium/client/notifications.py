@@ -1,4 +1,4 @@
-"""Tell a patient by Web Push or email that the portal has news. Notifications never say what the news is."""
+"""Notify a patient by Web Push or email that the portal has an update. A notification never says what the update is."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _log = structlog.get_logger("consilium.notifications")
 
 
 async def notify(session: Session, patient: bytes, *, representatives: bool = True) -> bool:
-    """Announce news that is not on the ledger, such as a message.
+    """Notify a person of an update that is not on the ledger, such as a message.
 
     Args:
         session: An institution's session.
@@ -58,12 +58,12 @@ async def notify(session: Session, patient: bytes, *, representatives: bool = Tr
         return False
 
 
-async def _notify(session: Session, person: bytes) -> bool:
+async def _notify(session: Session, person_id: bytes) -> bool:
     try:
         nodes = await institutions.discover(session.rpc)
-        home_institution = await _home_of(session, person, nodes)
+        home_institution = await _home_institution(session, person_id, nodes)
         await patient_requests.send(
-            session, home_institution, NOTIFY, person, b"", Accepted, nodes[home_institution]
+            session, home_institution, NOTIFY, person_id, b"", Accepted, nodes[home_institution]
         )
     except Refused as refusal:
         if refusal.code == "records.not_a_patient":
@@ -76,7 +76,7 @@ async def _notify(session: Session, person: bytes) -> bool:
 async def configure(session: Session, change: NotificationChange) -> NotificationSettings:
     """Show or change the notification settings of the session's patient. Raises Refused `notifications.*`."""
     nodes = await institutions.discover(session.rpc)
-    home_institution = await _home_of(session, session.identity, nodes)
+    home_institution = await _home_institution(session, session.identity, nodes)
     return await patient_requests.send(
         session,
         home_institution,
@@ -88,11 +88,11 @@ async def configure(session: Session, change: NotificationChange) -> Notificatio
     )
 
 
-async def _home_of(session: Session, person: bytes, members: Collection[bytes]) -> bytes:
+async def _home_institution(session: Session, person_id: bytes, member_ids: Collection[bytes]) -> bytes:
     """Return the institution that notifies a person: the one that enrolled them, or else the first member."""
-    person_identity = await session.state(identity.IDENTITIES, person)
+    person_identity = await session.state(identity.IDENTITIES, person_id)
     return (
         person_identity.sponsor
-        if person_identity and person_identity.sponsor and person_identity.sponsor in members
-        else min(members)
+        if person_identity and person_identity.sponsor and person_identity.sponsor in member_ids
+        else min(member_ids)
     )

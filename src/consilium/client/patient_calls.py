@@ -48,8 +48,8 @@ class PatientChannel:
         """Return a channel. `patient` defaults to the session's identity. Raises Refused `institutions.unreached`."""
         if (node := (await institutions.discover(session.rpc)).get(institution)) is None:
             raise Refused("institutions.unreached", f"{institution.hex()} runs no validator")
-        key = (await session.identity_of(institution)).encryption_key
-        return cls(session, application, institution, patient or session.identity, node, key)
+        encryption_key = (await session.identity_of(institution)).encryption_key
+        return cls(session, application, institution, patient or session.identity, node, encryption_key)
 
     @property
     def data_bytes_max(self) -> int:
@@ -57,24 +57,27 @@ class PatientChannel:
         return RELAYED_DATA_BYTES_MAX if isinstance(self.node, ProxyClient) else DATA_BYTES_MAX
 
     async def call(self, name: str, arguments: object = None, data: bytes = b"") -> bytes:
-        """Make a call and return its result, which is JSON unless the application sends bytes.
+        """Call the application at the institution and return the result, which is JSON unless the application sends
+        bytes.
 
         Raises Refused `identity.*`, `representation.not_appointed`, `rpc.*`, and the application's errors.
         """
         session, reply_key = self.session, boxes.new_box_key()
-        signing = session.wallet.signing
+        signing_key = session.wallet.signing
         call = Call(
             self.application,
             name,
             self.patient,
             session.identity,
-            signing.public,
+            signing_key.public,
             session.clock_ms,
             reply_key.public,
             msgspec.json.encode(arguments).decode(),
             data,
         )
-        signed_call = SignedCall(call, signing.sign(call_digest(session.chain_id, self.institution, call)))
+        signed_call = SignedCall(
+            call, signing_key.sign(call_digest(session.chain_id, self.institution, call))
+        )
         encrypted_call = boxes.seal_to(self.encryption_key, codec.encode(signed_call))
         response = await self.node.ask("patients.call", {"sealed": encrypted_call}, CallValue)
         return boxes.open_between(reply_key, self.encryption_key, response.sealed)

@@ -33,12 +33,14 @@ async def send(
     if node is None:
         raise Refused("institutions.unreached", institution.hex())
     raw = body if isinstance(body, bytes) else msgspec.json.encode(body)
-    signing, request_ms = session.wallet.signing, session.clock_ms
-    signature = signing.sign(request_digest(session.chain_id, institution, method, patient, raw, request_ms))
+    signing_key, request_ms = session.wallet.signing, session.clock_ms
+    signature = signing_key.sign(
+        request_digest(session.chain_id, institution, method, patient, raw, request_ms)
+    )
     params = {
         "patient": patient.hex(),
         "body": raw,
-        "key": signing.public.hex(),
+        "key": signing_key.public.hex(),
         "asked_ms": request_ms,
         "signature": signature.hex(),
     }

@@ -101,10 +101,10 @@ async def fetch(
     expected_digest = digest or await _read_digest(session, kind, place)
 
     async def fetch_from(node: RpcClient) -> bytes:
-        sealed = await rpc.fetch(node, signer, kind.key(place), expected_digest, session.clock_ms, answer)
-        if letter_digest(sealed) != expected_digest:
+        ciphertext = await rpc.fetch(node, signer, kind.key(place), expected_digest, session.clock_ms, answer)
+        if letter_digest(ciphertext) != expected_digest:
             raise Refused("letters.damaged", expected_digest.hex())
-        return sealed
+        return ciphertext
 
     return await BEHIND_RETRY.call(
         lambda: _first_success(_nodes(session, clients), fetch_from), "custodian.stale"
@@ -134,12 +134,14 @@ async def _first_success(
     raise min(refusals, key=lambda refusal: refusal.code in {*SILENT, "letters.not_here"})
 
 
-async def _read_digest(session: Session, kind: LetterKind, object_key: bytes) -> bytes:
+async def _read_digest(session: Session, private_data_kind: LetterKind, object_key: bytes) -> bytes:
     """Read the private data's digest from state. Raises Refused `letters.not_named`."""
 
     async def read() -> bytes | None:
         time_ms = await session.tip_ms()
-        return await CertifiedState(session.rpc).judge(lambda state: kind.named(state, object_key, time_ms))
+        return await CertifiedState(session.rpc).judge(
+            lambda state: private_data_kind.named(state, object_key, time_ms)
+        )
 
     if digest := await BEHIND_RETRY.poll(read):
         return digest

@@ -164,7 +164,7 @@ class Session:
             NotAdmitted: if the node did not admit it.
             Refused: `rpc.*`, in which case the outcome is unknown.
         """
-        signed = sign_transaction(
+        signed_transaction = sign_transaction(
             self.wallet.signing,
             chain_id=self.chain_id,
             sender=self.identity,
@@ -173,8 +173,8 @@ class Session:
             operations=list(operations),
         )
         if keep is not None:
-            await keep(signed)
-        return _require_success(signed, await self.send(signed, certified=certified))
+            await keep(signed_transaction)
+        return _require_success(signed_transaction, await self.send(signed_transaction, certified=certified))
 
     async def submit_again(self, signed: Verified[Transaction], *, certified: bool = False) -> Committed:
         """Resubmit a saved transaction whose outcome is unknown. This is idempotent: it executes at most once.
@@ -238,16 +238,16 @@ class Session:
         self._last_write_ms = max(self._last_write_ms, committed.time_ms)
         return committed
 
-    async def _look_up(self, signed: Verified[Transaction]) -> Committed | None:
+    async def _look_up(self, signed_transaction: Verified[Transaction]) -> Committed | None:
         """Look up a transaction in a node's chain. Return None if it may still be included.
 
         Raises Refused `transaction.expired` only if one node has every block that could contain it and none does.
         If that cannot be established, raises `chain.before_snapshot` or `rpc.behind`.
         """
-        valid_until_ms = signed.value.valid_until
+        valid_until_ms = signed_transaction.value.valid_until
         first_status = await self.rpc.status()
         try:
-            return await self.rpc.transaction(signed.id)
+            return await self.rpc.transaction(signed_transaction.id)
         except Refused as refusal:
             if refusal.code not in ("transaction.unknown", "chain.before_snapshot"):
                 raise
@@ -262,7 +262,7 @@ class Session:
             valid_until_ms, first_status
         ):
             raise lookup_error
-        raise Refused("transaction.expired", signed.id.hex())
+        raise Refused("transaction.expired", signed_transaction.id.hex())
 
     async def _began_before(self, until_ms: int, status: dict[str, Any]) -> bool:
         """Return whether the node started from a snapshot taken before `until_ms`.
@@ -280,11 +280,11 @@ class Session:
                 return False
             raise
 
-    async def _broadcast_if_slow(self, raw: bytes) -> None:
+    async def _broadcast_if_slow(self, raw_transaction: bytes) -> None:
         """Send a slow transaction to all nodes, because a partitioned node admits transactions but cannot spread
         them."""
         await asyncio.sleep(UNDECIDED_S)
-        await self.rpc.submit_to_all(raw)
+        await self.rpc.submit_to_all(raw_transaction)
 
     async def state(self, slot: Slot[_W], *parts: bytes) -> _W | None:
         """Read and decode an entry of certified state.
@@ -339,9 +339,9 @@ class Session:
         tip_ms = await self.tip_ms()
         return min(max(self._clock_ms(), tip_ms) + VALIDITY_MS, tip_ms + VALIDITY_MAX_MS)
 
-    async def _admit(self, raw: bytes) -> None:
+    async def _admit(self, raw_transaction: bytes) -> None:
         async for attempt in Retry(attempts=SUBMIT_RETRIES_MAX).schedule():
-            (submission,) = await self.rpc.submit([raw])
+            (submission,) = await self.rpc.submit([raw_transaction])
             if submission.code is None or submission.code == "transaction.duplicate":
                 return
             if submission.retry_after_ms is None:
@@ -357,13 +357,15 @@ def _decoded(slot: Slot[_W], raw: bytes | None) -> _W | None:
         raise Refused("codec.newer_version", f"state: {refusal.detail}") from None
 
 
-def _require_success(signed: Verified[Transaction], committed: Committed) -> Committed:
+def _require_success(signed_transaction: Verified[Transaction], committed: Committed) -> Committed:
     """Return a committed transaction if it succeeded. Raises RefusedByLedger otherwise."""
     if committed.leaf.code == OK:
         return committed
     failed_index = committed.leaf.failed
     operation_name = (
-        signed.value.operations[failed_index].name if failed_index is not None else "the transaction"
+        signed_transaction.value.operations[failed_index].name
+        if failed_index is not None
+        else "the transaction"
     )
     ledger_error = refused_by_others(committed.leaf.code, committed.detail)
     raise RefusedByLedger(

@@ -63,8 +63,8 @@ class Room:
         raw = packed(text)
         for _ in range(SEND_ATTEMPTS_MAX):
             self._last_sent_ms = max(await self._now_ms(), self._last_sent_ms + 1)
-            call = self._participant.call(rpc.SAY, self._last_sent_ms, raw)
-            response = await self._call_host(rpc.SAY, {"call": call, "text": raw}, rpc.SayValue)
+            authentication = self._participant.call(rpc.SAY, self._last_sent_ms, raw)
+            response = await self._call_host(rpc.SAY, {"call": authentication, "text": raw}, rpc.SayValue)
             if response.later_ms is None:
                 return
             self._last_sent_ms = response.later_ms
@@ -74,17 +74,17 @@ class Room:
         """Long-poll for the peer's new messages. Returns an empty list on timeout, and raises like `say`."""
         await asyncio.sleep(self._poll_delay_s)
         payload = self._last_received_ms.to_bytes(TIME_BYTES, "big")
-        call = self._participant.call(rpc.HEAR, await self._now_ms(), payload)
+        authentication = self._participant.call(rpc.HEAR, await self._now_ms(), payload)
         response = await self._call_host(
-            rpc.HEAR, {"call": call, "after_ms": self._last_received_ms}, rpc.HeardValue
+            rpc.HEAR, {"call": authentication, "after_ms": self._last_received_ms}, rpc.HeardValue
         )
         self._poll_delay_s = response.again_ms / 1000
         return [self._verify_and_decode(message) for message in response.texts]
 
     async def relays(self) -> RelaysValue:
         """Return the institution's TURN servers and credentials. Raises like `say`."""
-        call = self._participant.call(rpc.RELAYS, await self._now_ms())
-        return await self._call_host(rpc.RELAYS, {"call": call}, RelaysValue)
+        authentication = self._participant.call(rpc.RELAYS, await self._now_ms())
+        return await self._call_host(rpc.RELAYS, {"call": authentication}, RelaysValue)
 
     def _verify_and_decode(self, message: SaidValue) -> str:
         participant = self._participant
@@ -105,16 +105,16 @@ class Room:
         self._last_received_ms = message.time_ms
         return unpacked(message.text)
 
-    async def _call_host(self, method: str, params: dict[str, Any], kind: type[_T]) -> _T:
+    async def _call_host(self, method: str, params: dict[str, Any], result_type: type[_T]) -> _T:
         if self._host_institution is None:
-            return await self._client.ask(method, params, kind)
+            return await self._client.ask(method, params, result_type)
         if self._encryption_key is None:
             raw, _ = await self._client.state(identity.IDENTITIES.key(self._host_institution))
             if raw is None:
                 raise Refused("identity.unknown", self._host_institution.hex())
             self._encryption_key = identity.IDENTITIES.decode(raw).encryption_key
         return await ask_institution(
-            self._client, self._host_institution, self._encryption_key, method, params, kind
+            self._client, self._host_institution, self._encryption_key, method, params, result_type
         )
 
     async def _now_ms(self) -> int:

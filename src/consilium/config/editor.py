@@ -37,16 +37,16 @@ def change_config(
         Refused: `config.*` if a value is invalid. The file is then unchanged.
     """
     with exclusive_folder_lock(path.parent):
-        text = read_edited(path, CONFIG_BYTES_MAX).decode("utf-8", errors="surrogateescape")
+        config_text = read_edited(path, CONFIG_BYTES_MAX).decode("utf-8", errors="surrogateescape")
         for key, value in changes.items():
-            text = _with_setting(path, text, key, value)
+            config_text = _with_setting(path, config_text, key, value)
         was_valid = False
         with suppress(Refused):
             load_config(path, environment)
             was_valid = True
         trial_path = path.with_name(f".{path.name}.{os.getpid()}")
         mode = stat.S_IMODE(path.stat().st_mode)
-        raw = text.encode("utf-8", errors="surrogateescape")
+        raw = config_text.encode("utf-8", errors="surrogateescape")
         try:
             write_atomically(trial_path, raw, mode)
             if was_valid:
@@ -58,9 +58,9 @@ def change_config(
         write_atomically(path, raw, mode)
 
 
-def _with_setting(path: Path, text: str, key: str, value: str | list[str]) -> str:
-    section, _, name = key.partition(".")
-    if section not in SECTIONS or not re.fullmatch(r"\w+", name):
+def _with_setting(path: Path, config_text: str, key: str, value: str | list[str]) -> str:
+    section, _, key_name = key.partition(".")
+    if section not in SECTIONS or not re.fullmatch(r"\w+", key_name):
         section_names = ", ".join(SECTIONS)
         raise Refused(
             "config.unknown_key",
@@ -69,37 +69,39 @@ def _with_setting(path: Path, text: str, key: str, value: str | list[str]) -> st
     fields = {field.name: field for field in fields_of(SECTIONS[section])}
     parsed_value: Any = None
     if value:
-        if name not in fields or name in TABLE_LISTS:
+        if key_name not in fields or key_name in TABLE_LISTS:
             raise Refused(
-                "config.unknown_key", f"[{section}] {name}: expected one of {', '.join(sorted(fields))}"
+                "config.unknown_key", f"[{section}] {key_name}: expected one of {', '.join(sorted(fields))}"
             )
         try:
-            field = fields[name]
+            field = fields[key_name]
             parsed_value = (
                 value_of(field, value) if isinstance(value, str) else msgspec.convert(value, field.type)
             )
         except msgspec.ValidationError as error:
-            raise Refused("config.invalid_value", f"[{section}] {name}: {error}") from None
+            raise Refused("config.invalid_value", f"[{section}] {key_name}: {error}") from None
     lines = _replace_line(
-        text.split("\n"), section, name, f"{name} = {toml_of(parsed_value)}" if value else None
+        config_text.split("\n"), section, key_name, f"{key_name} = {toml_of(parsed_value)}" if value else None
     )
     new_text = "\n".join(lines)
     with suppress(tomllib.TOMLDecodeError):
-        old_document = tomllib.loads(text)  # if the file was already invalid, there is nothing to compare
-        if _parsed(new_text).get(section, {}).get(name) != parsed_value or _without_key(
-            old_document, section, name
-        ) != _without_key(_parsed(new_text), section, name):
+        old_document = tomllib.loads(
+            config_text
+        )  # if the file was already invalid, there is nothing to compare
+        if _parsed(new_text).get(section, {}).get(key_name) != parsed_value or _without_key(
+            old_document, section, key_name
+        ) != _without_key(_parsed(new_text), section, key_name):
             raise Refused(
                 "config.malformed",
-                f"{path}: [{section}] {name} is written in a form that must be changed in a text editor",
+                f"{path}: [{section}] {key_name} is written in a form that must be changed in a text editor",
             )
     return new_text
 
 
-def _replace_line(lines: list[str], section: str, name: str, new_line: str | None) -> list[str]:
+def _replace_line(lines: list[str], section: str, key_name: str, new_line: str | None) -> list[str]:
     """Return the lines with the key's line replaced by `new_line`, or commented out if `new_line` is None."""
-    setting_pattern = re.compile(rf"\s*{name}\s*=")
-    default_pattern = re.compile(rf"#\s*{name}\s*=")
+    setting_pattern = re.compile(rf"\s*{key_name}\s*=")
+    default_pattern = re.compile(rf"#\s*{key_name}\s*=")
     current_section, header_index, default_index = "", None, None
     for index, old_line in enumerate(lines):
         if header_match := _HEADER.match(old_line):
@@ -125,7 +127,7 @@ def _parsed(text: str) -> dict[str, Any]:
         return {}
 
 
-def _without_key(document: Mapping[str, Any], section: str, name: str) -> dict[str, Any]:
+def _without_key(document: Mapping[str, Any], section: str, key_name: str) -> dict[str, Any]:
     """Return the document without this key and without empty sections."""
-    other_keys = {key: value for key, value in document.get(section, {}).items() if key != name}
+    other_keys = {key: value for key, value in document.get(section, {}).items() if key != key_name}
     return {key: value for key, value in {**document, section: other_keys}.items() if value != {}}

@@ -33,7 +33,7 @@ def remove_address(folder: Path, address: Word) -> None:
 
 
 def read(folder: Path, configured_url: str = "") -> str:
-    """Return the gateway's URL. If the file is missing or invalid, return the `configured_url` URL."""
+    """Return the gateway's published URL, or `configured_url` if the address file is missing or invalid."""
     address = _published(folder)
     return configured_url.rstrip("/") if address is None else address.url
 

@@ -87,7 +87,7 @@ class InstitutionWallet(HeldWallet):
             return
         old_key = self.signing.public
         try:
-            self.take(open_wallet(self._config))
+            self.adopt_keys(open_wallet(self._config))
         except Refused as refusal:
             problem = f"{refusal.code}: {refusal.detail or refusal.entry.cause}"
             if problem != self.problem:

@@ -59,20 +59,23 @@ def load_config(path: Path, environment: Mapping[str, str] = os.environ) -> Conf
     document = file.document
     unknown_sections = sorted(document.keys() - SECTIONS.keys())
     if unknown_sections:
-        section_names = ", ".join(f"[{name}]" for name in SECTIONS)
+        section_names = ", ".join(f"[{section_name}]" for section_name in SECTIONS)
         raise Refused(
             "config.unknown_key",
             f"{file.place(unknown_sections[0])}: {unknown_sections[0]}: expected one of {section_names}",
         )
     values_by_section: dict[str, dict[str, Any]] = {}
-    for name in SECTIONS:
-        section = document.get(name, {})
+    for section_name in SECTIONS:
+        section = document.get(section_name, {})
         if not isinstance(section, dict):
-            raise Refused("config.invalid_value", f"{file.place(name)}: {name}: expected a table, [{name}]")
-        values_by_section[name] = dict(section)
+            raise Refused(
+                "config.invalid_value",
+                f"{file.place(section_name)}: {section_name}: expected a table, [{section_name}]",
+            )
+        values_by_section[section_name] = dict(section)
     sections = {
-        name: _section(file, name, kind, values_by_section[name], environment)
-        for name, kind in SECTIONS.items()
+        section_name: _section(file, section_name, section_type, values_by_section[section_name], environment)
+        for section_name, section_type in SECTIONS.items()
     }
     _reject_unknown_variables(environment)
     config = Config(folder=path.resolve().parent, **sections)
@@ -81,7 +84,9 @@ def load_config(path: Path, environment: Mapping[str, str] = os.environ) -> Conf
     peers = _deduplicate(path, [*config.p2p.peers, *file_peers])
     rpc = config.rpc
     if rpc.tls_certificate:
-        certificate, key = (str(config.folder / name) for name in (rpc.tls_certificate, rpc.tls_key))
+        certificate, key = (
+            str(config.folder / section_name) for section_name in (rpc.tls_certificate, rpc.tls_key)
+        )
         rpc = msgspec.structs.replace(rpc, tls_certificate=certificate, tls_key=key)
     return msgspec.structs.replace(config, p2p=msgspec.structs.replace(config.p2p, peers=peers), rpc=rpc)
 
@@ -114,17 +119,17 @@ def write_config(
     """
     if path.exists():
         raise FileExistsError(f"{path} exists")
-    for name, values in values_by_section.items():
-        if name not in SECTIONS:
-            raise Refused("config.unknown_key", f"{path}: {name}")
-        _convert(lambda key: str(path), name, dict(values), SECTIONS[name])
+    for section_name, values in values_by_section.items():
+        if section_name not in SECTIONS:
+            raise Refused("config.unknown_key", f"{path}: {section_name}")
+        _convert(lambda key: str(path), section_name, dict(values), SECTIONS[section_name])
     lines = [
         "# A Consilium node. Lines that start with # show the defaults.",
         f"# {ENVIRONMENT_PREFIX}<SECTION>_<KEY> in the environment overrides a key.",
     ]
-    for name, kind in SECTIONS.items():
-        lines += ["", f"# {' '.join((kind.__doc__ or '').split())}", f"[{name}]"]
-        lines += _section_lines(kind, values_by_section.get(name, {}))
+    for section_name, section_type in SECTIONS.items():
+        lines += ["", f"# {' '.join((section_type.__doc__ or '').split())}", f"[{section_name}]"]
+        lines += _section_lines(section_type, values_by_section.get(section_name, {}))
     for peer in peers:
         lines += ["", "[[p2p.peers]]", *_peer_lines(peer)]
     write_atomically(path, ("\n".join(lines) + "\n").encode())
@@ -151,32 +156,36 @@ def read_ports(path: Path) -> dict[str, int]:
 
 
 @cache
-def fields_of(kind: type[Section]) -> tuple[msgspec.structs.FieldInfo, ...]:
+def fields_of(section_type: type[Section]) -> tuple[msgspec.structs.FieldInfo, ...]:
     """Return a section's fields.
 
     The result is cached, because it takes milliseconds and a command may load many files.
     """
-    return msgspec.structs.fields(kind)
+    return msgspec.structs.fields(section_type)
 
 
 def _section(
-    file: TomlFile, name: str, kind: type[Section], values: dict[str, Any], environment: Mapping[str, str]
+    file: TomlFile,
+    section_name: str,
+    section_type: type[Section],
+    values: dict[str, Any],
+    environment: Mapping[str, str],
 ) -> Any:
     """Build one section. The file's values are validated before the overrides, so that an error names the right
     source.
     """
-    section = _convert(file.place, name, values, kind) if values else kind()
-    if not any(variable_of(name, key) in environment for key in kind.__struct_fields__):
+    section = _convert(file.place, section_name, values, section_type) if values else section_type()
+    if not any(variable_of(section_name, key) in environment for key in section_type.__struct_fields__):
         return section  # Inspecting the fields' types takes a millisecond for each section.
-    for field in fields_of(kind):
-        variable = variable_of(name, field.name)
+    for field in fields_of(section_type):
+        variable = variable_of(section_name, field.name)
         if variable not in environment or field.name in TABLE_LISTS:
             continue
         try:
             values[field.name] = value_of(field, environment[variable])
         except msgspec.ValidationError as error:
             raise Refused("config.invalid_value", f"environment: {variable}: {_message_of(error)}") from None
-    return _convert(lambda key: "environment", name, values, kind)
+    return _convert(lambda key: "environment", section_name, values, section_type)
 
 
 def value_of(field: msgspec.structs.FieldInfo, text: str) -> Any:
@@ -186,9 +195,11 @@ def value_of(field: msgspec.structs.FieldInfo, text: str) -> Any:
     return msgspec.convert(value, field.type, strict=False)
 
 
-def _convert(locate: Callable[[str], str], section: str, values: dict[str, Any], kind: type[_T]) -> _T:
+def _convert(
+    locate: Callable[[str], str], section: str, values: dict[str, Any], section_type: type[_T]
+) -> _T:
     """Validate a table as a section. `locate` maps a key's full path to its location, for error messages."""
-    known_keys = set(kind.__struct_fields__)
+    known_keys = set(section_type.__struct_fields__)
     prefix = f"[{section}] " if section else ""
     for key in values:
         if key not in known_keys:
@@ -198,7 +209,7 @@ def _convert(locate: Callable[[str], str], section: str, values: dict[str, Any],
                 f"{locate(_path(section, key))}: {prefix}{key}: expected one of {key_names}",
             )
     try:
-        return from_json_value(values, kind)
+        return from_json_value(values, section_type)
     except msgspec.ValidationError as error:
         message = str(error)
         path_match = re.search(r" - at `\$\.?(.*)`$", message)
@@ -223,12 +234,12 @@ def variable_of(section: str, key: str) -> str:
 def _reject_unknown_variables(environment: Mapping[str, str]) -> None:
     """Reject environment variables that start with a section's prefix but match none of its keys."""
     known_variables = {
-        variable_of(name, field)
-        for name, kind in SECTIONS.items()
-        for field in kind.__struct_fields__
+        variable_of(section_name, field)
+        for section_name, section_type in SECTIONS.items()
+        for field in section_type.__struct_fields__
         if field not in TABLE_LISTS
     }
-    prefixes = tuple(f"{ENVIRONMENT_PREFIX}{name}_".upper() for name in SECTIONS)
+    prefixes = tuple(f"{ENVIRONMENT_PREFIX}{section_name}_".upper() for section_name in SECTIONS)
     for variable in sorted(environment):
         if variable.startswith(prefixes) and variable not in known_variables:
             raise Refused("config.unknown_key", f"environment: {variable}: no such key")
@@ -263,21 +274,21 @@ def _check_constraints(file: TomlFile, config: Config) -> None:
 
 def _deduplicate(path: Path, peers: list[Peer]) -> list[Peer]:
     """Deduplicate peers by key. Rejects conflicting addresses and more than PEERS_MAX peers."""
-    by_key: dict[bytes, Peer] = {}
+    peers_by_key: dict[bytes, Peer] = {}
     for peer in peers:
-        first_peer = by_key.setdefault(peer.key, peer)
+        first_peer = peers_by_key.setdefault(peer.key, peer)
         if first_peer.address != peer.address:
             raise Refused(
                 "config.invalid_value",
                 f"{path}: [p2p] peers: {peer.key.hex()[:16]}… has two addresses, "
                 f"{first_peer.address} and {peer.address}",
             )
-    if len(by_key) > PEERS_MAX:
+    if len(peers_by_key) > PEERS_MAX:
         raise Refused(
             "config.invalid_value",
-            f"{path}: [p2p] peers and the peers file: {len(by_key)} nodes; expected at most {PEERS_MAX}",
+            f"{path}: [p2p] peers and the peers file: {len(peers_by_key)} nodes; expected at most {PEERS_MAX}",
         )
-    return list(by_key.values())
+    return list(peers_by_key.values())
 
 
 def _peer_lines(peer: Peer) -> list[str]:
@@ -285,14 +296,14 @@ def _peer_lines(peer: Peer) -> list[str]:
     return [*lines, f"name = {toml_of(peer.name)}"] if peer.name else lines
 
 
-def _section_lines(kind: type[Section], values: Mapping[str, Any]) -> list[str]:
-    hints = get_type_hints(kind, include_extras=True)
+def _section_lines(section_type: type[Section], values: Mapping[str, Any]) -> list[str]:
+    type_hints = get_type_hints(section_type, include_extras=True)
     lines: list[str] = []
-    for field in fields_of(kind):
+    for field in fields_of(section_type):
         if field.name in TABLE_LISTS:
             continue
         default = field.default_factory() if callable(field.default_factory) else field.default
-        lines.append(f"# {_description(hints[field.name])}")
+        lines.append(f"# {_description(type_hints[field.name])}")
         if field.name in values:
             lines.append(f"{field.name} = {toml_of(values[field.name])}")
         else:
@@ -300,10 +311,10 @@ def _section_lines(kind: type[Section], values: Mapping[str, Any]) -> list[str]:
     return lines
 
 
-def _description(hint: Any) -> str:
+def _description(type_hint: Any) -> str:
     """Return a key's description and limits from its annotations."""
     sentence, low, high = "", None, None
-    for meta in getattr(hint, "__metadata__", ()):
+    for meta in getattr(type_hint, "__metadata__", ()):
         sentence = meta.description or sentence
         low = meta.ge if meta.ge is not None else low
         high = meta.le if meta.le is not None else high

@@ -45,12 +45,12 @@ def port_faults(config: Config) -> Iterator[tuple[str, Refused]]:
     ]
     if rpc.portal_port:
         listeners.append(("rpc", "portal_host", "of the portal", rpc.portal_host, rpc.portal_port))
-    for name, key, port_label, host, port in listeners:
+    for section_name, host_key, port_label, host, port in listeners:
         if not is_local_host(host):
-            detail = f"[{name}] {key}: {host} is not an address or host name of this machine"
-            yield name, Refused("config.invalid_value", detail)
+            detail = f"[{section_name}] {host_key}: {host} is not an address or host name of this machine"
+            yield section_name, Refused("config.invalid_value", detail)
         elif port and not is_free(host, port):
-            yield name, Refused("config.port_taken", describe_port_conflict(port, port_label))
+            yield section_name, Refused("config.port_taken", describe_port_conflict(port, port_label))
 
 
 def describe_port_conflict(port: int, port_label: str) -> str:
@@ -94,9 +94,9 @@ def _processes() -> list[int]:
     return []
 
 
-def _read(pid: int, name: str) -> str:
+def _read(pid: int, file_name: str) -> str:
     try:
-        return (PROC / str(pid) / name).read_text("utf-8", errors="replace")
+        return (PROC / str(pid) / file_name).read_text("utf-8", errors="replace")
     except OSError:
         return ""
 
@@ -131,12 +131,12 @@ def _ports(folder: Path) -> list[int]:
     return []
 
 
-def _has_open(pid: int, names: set[str]) -> bool:
-    files = PROC / str(pid) / "fd"
+def _has_open(pid: int, socket_names: set[str]) -> bool:
+    descriptor_folder = PROC / str(pid) / "fd"
     with contextlib.suppress(OSError):
-        for name in os.listdir(files):
+        for descriptor_name in os.listdir(descriptor_folder):
             with contextlib.suppress(OSError):  # the file was closed during the scan
-                if os.readlink(files / name) in names:
+                if os.readlink(descriptor_folder / descriptor_name) in socket_names:
                     return True
     return False
 

@@ -74,12 +74,14 @@ class ConfigReloader:
             )
 
 
-def differing(before: Config, after: Config, sections: Collection[str] = tuple(SECTIONS)) -> list[str]:
+def differing(
+    old_config: Config, new_config: Config, sections: Collection[str] = tuple(SECTIONS)
+) -> list[str]:
     """Return the keys whose values differ, as `section.key`, in file order."""
     return [
-        f"{name}.{key}"
-        for name, kind in SECTIONS.items()
-        if name in sections
-        for key in (field.name for field in msgspec.structs.fields(kind))
-        if getattr(getattr(before, name), key) != getattr(getattr(after, name), key)
+        f"{section_name}.{key}"
+        for section_name, section_type in SECTIONS.items()
+        if section_name in sections
+        for key in (field.name for field in msgspec.structs.fields(section_type))
+        if getattr(getattr(old_config, section_name), key) != getattr(getattr(new_config, section_name), key)
     ]

@@ -71,11 +71,11 @@ async def reach(sessions: Sequence[Session], time_ms: int) -> None:
     """
     triggered_tip_ms = -1
     async for _ in TIP_POLL.schedule():
-        tips = [await session.tip_ms() for session in sessions]
-        if all(tip_ms >= time_ms for tip_ms in tips):
+        tip_times_ms = [await session.tip_ms() for session in sessions]
+        if all(tip_ms >= time_ms for tip_ms in tip_times_ms):
             return
-        if time_ms > tips[0] > triggered_tip_ms:
-            triggered_tip_ms = tips[0]
+        if time_ms > tip_times_ms[0] > triggered_tip_ms:
+            triggered_tip_ms = tip_times_ms[0]
             with contextlib.suppress(Refused):  # the next block already exists, so poll again
                 await _trigger_block(sessions[0], triggered_tip_ms)
 

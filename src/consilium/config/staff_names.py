@@ -45,16 +45,18 @@ class StaffNames:
         self._names: dict[bytes, str] = {}
 
     def all(self) -> dict[bytes, str]:
-        """Return the display names by practitioner id. If the file is unreadable, log that and return none."""
+        """Return the staff's display names by practitioner id. If the file is unreadable, log the error and return no
+        names.
+        """
         self._update()
         try:
             file_status = self._address_book.path.stat()
         except OSError:
             return {}
-        stamp = (file_status.st_mtime_ns, file_status.st_size, file_status.st_ino)
-        if stamp != self._stamp:
+        file_version = (file_status.st_mtime_ns, file_status.st_size, file_status.st_ino)
+        if file_version != self._stamp:
             self._names = self._read()
-            self._stamp = stamp
+            self._stamp = file_version
         return self._names
 
     def _read(self) -> dict[bytes, str]:

@@ -75,15 +75,15 @@ def _command_output(config: Config) -> str:
         ) as process:
             try:
                 output = _read(process.stdout, deadline_s)
-                status = process.wait(max(0.0, deadline_s - monotonic_s()))
+                exit_status = process.wait(max(0.0, deadline_s - monotonic_s()))
             except BaseException:
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
                 raise
         passphrase = output.decode().rstrip("\r\n")
-        if status == 0 and passphrase:
+        if exit_status == 0 and passphrase:
             return passphrase
-        problem = f"exited with status {status}" if status else "printed nothing"
+        problem = f"exited with status {exit_status}" if exit_status else "printed nothing"
     except (subprocess.TimeoutExpired, TimeoutError):
         problem = f"did not finish within {timeout_s} s"
     except OSError as error:

@@ -138,15 +138,15 @@ def describe_operation(
 
 
 def describe_result(
-    name: str, raw: bytes, names: Names = _NO_NAMES, registry: Registry = _SHARED
+    operation_name: str, encoded_result: bytes, names: Names = _NO_NAMES, registry: Registry = _SHARED
 ) -> list[str]:
     """Describe the encoded result of the named operation. Raises Refused if it is unknown or malformed."""
-    spec = registry.operations.get(name)
+    spec = registry.operations.get(operation_name)
     if spec is None:
-        raise Refused("transaction.unknown_operation", name)
+        raise Refused("transaction.unknown_operation", operation_name)
     if spec.result is None:
-        return [f"{name} took effect."]
-    return _describe(codec.decode(raw, spec.result, RESULT_BYTES_MAX), names)
+        return [f"{operation_name} took effect."]
+    return _describe(codec.decode(encoded_result, spec.result, RESULT_BYTES_MAX), names)
 
 
 def describe_entry(
@@ -192,28 +192,34 @@ def _describe_fields(struct: codec.Wire, names: Names, indent: str = "  ") -> li
     return lines
 
 
-def _describe_field(field: str, value: Any, names: Names, indent: str) -> list[str]:
+def _describe_field(field_name: str, value: Any, names: Names, indent: str) -> list[str]:
     if isinstance(value, codec.Wire):
-        return [f"{indent}{field}: {type(value).__name__}", *_describe_fields(value, names, indent + "  ")]
-    if isinstance(value, list) and any(isinstance(item, codec.Wire) for item in value):
-        lines = [f"{indent}{field}:"]
-        for item in value:
-            lines += [f"{indent}- {type(item).__name__}", *_describe_fields(item, names, indent + "  ")]
+        return [
+            f"{indent}{field_name}: {type(value).__name__}",
+            *_describe_fields(value, names, indent + "  "),
+        ]
+    if isinstance(value, list) and any(isinstance(list_member, codec.Wire) for list_member in value):
+        lines = [f"{indent}{field_name}:"]
+        for list_member in value:
+            lines += [
+                f"{indent}- {type(list_member).__name__}",
+                *_describe_fields(list_member, names, indent + "  "),
+            ]
         return lines
     if isinstance(value, list):
         return [
-            f"{indent}{field}: {', '.join(_format_scalar(field, item, names) for item in value) or 'none'}"
+            f"{indent}{field_name}: {', '.join(_format_scalar(field_name, list_member, names) for list_member in value) or 'none'}"
         ]
-    return [f"{indent}{field}: {_format_scalar(field, value, names)}"]
+    return [f"{indent}{field_name}: {_format_scalar(field_name, value, names)}"]
 
 
-def _format_scalar(field: str, value: Any, names: Names) -> str:
+def _format_scalar(field_name: str, value: Any, names: Names) -> str:
     if value is None:
         return "none"
     if isinstance(value, bytes):
         return _display_name(value, names)
     if isinstance(value, int) and (
-        field.endswith("_ms") or field in ("not_before", "not_after", "valid_until")
+        field_name.endswith("_ms") or field_name in ("not_before", "not_after", "valid_until")
     ):
         return time_in_words(value)
     return str(value)
@@ -223,5 +229,5 @@ def _display_name(identifier: bytes, names: Names) -> str:
     return names.get(identifier) or identifier.hex()
 
 
-def _format_count(number: int, noun: str) -> str:
-    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+def _format_count(count: int, noun: str) -> str:
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"

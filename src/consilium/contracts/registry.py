@@ -228,13 +228,13 @@ class Registry:
         body = codec.decode(operation.body, spec.body, OPERATION_BODY_BYTES_MAX)
         try:
             result = spec.handler(body, context)
-            raw = b"" if result is None and spec.result is None else _encode_result(spec, result)
+            encoded_result = b"" if result is None and spec.result is None else _encode_result(spec, result)
         except FAULTS as error:
             location = _describe_location(error, spec.handler.__module__)
             raise Refused(
                 "contract.fault", f"{operation.name}: {type(error).__name__} {location}: {error}"
             ) from None
-        return raw
+        return encoded_result
 
     def next_validators(self, state: StateReader, current: ValidatorSet) -> ValidatorSet:
         """Return the validator set that governance decided for the height after next."""
@@ -322,18 +322,18 @@ def operation(name: str, body: codec.Wire) -> Operation:
     body_type = type(body) if spec is None else spec.body
     if not isinstance(body, body_type):
         raise Refused("codec.malformed", f"{name} takes {body_type.__name__}, not {type(body).__name__}")
-    raw = codec.encode(body)
-    codec.decode(raw, body_type, OPERATION_BODY_BYTES_MAX)
-    return Operation(name, raw)
+    encoded_body = codec.encode(body)
+    codec.decode(encoded_body, body_type, OPERATION_BODY_BYTES_MAX)
+    return Operation(name, encoded_body)
 
 
 def _encode_result(spec: OperationSpec, result: codec.Wire | None) -> bytes:
     if result is None or spec.result is None or not isinstance(result, spec.result):
         raise TypeError(f"the handler of {spec.name} did not return its declared result type")
-    raw = codec.encode(result)
-    if len(raw) > RESULT_BYTES_MAX:
-        raise ValueError(f"the result of {spec.name} is too large: {len(raw)} bytes")
-    return raw
+    encoded_result = codec.encode(result)
+    if len(encoded_result) > RESULT_BYTES_MAX:
+        raise ValueError(f"the result of {spec.name} is too large: {len(encoded_result)} bytes")
+    return encoded_result
 
 
 def _require_own_names(application: Contract) -> None:

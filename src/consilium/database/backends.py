@@ -337,10 +337,10 @@ class PostgresqlBackend(Backend):
         return "database.unreachable" if is_outage else None
 
 
-def _dispose(engine: sa.Engine, idle: deque[sa.Connection]) -> None:
+def _dispose(engine: sa.Engine, idle_connections: deque[sa.Connection]) -> None:
     with suppress(IndexError):
         while True:
-            idle.pop().close()
+            idle_connections.pop().close()
     engine.dispose()
 
 

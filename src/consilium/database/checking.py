@@ -55,11 +55,11 @@ def probe(config: Config, schemas: Sequence[StoreSchema]) -> list[str]:
             if not backend.has_table(table.name):
                 raise Refused("database.missing", f"{backend.name} has no table {table.name}")
         with main_store.transaction(write=True) as connection:
-            identity = connection.execute(IDENTITY.select()).first()
-            if identity is None:
+            identity_row = connection.execute(IDENTITY.select()).first()
+            if identity_row is None:
                 raise Refused("database.missing", f"{main_store.name}: the table {IDENTITY.name} is empty")
-            if identity.moved_to or (
-                id_file.exists() and id_file.read_bytes().strip() != identity.id.encode()
+            if identity_row.moved_to or (
+                id_file.exists() and id_file.read_bytes().strip() != identity_row.id.encode()
             ):
                 raise Refused(
                     "database.foreign", f"{main_store.name} is not this institution's current database"
@@ -92,8 +92,10 @@ def check(database: Database, schemas: Sequence[StoreSchema]) -> CheckResult:
         database.prepare(schema)
     row_counts: Counter[str] = Counter({schema.name: 0 for schema in schemas})
     with database.read() as transaction:
-        for name in sorted(set(transaction.execute(sa.select(STORES.c.name)).scalars()) - set(row_counts)):
-            faults.append(f"the store {name} belongs to an application that is not installed")
+        for store_name in sorted(
+            set(transaction.execute(sa.select(STORES.c.name)).scalars()) - set(row_counts)
+        ):
+            faults.append(f"the store {store_name} belongs to an application that is not installed")
         for schema in schemas:
             for table in schema.tables:
                 count, table_faults = _check_table(transaction, table)
@@ -116,26 +118,28 @@ def _check_table(transaction: DatabaseTransaction, table: sa.Table) -> tuple[int
     A column counts as encrypted if one of its values authenticates. All its other values must then be ciphertexts.
     """
     existing_columns = {
-        column["name"] for column in sa.inspect(transaction.connection).get_columns(table.name)
+        column_name["name"] for column_name in sa.inspect(transaction.connection).get_columns(table.name)
     }
-    if missing_columns := [column.name for column in table.c if column.name not in existing_columns]:
+    if missing_columns := [
+        column_name.name for column_name in table.c if column_name.name not in existing_columns
+    ]:
         return 0, [f"{table.name}: the column {name} is missing" for name in missing_columns]
     row_count, state_counts = 0, Counter[tuple[str, _State]]()
     for page in transaction.pages(table):
         row_count += len(page)
         state_counts.update(
-            (column, _state_of(transaction, table, row, value))
+            (column_name, _state_of(transaction, table, row, value))
             for row in page
-            for column, value in row._asdict().items()
+            for column_name, value in row._asdict().items()
             if isinstance(value, bytes) and value
         )
-    for column, state in list(state_counts):
-        if state == "is valid" and (plaintext_count := state_counts[column, "is plain"]):
-            state_counts[column, "is corrupt"] += plaintext_count
+    for column_name, value_state in list(state_counts):
+        if value_state == "is valid" and (plaintext_count := state_counts[column_name, "is plain"]):
+            state_counts[column_name, "is corrupt"] += plaintext_count
     return row_count, [
-        f"{table.name}: the column {column} {state} in {count} of its rows"
-        for (column, state), count in state_counts.items()
-        if state in ("is corrupt", "has no key")
+        f"{table.name}: the column {column_name} {value_state} in {count} of its rows"
+        for (column_name, value_state), count in state_counts.items()
+        if value_state in ("is corrupt", "has no key")
     ]
 
 

@@ -178,21 +178,21 @@ class Database:
         return result
 
     def _batcher(
-        self, name: Literal["lookups", "reads", "computations", "writes"]
+        self, batcher_name: Literal["lookups", "reads", "computations", "writes"]
     ) -> Batcher[Callable[[], Any], Any]:
         """Return a batcher for this thread's event loop."""
-        batcher: Batcher[Callable[[], Any], Any] | None = getattr(self._thread, name, None)
+        batcher: Batcher[Callable[[], Any], Any] | None = getattr(self._thread, batcher_name, None)
         if batcher is None:
 
             async def work(calls: list[Callable[[], Any]]) -> list[Any]:
-                if name == "writes":
+                if batcher_name == "writes":
                     return await self.run(self._write_all, calls)
-                if name == "computations":
+                if batcher_name == "computations":
                     return await asyncio.to_thread(self._read_all, calls)
                 return await self.query(self._read_all, calls)
 
             batcher = Batcher(work, GROUPED_CALLS_MAX, "database.locked")
-            setattr(self._thread, name, batcher)
+            setattr(self._thread, batcher_name, batcher)
         return batcher
 
     def _read_all(self, calls: list[Callable[[], Any]]) -> list[Any]:
@@ -277,8 +277,8 @@ class Database:
         """Destroy the keys that committed transactions have retired. Call it outside a transaction."""
         with self.write() as transaction:
             transaction.counts_rows = False
-            for owner in transaction.execute(RETIRED_KEYS.select()).scalars().all():
-                self.keys.destroy(owner)
+            for patient_ref in transaction.execute(RETIRED_KEYS.select()).scalars().all():
+                self.keys.destroy(patient_ref)
             transaction.execute(RETIRED_KEYS.delete())
 
     @property

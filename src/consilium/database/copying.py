@@ -51,7 +51,7 @@ def copy_to(
         with main_store.transaction(write=True) as destination:
             counts = _copy_tables(transaction.connection, destination, tables, progress)
 
-            def keep_alive(rows: int) -> None:
+            def keep_alive(row_count: int) -> None:
                 """Keep both idle transactions alive, because the servers would end them."""
                 transaction.execute(sa.select(1))
                 destination.execute(sa.select(1))
@@ -80,7 +80,7 @@ def activate(main_store: Backend) -> None:
 
 
 def retire(main_store: Backend, key_store: Backend, schemas: Sequence[StoreSchema]) -> None:
-    """Delete the tables and the patients' keys of a moved database (step 4). Only its mark remains.
+    """Delete the tables and the patients' keys of a moved database (step 4). Only the record that it has moved remains.
 
     The tables go first, so that a process that still uses this database cannot mistake a patient for an erased one.
     """
@@ -97,8 +97,8 @@ def _reserve(main_store: Backend, key_store: Backend, database_id: str, tables: 
     """Mark the destination as incomplete. It must be empty, or an unused copy of the same database."""
     if main_store.has_table(IDENTITY.name):
         with main_store.connection() as connection:
-            identity = connection.execute(IDENTITY.select()).one()
-        if identity.id != database_id or not identity.moved_to:
+            identity_row = connection.execute(IDENTITY.select()).one()
+        if identity_row.id != database_id or not identity_row.moved_to:
             raise Refused("database.not_empty", main_store.name)
     elif key_store.has_table(keys.DATABASE_KEY.name):
         raise Refused("database.not_empty", f"{key_store.name} already has a key store")

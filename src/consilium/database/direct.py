@@ -163,13 +163,13 @@ def execute(
     if (compiled_by_names := _statements.get(statement)) is None:
         _statements[statement] = {}
         return connection.execute(statement, values)
-    if (names := tuple(rows[0])) not in compiled_by_names:
-        compiled_by_names[names] = _compile(connection.dialect, statement, names)
-    compiled = compiled_by_names[names]
+    if (parameter_names := tuple(rows[0])) not in compiled_by_names:
+        compiled_by_names[parameter_names] = _compile(connection.dialect, statement, parameter_names)
+    compiled_statement = compiled_by_names[parameter_names]
     is_uneven = len(rows) > 1 and any(row.keys() != rows[0].keys() for row in rows)
-    if compiled is None or is_uneven or (len(rows) > 1 and compiled.expands):
+    if compiled_statement is None or is_uneven or (len(rows) > 1 and compiled_statement.expands):
         return connection.execute(statement, values)
-    return cast("sa.CursorResult[Any]", compiled.run(driver, rows))
+    return cast("sa.CursorResult[Any]", compiled_statement.run(driver, rows))
 
 
 def control(connection: sa.Connection, sql: str) -> None:
@@ -190,26 +190,34 @@ def _driver(connection: sa.Connection) -> sqlite3.Connection | None:
     return cast("sqlite3.Connection", connection.connection.dbapi_connection)
 
 
-def _compile(dialect: sa.Dialect, statement: sa.Executable, names: Sequence[str]) -> _Compiled | None:
+def _compile(
+    dialect: sa.Dialect, statement: sa.Executable, parameter_names: Sequence[str]
+) -> _Compiled | None:
     """Compile a statement, or return None if only SQLAlchemy can execute it or report its error."""
     if not isinstance(statement, sa.Select | sa.Insert | sa.Update | sa.Delete):
         return None
-    compiled = statement.compile(dialect=dialect, column_keys=list(names))
-    if compiled.prefetch or compiled.effective_returning or compiled.literal_execute_params:
+    compiled_statement = statement.compile(dialect=dialect, column_keys=list(parameter_names))
+    if (
+        compiled_statement.prefetch
+        or compiled_statement.effective_returning
+        or compiled_statement.literal_execute_params
+    ):
         return None
-    for name in compiled.positiontup or ():
-        bind = compiled.binds.get(name)
+    for name in compiled_statement.positiontup or ():
+        bind = compiled_statement.binds.get(name)
         if bind is None or bind.callable or isinstance(bind.type, sa.TupleType | sa.types.NullType):
             return None
-        if bind.required and name not in names:
+        if bind.required and name not in parameter_names:
             return None
-    return _Compiled(compiled, list(statement.selected_columns) if isinstance(statement, sa.Select) else [])
+    return _Compiled(
+        compiled_statement, list(statement.selected_columns) if isinstance(statement, sa.Select) else []
+    )
 
 
-def _bind_converter(kind: sa.types.TypeEngine[Any], dialect: sa.Dialect) -> _Convert:
+def _bind_converter(column_type: sa.types.TypeEngine[Any], dialect: sa.Dialect) -> _Convert:
     """Return a type's conversion. SQLAlchemy wraps bytes in a view, which the driver binds more slowly."""
-    convert = kind.dialect_impl(dialect).bind_processor(dialect)
-    if convert is None or type(kind) is not sa.LargeBinary:
+    convert = column_type.dialect_impl(dialect).bind_processor(dialect)
+    if convert is None or type(column_type) is not sa.LargeBinary:
         return convert
     return lambda value: value if type(value) is bytes else convert(value)
 

@@ -91,16 +91,16 @@ def create_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]
     quote = connection.dialect.identifier_preparer.quote
     for table in tables:
         drop_triggers(transaction, [table])
-        for name, (event, rows) in zip(_trigger_names(table), _EVENTS.items(), strict=True):
-            body = "".join(_change_statement(connection, table, row) for row in rows)
-            trigger = f"CREATE TRIGGER {name} AFTER {event} ON {quote(table.name)} FOR EACH ROW"
+        for trigger_name, (event, row_aliases) in zip(_trigger_names(table), _EVENTS.items(), strict=True):
+            body = "".join(_change_statement(connection, table, row_alias) for row_alias in row_aliases)
+            trigger = f"CREATE TRIGGER {trigger_name} AFTER {event} ON {quote(table.name)} FOR EACH ROW"
             if _is_sqlite(connection):
                 connection.exec_driver_sql(f"{trigger} BEGIN {body} END")
             else:
                 connection.exec_driver_sql(
-                    f"CREATE FUNCTION {name}() RETURNS trigger AS $$ BEGIN {body} RETURN NULL; END $$ LANGUAGE plpgsql"
+                    f"CREATE FUNCTION {trigger_name}() RETURNS trigger AS $$ BEGIN {body} RETURN NULL; END $$ LANGUAGE plpgsql"
                 )
-                connection.exec_driver_sql(f"{trigger} EXECUTE FUNCTION {name}()")
+                connection.exec_driver_sql(f"{trigger} EXECUTE FUNCTION {trigger_name}()")
 
 
 def drop_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> None:
@@ -125,19 +125,21 @@ def primary_key_of(table: sa.Table, row_key: str) -> list[Any]:
     ]
 
 
-def _change_statement(connection: sa.Connection, table: sa.Table, row: str) -> str:
+def _change_statement(connection: sa.Connection, table: sa.Table, row_alias: str) -> str:
     """Return the statement with which a trigger notes its OLD or NEW row."""
 
     def encoded(column: sa.Column[Any]) -> str:
-        value = f"{row}.{connection.dialect.identifier_preparer.quote(column.name)}"
+        value_sql = f"{row_alias}.{connection.dialect.identifier_preparer.quote(column.name)}"
         if _is_sqlite(connection):
-            return f"hex({value})"
-        raw = value if column.type.python_type is bytes else f"convert_to({value}::text, 'UTF8')"
-        return f"encode({raw}, 'hex')"
+            return f"hex({value_sql})"
+        bytes_sql = (
+            value_sql if column.type.python_type is bytes else f"convert_to({value_sql}::text, 'UTF8')"
+        )
+        return f"encode({bytes_sql}, 'hex')"
 
-    key = " || ',' || ".join(map(encoded, table.primary_key))
+    key_sql = " || ',' || ".join(map(encoded, table.primary_key))
     return (
-        f"INSERT INTO {CHANGES.name} (source, row_key, revision) VALUES ('{table.name}', {key}, 1) "
+        f"INSERT INTO {CHANGES.name} (source, row_key, revision) VALUES ('{table.name}', {key_sql}, 1) "
         f"ON CONFLICT (source, row_key) DO UPDATE SET revision = {CHANGES.name}.revision + 1;"
     )
 

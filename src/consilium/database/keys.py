@@ -125,10 +125,10 @@ def create_key_store(backend: Backend, owner_secret: bytes) -> None:
     with backend.transaction(write=True) as connection:
         METADATA.create_all(connection)
         if connection.execute(DATABASE_KEY.select()).first() is None:
-            wrapped = boxes.lock(
+            wrapped_key = boxes.lock(
                 _derive(owner_secret, "wrapping"), secrets.token_bytes(boxes.CIPHER_KEY_BYTES)
             )
-            row = {"database_id": secrets.token_hex(16), "version": KEY_STORE_VERSION, "wrapped": wrapped}
+            row = {"database_id": secrets.token_hex(16), "version": KEY_STORE_VERSION, "wrapped": wrapped_key}
             connection.execute(DATABASE_KEY.insert(), row)
 
 
@@ -226,9 +226,9 @@ class KeyStore:
                     DESTROYED_KEYS.delete().where(DESTROYED_KEYS.c.id == sa.bindparam("key_id")), rows
                 )
 
-    def _find(self, statement: sa.Executable, value: bytes) -> Key | None:
+    def _find(self, statement: sa.Executable, lookup_value: bytes) -> Key | None:
         with self.backend.connection() as connection:
-            row = direct.execute(connection, statement, {"value": value}).first()
+            row = direct.execute(connection, statement, {"value": lookup_value}).first()
         return None if row is None else self._unwrap(row)
 
     def _unwrap(self, row: sa.Row[Any]) -> Key:

@@ -72,7 +72,7 @@ def import_files(database: Database, schema: StoreSchema, paths: Iterable[Path] 
             _request_erasures(database)
             with database.write() as transaction:
                 for path in batch:
-                    if _mark(transaction, path):
+                    if _mark_imported(transaction, path):
                         with _import_errors(path):
                             module.load(transaction, path)
             _request_erasures(database)  # The node may have answered the first request before the commit.
@@ -136,12 +136,12 @@ def _overwrite(file: Path) -> None:
         os.fsync(stream.fileno())
 
 
-def _mark(transaction: DatabaseTransaction, path: Path) -> bool:
+def _mark_imported(transaction: DatabaseTransaction, path: Path) -> bool:
     """Mark a path as imported. Return False if it was marked before."""
-    name = os.fsencode(os.path.relpath(path, transaction.database.folder))
+    encoded_path = os.fsencode(os.path.relpath(path, transaction.database.folder))
     row = {
-        "mark": transaction.database.lookup("imported file", name),
-        "path": transaction.encrypt(None, name),
+        "mark": transaction.database.lookup("imported file", encoded_path),
+        "path": transaction.encrypt(None, encoded_path),
     }
     return bool(transaction.insert_new(IMPORTED_FILES, row))
 
@@ -150,12 +150,12 @@ def _unmark_destroyed(database: Database) -> None:
     """Remove the marks of destroyed paths, so that a new file at such a path is imported."""
     with database.read() as transaction:
         rows = transaction.execute(IMPORTED_FILES.select()).all()
-        paths_by_mark = {
+        paths_by_hash = {
             row.mark: database.folder / os.fsdecode(transaction.decrypt(row.path)) for row in rows
         }
-    if stale_marks := [mark for mark, path in paths_by_mark.items() if not path.exists()]:
+    if stale_hashes := [path_hash for path_hash, path in paths_by_hash.items() if not path.exists()]:
         with database.write() as transaction:
-            transaction.execute(IMPORTED_FILES.delete().where(IMPORTED_FILES.c.mark.in_(stale_marks)))
+            transaction.execute(IMPORTED_FILES.delete().where(IMPORTED_FILES.c.mark.in_(stale_hashes)))
 
 
 @contextmanager

@@ -67,10 +67,12 @@ class StoredWallet(NamedTuple):
         return f"StoredWallet({self.name})"
 
     @classmethod
-    def of(cls, wallet: Wallet, key: str, passphrase: str | None = None) -> StoredWallet:
+    def of(cls, wallet: Wallet, patient_key: str, passphrase: str | None = None) -> StoredWallet:
         """Prepare a wallet for storage under a patient key, optionally protected by an operator's passphrase."""
         contents = wallet.encoded() if passphrase is None else wallet.sealed(passphrase)
-        return cls(wallet.identity, key[:KEY_DIGITS], contents, passphrase is not None, added_ms=wall_ms())
+        return cls(
+            wallet.identity, patient_key[:KEY_DIGITS], contents, passphrase is not None, added_ms=wall_ms()
+        )
 
     @property
     def name(self) -> str:
@@ -119,13 +121,13 @@ class ManagedWallets:
             rows = transaction.execute(_BY_PATIENT, {"value": self.database.patient_ref(identity)})
             return rows.scalar() is not None
 
-    def of_person(self, key: str) -> StoredWallet | None:
+    def of_person(self, patient_key: str) -> StoredWallet | None:
         """Return the wallet for a patient key, or None."""
-        return next(iter(self._find(_BY_PERSON, self._person(key))), None)
+        return next(iter(self._find(_BY_PERSON, self._patient_key_hash(patient_key))), None)
 
     def starting_with(self, prefix: str) -> list[StoredWallet]:
         """Return the wallets whose account id begins with at least PREFIX_DIGITS hexadecimal digits, in order."""
-        wallets = self._find(_BY_PREFIX, self._prefix(prefix))
+        wallets = self._find(_BY_PREFIX, self._prefix_hash(prefix))
         return [wallet for wallet in wallets if wallet.identity.hex().startswith(prefix)]
 
     def accounts(self) -> Iterator[bytes]:
@@ -134,16 +136,16 @@ class ManagedWallets:
 
     def accounts_in_pages(self) -> Iterator[bytes]:
         """Yield the id of every managed account without holding a snapshot, so that the caller may write meanwhile."""
-        query, after = WALLETS.select().order_by(WALLETS.c.patient).limit(STREAM_PAGE_ROWS), b""
+        query, last_patient_ref = WALLETS.select().order_by(WALLETS.c.patient).limit(STREAM_PAGE_ROWS), b""
         while True:
             with self.database.read() as transaction:
-                page = transaction.execute(query.where(WALLETS.c.patient > after)).all()
+                page = transaction.execute(query.where(WALLETS.c.patient > last_patient_ref)).all()
                 transaction.load_keys([row.patient for row in page])
                 accounts = [transaction.unpack(row.wallet, StoredWallet).identity for row in page]
             if not page:
                 return
             yield from accounts
-            after = page[-1].patient
+            last_patient_ref = page[-1].patient
 
     def all(self) -> Iterator[StoredWallet]:
         """Yield every wallet, in no particular order."""
@@ -182,8 +184,8 @@ class ManagedWallets:
         patient = self.database.patient_ref(stored_wallet.identity)
         return {
             "patient": patient,
-            "person": self._person(stored_wallet.digits),
-            "prefix": self._prefix(stored_wallet.identity.hex()),
+            "person": self._patient_key_hash(stored_wallet.digits),
+            "prefix": self._prefix_hash(stored_wallet.identity.hex()),
             "wallet": transaction.pack(patient, stored_wallet),
         }
 
@@ -194,25 +196,31 @@ class ManagedWallets:
             self._replace(stored_wallet, _with_contents(stored_wallet, wallet, None))
         return wallet
 
-    def save_change(self, identity: bytes, before: Wallet, after: Wallet, passphrase: Passphrase) -> None:
-        """Merge the changes from `before` to `after` into an account's wallet, preserving other processes' changes.
+    def save_change(
+        self, identity: bytes, old_wallet: Wallet, new_wallet: Wallet, passphrase: Passphrase
+    ) -> None:
+        """Merge the changes from `old_wallet` to `new_wallet` into an account's wallet, preserving other processes' changes.
 
         Raises:
             Refused: `wallet.missing` if the patient was erased, and as `Wallet.with_change`.
         """
         self._rewrite(
-            identity, passphrase, lambda wallet, secret: (wallet.with_change(before, after), secret)
+            identity,
+            passphrase,
+            lambda wallet, wallet_passphrase: (wallet.with_change(old_wallet, new_wallet), wallet_passphrase),
         )
 
     def change_passphrase(self, identity: bytes, old_passphrase: Passphrase, new_passphrase: str) -> None:
         """Protect an account's wallet with an operator's new passphrase. Raises Refused `wallet.*`."""
         try:
-            self._rewrite(identity, old_passphrase, lambda wallet, secret: (wallet, new_passphrase))
+            self._rewrite(
+                identity, old_passphrase, lambda wallet, wallet_passphrase: (wallet, new_passphrase)
+            )
         except Refused as refusal:
             if refusal.code != "wallet.wrong_passphrase":
                 raise
             self._rewrite(
-                identity, lambda: new_passphrase, lambda wallet, secret: (wallet, new_passphrase)
+                identity, lambda: new_passphrase, lambda wallet, wallet_passphrase: (wallet, new_passphrase)
             )  # The command may have been run before.
 
     def drop_secrets(
@@ -230,7 +238,7 @@ class ManagedWallets:
         def refuse_passphrase() -> str:
             raise Refused("wallet.wrong_passphrase", "the wallet has an operator's private passphrase")
 
-        def without_secrets(wallet: Wallet, secret: str | None) -> tuple[Wallet, None]:
+        def without_secrets(wallet: Wallet, wallet_passphrase: str | None) -> tuple[Wallet, None]:
             blindings = (
                 KeptBlinding(compartment, wallet.class_blinding(compartment)) for compartment in compartments
             )
@@ -264,16 +272,16 @@ class ManagedWallets:
             self.put(new_wallet)
         return True
 
-    def _find(self, query: sa.Executable, value: bytes) -> list[StoredWallet]:
+    def _find(self, query: sa.Executable, lookup_hash: bytes) -> list[StoredWallet]:
         with self.database.read() as transaction:
-            rows = transaction.execute(query, {"value": value}).scalars().all()
+            rows = transaction.execute(query, {"value": lookup_hash}).scalars().all()
             return sorted(transaction.unpack(packed_wallet, StoredWallet) for packed_wallet in rows)
 
-    def _person(self, key: str) -> bytes:
-        return self.database.lookup("wallets.person", key[:KEY_DIGITS])
+    def _patient_key_hash(self, patient_key: str) -> bytes:
+        return self.database.lookup("wallets.person", patient_key[:KEY_DIGITS])
 
-    def _prefix(self, account: str) -> bytes:
-        return self.database.lookup("wallets.prefix", account[:PREFIX_DIGITS])
+    def _prefix_hash(self, account_hex: str) -> bytes:
+        return self.database.lookup("wallets.prefix", account_hex[:PREFIX_DIGITS])
 
 
 def _with_contents(stored_wallet: StoredWallet, wallet: Wallet, passphrase: str | None) -> StoredWallet:

@@ -24,8 +24,8 @@ def open_database(config: Config, wallet: Wallet) -> Database:
     Raises:
         Refused: `database.*` or `config.*`.
     """
-    main_store, keys = backends_of(config, config.database.url)
-    return _open(main_store, keys, config.folder, owner_secret_of(wallet), config, wallet)
+    main_store, key_backend = backends_of(config, config.database.url)
+    return _open(main_store, key_backend, config.folder, owner_secret_of(wallet), config, wallet)
 
 
 def open_at(
@@ -72,8 +72,8 @@ def _open_standalone(folder: Path, wallet: Wallet | None) -> Database:
         with files.exclusive_folder_lock(folder):
             if not key_file.exists() and not (folder / KEYS_FILE).exists():
                 files.create_token(key_file)
-    main_store, keys = SqliteBackend(folder / DATA_FILE), SqliteBackend(folder / KEYS_FILE)
-    return _open(main_store, keys, folder, files.load_token(key_file).encode(), None, wallet)
+    main_store, key_backend = SqliteBackend(folder / DATA_FILE), SqliteBackend(folder / KEYS_FILE)
+    return _open(main_store, key_backend, folder, files.load_token(key_file).encode(), None, wallet)
 
 
 def _open(
@@ -121,15 +121,15 @@ def _create(main_store: Backend, key_backend: Backend, secret: bytes) -> None:
 
 def _require_identity(main_store: Backend, key_store_id: str, expected_id: str | None) -> None:
     with main_store.connection() as connection:
-        identity = connection.execute(IDENTITY.select()).first()
-    if identity is None or identity.id != key_store_id:
+        identity_row = connection.execute(IDENTITY.select()).first()
+    if identity_row is None or identity_row.id != key_store_id:
         raise Refused("database.foreign", f"{main_store.name}: the key store belongs to another database")
-    if expected_id not in (None, identity.id):
+    if expected_id not in (None, identity_row.id):
         raise Refused("database.foreign", f"{main_store.name} is not the database that {ID_FILE} names")
-    if identity.moved_to:
+    if identity_row.moved_to:
         raise Refused(
             "database.foreign",
-            f"{main_store.name} has been copied to {identity.moved_to}; "
+            f"{main_store.name} has been copied to {identity_row.moved_to}; "
             "if `consilium database copy` did not finish, run it again",
         )
 

@@ -87,8 +87,11 @@ class StoreSchema:
             )
         for column in table.primary_key:
             column.autoincrement = False
-        leading = [table.primary_key.columns[0].name, *(index.columns[0].name for index in table.indexes)]
-        if PATIENT in table.c and PATIENT not in leading:
+        indexed_columns = [
+            table.primary_key.columns[0].name,
+            *(index.columns[0].name for index in table.indexes),
+        ]
+        if PATIENT in table.c and PATIENT not in indexed_columns:
             sa.Index(f"ix_{table.name}_{PATIENT}", table.c[PATIENT])
         return table
 

@@ -14,14 +14,14 @@ if TYPE_CHECKING:
 _SUSPENSION: Final = SUSPENSIONS.select().where(SUSPENSIONS.c.kind == sa.bindparam("of"))
 
 
-def suspend(transaction: DatabaseTransaction, kind: str) -> None:
+def suspend(transaction: DatabaseTransaction, activity: str) -> None:
     """Suspend an activity, such as `clients` or `enrolment`."""
-    transaction.insert_new(SUSPENSIONS, {"kind": kind})
+    transaction.insert_new(SUSPENSIONS, {"kind": activity})
 
 
-def is_suspended(transaction: DatabaseTransaction, kind: str) -> bool:
+def is_suspended(transaction: DatabaseTransaction, activity: str) -> bool:
     """Return whether an activity is suspended."""
-    return transaction.execute(_SUSPENSION, {"of": kind}).first() is not None
+    return transaction.execute(_SUSPENSION, {"of": activity}).first() is not None
 
 
 def suspended(transaction: DatabaseTransaction) -> list[str]:
@@ -29,6 +29,6 @@ def suspended(transaction: DatabaseTransaction) -> list[str]:
     return sorted(transaction.execute(SUSPENSIONS.select()).scalars())
 
 
-def confirm(transaction: DatabaseTransaction, kind: str) -> bool:
+def confirm(transaction: DatabaseTransaction, activity: str) -> bool:
     """Resume an activity. Return False if it was not suspended."""
-    return bool(transaction.execute(SUSPENSIONS.delete().where(SUSPENSIONS.c.kind == kind)).rowcount)
+    return bool(transaction.execute(SUSPENSIONS.delete().where(SUSPENSIONS.c.kind == activity)).rowcount)

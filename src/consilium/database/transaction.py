@@ -47,7 +47,9 @@ class DatabaseTransaction:
             raise RuntimeError("a read transaction cannot change the database")
         result = direct.execute(self.connection, statement, values)
         if isinstance(statement, sa.UpdateBase) and isinstance(table := statement.table, sa.Table):
-            is_exposed = self.counts_rows and table.info.get("backed_up") and not table.info["journaled"]
+            is_lost_on_restore = (
+                self.counts_rows and table.info.get("backed_up") and not table.info["journaled"]
+            )
             # A driver may not count the rows of a list.
             row_count = (
                 result.rowcount
@@ -56,7 +58,7 @@ class DatabaseTransaction:
                 if isinstance(values, Sequence)
                 else 1
             )
-            if is_exposed and row_count:
+            if is_lost_on_restore and row_count:
                 self._written_rows[table.name] += row_count
         return result
 
@@ -178,7 +180,9 @@ class DatabaseTransaction:
 def _insert(
     backend: type[Backend], table: sa.Table, updated_columns: tuple[str, ...] | None
 ) -> sa.Executable:
-    """Return an INSERT statement. On a conflict it sets the `updated_columns` columns, or fails if that is None."""
+    """Return an INSERT statement that updates `updated_columns` on a conflict, or fails on one if that argument is
+    None.
+    """
     if updated_columns is None:
         return table.insert()
     insert = backend.insert(table)

@@ -30,9 +30,9 @@ WALLET_NAME: Final = re.compile(
 ACCOUNT_PREFIX: Final = re.compile(r"[0-9a-f]{4,32}")
 
 
-def wallet_name(identity: bytes, key: str) -> str:
+def wallet_name(identity: bytes, patient_key: str) -> str:
     """Return the name of a managed wallet."""
-    return f"{identity.hex()}-{key[:KEY_DIGITS]}.wallet"
+    return f"{identity.hex()}-{patient_key[:KEY_DIGITS]}.wallet"
 
 
 def folder_of(config: Config) -> Path | None:

@@ -77,10 +77,10 @@ class Table(NamedTuple):
         return None
 
     def records(self) -> list[tuple[int, dict[str, str]]]:
-        """Return each row's line, and its cells by `column_key`."""
+        """Return each row's line number, and its cells by `column_key`."""
         keys = [column_key(name) or name for name in self.names]
         _require_distinct(keys)
-        return [(line, dict(zip(keys, cells, strict=True))) for line, cells in self.rows]
+        return [(line_number, dict(zip(keys, cells, strict=True))) for line_number, cells in self.rows]
 
 
 def column_key(name: str) -> str:
@@ -133,14 +133,14 @@ def read_table(
     names = [header[index] for index in indexes]
     _require_distinct([" ".join(name.split()).casefold() for name in names])
     rows = []
-    for line, cells in body:
+    for line_number, cells in body:
         if len(cells) <= indexes[-1] and not allow_short_rows:
-            raise ValueError(f"line {line} has fewer columns than the header")
+            raise ValueError(f"line {line_number} has fewer columns than the header")
         values = [cells[index] if index < len(cells) else "" for index in indexes]
         if sum(map(bool, values)) < sum(map(bool, cells)):
-            raise ValueError(f"line {line} has {UNNAMED_VALUE}")
+            raise ValueError(f"line {line_number} has {UNNAMED_VALUE}")
         if values != names:
-            rows.append((line, values))
+            rows.append((line_number, values))
     return Table(names, rows)
 
 
@@ -173,12 +173,12 @@ def _detect_layout(sample: str, separators: str, known_names: set[str], known_mi
             rows.extend(islice(_read_rows(sample, separator), SAMPLE_ROWS))
         widths = [len(cells) for _, cells in rows]
         regular_rows = sum(width == next_width > 1 for width, next_width in pairwise(widths))
-        for line, cells in rows[: TITLE_ROWS_MAX + 1] if known_names else ():
+        for line_number, cells in rows[: TITLE_ROWS_MAX + 1] if known_names else ():
             if (
                 sum(map(bool, cells)) > 1
                 and len(known_names.intersection(map(_compact_key, cells))) >= known_min
             ):
-                return (1, -line, len(cells), regular_rows), separator, line
+                return (1, -line_number, len(cells), regular_rows), separator, line_number
         return (0, regular_rows, max(widths, default=0)), separator, 0
 
     return max(map(score_separator, separators), key=lambda scored_layout: scored_layout[0])[1:]
@@ -194,15 +194,17 @@ def _read_rows(text: str, separator: str) -> Iterator[Row]:
     text += "\n\n"  # An unclosed quotation mark on the last line now spans several lines too.
     source = StringIO(text)
     reader = csv.reader(source, delimiter=separator, skipinitialspace=True)
-    line, row_offset = 1, 0
+    line_number, row_offset = 1, 0
     try:
         for row in reader:
             contents = "".join(row)
-            if reader.line_num > line or ('"' in contents and separator in contents):
+            if reader.line_num > line_number or ('"' in contents and separator in contents):
                 next(csv.reader(StringIO(text[row_offset : source.tell()]), reader.dialect, strict=True))
             cells = [cell.strip() for cell in row]
             if any(cells):
-                yield line, cells
-            line, row_offset = reader.line_num + 1, source.tell()
+                yield line_number, cells
+            line_number, row_offset = reader.line_num + 1, source.tell()
     except csv.Error as error:
-        raise ValueError(f"line {line}: {error}; look for a quotation mark that is not closed") from None
+        raise ValueError(
+            f"line {line_number}: {error}; look for a quotation mark that is not closed"
+        ) from None

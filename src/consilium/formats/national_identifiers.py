@@ -95,21 +95,21 @@ def _weighted_sum(text: str, weights: tuple[int, ...]) -> int:
     return sum(digit * weight for digit, weight in zip(_digits(text), weights, strict=False))
 
 
-def _luhn(text: str) -> bool:
+def _passes_luhn_check(text: str) -> bool:
     products = [digit * (1 + index % 2) for index, digit in enumerate(reversed(_digits(text)))]
     return sum(product // 10 + product % 10 for product in products) % 10 == 0
 
 
-def _ssn(text: str) -> bool:
+def _is_valid_ssn(text: str) -> bool:
     # Numbers from 900 are accepted: they are taxpayer numbers (ITIN), which are entered in the same field.
     return text[:3] not in ("000", "666") and text[3:5] != "00" and text[5:] != "0000"
 
 
-def _nhs(text: str) -> bool:
+def _is_valid_nhs(text: str) -> bool:
     return _weighted_sum(text, (10, 9, 8, 7, 6, 5, 4, 3, 2, 1)) % 11 == 0
 
 
-def _pps(text: str) -> bool:
+def _is_valid_pps(text: str) -> bool:
     second_letter_value = 0 if text[8:] in ("", "W") else 9 * (ord(text[8]) - 64)
     return (
         "WABCDEFGHIJKLMNOPQRSTUV"[(_weighted_sum(text[:7], (8, 7, 6, 5, 4, 3, 2)) + second_letter_value) % 23]
@@ -117,31 +117,31 @@ def _pps(text: str) -> bool:
     )
 
 
-def _kvnr(text: str) -> bool:
+def _is_valid_kvnr(text: str) -> bool:
     digits = _digits(f"{ord(text[0]) - 64:02d}{text[1:9]}")
     products = [digit * (1 + index % 2) for index, digit in enumerate(digits)]
     return sum(product // 10 + product % 10 for product in products) % 10 == int(text[9])
 
 
-def _svnr(text: str) -> bool:
+def _is_valid_svnr(text: str) -> bool:
     return _weighted_sum(text, (3, 7, 9, 0, 5, 8, 4, 2, 1, 6)) % 11 == int(text[3])
 
 
-def _ean(text: str) -> bool:
+def _is_valid_ean(text: str) -> bool:
     return _weighted_sum(text, (1, 3) * 6 + (1,)) % 10 == 0
 
 
-def _nir(text: str) -> bool:
+def _is_valid_nir(text: str) -> bool:
     number = int(text[:13].replace("2A", "19").replace("2B", "18"))
     return len(text) == 13 or 97 - number % 97 == int(text[13:])
 
 
-def _dni(text: str) -> bool:
+def _is_valid_dni(text: str) -> bool:
     number = text[:-1].translate(str.maketrans("XYZ", "012"))
     return _LETTERS_23[int(number) % 23] == text[-1]
 
 
-def _codice(text: str) -> bool:
+def _is_valid_codice_fiscale(text: str) -> bool:
     total = 0
     for index, char in enumerate(text[:15]):
         char_value = int(char) if char.isdigit() else ord(char) - 65
@@ -149,34 +149,34 @@ def _codice(text: str) -> bool:
     return chr(65 + total % 26) == text[15]
 
 
-def _bsn(text: str) -> bool:
+def _is_valid_bsn(text: str) -> bool:
     return _weighted_sum(text.zfill(9), (9, 8, 7, 6, 5, 4, 3, 2, -1)) % 11 == 0
 
 
-def _rrn(text: str) -> bool:
+def _is_valid_rrn(text: str) -> bool:
     return any(97 - int(century + text[:9]) % 97 == int(text[9:]) for century in ("", "2"))
 
 
-def _fnr(text: str) -> bool:
+def _is_valid_fnr(text: str) -> bool:
     first_remainder = _weighted_sum(text, (3, 7, 6, 1, 8, 9, 4, 5, 2, 1)) % 11
     return first_remainder == 0 and _weighted_sum(text, (5, 4, 3, 2, 7, 6, 5, 4, 3, 2, 1)) % 11 == 0
 
 
-def _hetu(text: str) -> bool:
+def _is_valid_hetu(text: str) -> bool:
     return _LETTERS_31[int(text[:6] + text[7:10]) % 31] == text[10]
 
 
-def _pesel(text: str) -> bool:
+def _is_valid_pesel(text: str) -> bool:
     return _weighted_sum(text, (1, 3, 7, 9, 1, 3, 7, 9, 1, 3, 1)) % 10 == 0
 
 
-def _cpf(text: str) -> bool:
+def _is_valid_cpf(text: str) -> bool:
     first_check_digit = _weighted_sum(text, (10, 9, 8, 7, 6, 5, 4, 3, 2)) * 10 % 11 % 10
     second_check_digit = _weighted_sum(text, (11, 10, 9, 8, 7, 6, 5, 4, 3, 2)) * 10 % 11 % 10
     return (first_check_digit, second_check_digit) == (int(text[9]), int(text[10]))
 
 
-def _nhi(text: str) -> bool:
+def _is_valid_nhi(text: str) -> bool:
     if not text[5:].isdigit():
         return True  # This is the format issued since 2019. Only the issuer checks its letter.
     letter_values = [_LETTERS_NZ.index(letter) + 1 for letter in text[:3]]
@@ -188,44 +188,48 @@ def _nhi(text: str) -> bool:
 
 
 SCHEMES: Final[dict[str, Scheme]] = {
-    "at-svnr": Scheme("Austria: social insurance number", r"[1-9]\d{9}", _svnr),
-    "au-ihi": Scheme("Australia: Individual Healthcare Identifier", r"800360\d{10}", _luhn),
-    "be-nn": Scheme("Belgium: national register number", r"\d{11}", _rrn),
-    "br-cpf": Scheme("Brazil: CPF", r"\d{11}", _cpf),
-    "ch-ahv": Scheme("Switzerland: AHV number", r"756\d{10}", _ean),
-    "de-kvnr": Scheme("Germany: health insurance number, permanent part", r"[A-Z]\d{9}", _kvnr),
+    "at-svnr": Scheme("Austria: social insurance number", r"[1-9]\d{9}", _is_valid_svnr),
+    "au-ihi": Scheme("Australia: Individual Healthcare Identifier", r"800360\d{10}", _passes_luhn_check),
+    "be-nn": Scheme("Belgium: national register number", r"\d{11}", _is_valid_rrn),
+    "br-cpf": Scheme("Brazil: CPF", r"\d{11}", _is_valid_cpf),
+    "ch-ahv": Scheme("Switzerland: AHV number", r"756\d{10}", _is_valid_ean),
+    "de-kvnr": Scheme("Germany: health insurance number, permanent part", r"[A-Z]\d{9}", _is_valid_kvnr),
     "dk-cpr": Scheme("Denmark: CPR number", r"[0-3]\d[01]\d{7}"),
-    "es-dni": Scheme("Spain: DNI or NIE", r"(\d{7,8}|[XYZ]\d{7})[A-Z]", _dni, lambda text: text.zfill(9)),
+    "es-dni": Scheme(
+        "Spain: DNI or NIE", r"(\d{7,8}|[XYZ]\d{7})[A-Z]", _is_valid_dni, lambda text: text.zfill(9)
+    ),
     "fi-hetu": Scheme(
-        "Finland: personal identity code", r"\d{6}[-+A-FU-Y]\d{3}[0-9A-Y]", _hetu, keeps_signs=True
+        "Finland: personal identity code", r"\d{6}[-+A-FU-Y]\d{3}[0-9A-Y]", _is_valid_hetu, keeps_signs=True
     ),
     "fr-nir": Scheme(
         "France: NIR, with or without its key",
         r"[1-478]\d{4}(\d\d|2[AB])\d{6}(\d\d)?",
-        _nir,
+        _is_valid_nir,
         lambda text: text[:13],
     ),
-    "gb-chi": Scheme("Scotland: CHI number", r"[0-3]\d[01]\d{7}", _nhs),
-    "gb-nhs": Scheme("England, Wales, Isle of Man: NHS number", r"\d{10}", _nhs),
-    "ie-pps": Scheme("Ireland: PPS number", r"\d{7}[A-W][A-IW]?", _pps),
+    "gb-chi": Scheme("Scotland: CHI number", r"[0-3]\d[01]\d{7}", _is_valid_nhs),
+    "gb-nhs": Scheme("England, Wales, Isle of Man: NHS number", r"\d{10}", _is_valid_nhs),
+    "ie-pps": Scheme("Ireland: PPS number", r"\d{7}[A-W][A-IW]?", _is_valid_pps),
     "it-cf": Scheme(
-        "Italy: codice fiscale", r"[A-Z]{6}[0-9L-V]{2}[A-Z][0-9L-V]{2}[A-Z][0-9L-V]{3}[A-Z]", _codice
+        "Italy: codice fiscale",
+        r"[A-Z]{6}[0-9L-V]{2}[A-Z][0-9L-V]{2}[A-Z][0-9L-V]{3}[A-Z]",
+        _is_valid_codice_fiscale,
     ),
-    "nl-bsn": Scheme("Netherlands: BSN", r"\d{8,9}", _bsn, lambda text: text.zfill(9)),
-    "no-fnr": Scheme("Norway: national identity number", r"\d{11}", _fnr),
-    "nz-nhi": Scheme("New Zealand: NHI number", r"[A-HJ-NP-Z]{3}\d{2}(\d{2}|[A-HJ-NP-Z]{2})", _nhi),
-    "pl-pesel": Scheme("Poland: PESEL", r"\d{11}", _pesel),
+    "nl-bsn": Scheme("Netherlands: BSN", r"\d{8,9}", _is_valid_bsn, lambda text: text.zfill(9)),
+    "no-fnr": Scheme("Norway: national identity number", r"\d{11}", _is_valid_fnr),
+    "nz-nhi": Scheme("New Zealand: NHI number", r"[A-HJ-NP-Z]{3}\d{2}(\d{2}|[A-HJ-NP-Z]{2})", _is_valid_nhi),
+    "pl-pesel": Scheme("Poland: PESEL", r"\d{11}", _is_valid_pesel),
     "pt-sns": Scheme("Portugal: SNS user number", r"\d{9}"),
     "se-personnummer": Scheme(
         "Sweden: personal identity number with the century, twelve digits",
         r"(18|19|20)\d{10}",
-        lambda text: _luhn(text[2:]),
+        lambda text: _passes_luhn_check(text[2:]),
     ),
     "us-mbi": Scheme(
         "United States: Medicare Beneficiary Identifier",
         r"[1-9][AC-HJKMNP-RT-Y][0-9AC-HJKMNP-RT-Y]\d[AC-HJKMNP-RT-Y][0-9AC-HJKMNP-RT-Y]\d[AC-HJKMNP-RT-Y]{2}\d{2}",
     ),
-    "us-ssn": Scheme("United States: Social Security number", r"\d{9}", _ssn),
+    "us-ssn": Scheme("United States: Social Security number", r"\d{9}", _is_valid_ssn),
 }
 """The supported schemes, by country and type."""
 ANYWHERE: Final = {
@@ -271,32 +275,36 @@ def official_number(scheme: str, written: str) -> OfficialNumber:
     Raises:
         Refused: `patients.unknown_scheme`, `patients.bad_number` or `patients.placeholder`.
     """
-    name = scheme.strip().lower()
-    scheme_rules = SCHEMES.get(name)
-    if scheme_rules is None and re.fullmatch(r"[a-z]{2}-.+", name):
-        scheme_rules = ANYWHERE.get(name[3:])
+    scheme_name = scheme.strip().lower()
+    scheme_rules = SCHEMES.get(scheme_name)
+    if scheme_rules is None and re.fullmatch(r"[a-z]{2}-.+", scheme_name):
+        scheme_rules = ANYWHERE.get(scheme_name[3:])
     if scheme_rules is None:
         # If the user omitted the scheme, `name` holds the identifier itself and must not be shown.
         message_prefix = (
-            f"{name!r}; supported schemes: " if re.fullmatch(r"[a-z-]{1,40}", name) else "supported schemes: "
+            f"{scheme_name!r}; supported schemes: "
+            if re.fullmatch(r"[a-z-]{1,40}", scheme_name)
+            else "supported schemes: "
         )
         raise Refused("patients.unknown_scheme", message_prefix + ", ".join(sorted(SCHEMES)))
     text = unicodedata.normalize("NFKC", written[: TEXT_CHARS_MAX + 1]).upper()
     text = (_SPACES if scheme_rules.keeps_signs else _SEPARATORS).sub("", text)
     if not text.isascii() or not re.fullmatch(scheme_rules.pattern, text):
-        raise Refused("patients.bad_number", f"{name} ({scheme_rules.description}): the format is wrong")
+        raise Refused(
+            "patients.bad_number", f"{scheme_name} ({scheme_rules.description}): the format is wrong"
+        )
     digits = re.sub(r"\D", "", text)
     is_mostly_digits = text.isdigit() or len(digits) >= PLACEHOLDER_DIGITS_MIN
     is_consecutive = digits in _COUNTING or digits[::-1] in _COUNTING
     if is_mostly_digits and (len(frozenset(digits)) < 2 or is_consecutive):
-        raise Refused("patients.placeholder", name)
-    if f"{name}:{text}" in _NEVER_ISSUED or (name[3:] in ANYWHERE and len(digits) < DIGITS_MIN):
-        raise Refused("patients.placeholder", name)
+        raise Refused("patients.placeholder", scheme_name)
+    if f"{scheme_name}:{text}" in _NEVER_ISSUED or (scheme_name[3:] in ANYWHERE and len(digits) < DIGITS_MIN):
+        raise Refused("patients.placeholder", scheme_name)
     if not scheme_rules.is_valid(text):
         raise Refused(
-            "patients.bad_number", f"{name} ({scheme_rules.description}): its check digits are wrong"
+            "patients.bad_number", f"{scheme_name} ({scheme_rules.description}): its check digits are wrong"
         )
-    return OfficialNumber(name, scheme_rules.normalise(text))
+    return OfficialNumber(scheme_name, scheme_rules.normalise(text))
 
 
 def number_of_identifier(system: str, value: str) -> OfficialNumber | None:

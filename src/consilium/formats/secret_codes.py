@@ -47,7 +47,7 @@ def write(kind: int, secret: bytes) -> str:
 def read(text: str, refusal: Refusal) -> tuple[int, bytes]:
     """Parse a typed code or a scanned URL into its type and secret. Invalid input raises the `refusal` error."""
     if len(text) > CODE_TEXT_CHARS_MAX:
-        raise refusal(f"{len(text)} characters")
+        raise refusal(f"the code is too long: {len(text)} characters")
     letters = _IGNORED.sub("", re.split(r"[#/=:]", text.strip())[-1]).upper().translate(_LOOKALIKES)
     invalid_char = next((char for char in letters if char not in _LETTERS), None)
     if invalid_char is not None:
@@ -72,12 +72,14 @@ def read(text: str, refusal: Refusal) -> tuple[int, bytes]:
 
 
 def read_slip(word: str, text: str, refusal: Refusal) -> bytes:
-    """Return the secret of a slip code with an optional prefix such as `VISIT-`. Invalid input raises `refusal`."""
+    """Return the secret of a slip code, which is a bearer token such as a prescription code. The code may have a prefix
+    such as `VISIT-`. Invalid input raises `refusal`.
+    """
     code_text = re.split(r"[#/=]", text[: CODE_TEXT_CHARS_MAX + 1].strip())[-1].strip()
-    kind, secret = read(
+    code_type, secret = read(
         re.sub(rf"^{word}[\s\-\u2010-\u2015._:]*", "", code_text, flags=re.IGNORECASE), refusal
     )
-    if kind != SLIP:
+    if code_type != SLIP:
         raise refusal("this is a different type of code, such as a voucher")
     return secret
 

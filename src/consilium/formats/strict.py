@@ -58,7 +58,7 @@ def collect(
 
 
 def note(text: str) -> None:
-    """Tell the user how a file was read. A note that was already made is not repeated."""
+    """Show the user a note about how a file was read, unless the same note was already shown."""
     line = text[:NOTE_CHARS_MAX]
     if not line.isprintable():
         line = "".join(char if char.isprintable() else " " for char in line)
@@ -100,7 +100,8 @@ def institution_zone() -> tzinfo | None:
 
 
 def zone(device_zone: tzinfo | None = None) -> tzinfo:
-    """Return the zone for a time that has none, and note which it is. Call it only if there is such a time.
+    """Return the time zone for a timestamp that has none, and tell the user which zone was chosen. Call this function
+    only if there is such a timestamp.
 
     The device's zone comes first, then the institution's (`node.time_zone`), then the computer's.
     """
@@ -154,7 +155,9 @@ def track(value: Any) -> Any:
 
 
 def use(value: Any) -> Any:
-    """Mark a tracked value and everything in it as used, and return it. Call it if the value is stored whole."""
+    """Mark a tracked value and everything in it as used, and return the value. Call this function if the reader stores
+    the whole value.
+    """
     if isinstance(value, dict | list):
         for child in value.values() if isinstance(value, dict) else value:
             use(child)

@@ -31,7 +31,7 @@ AREAS: Final = {
         ),
         "gateway.drafts_full": CatalogueEntry(
             "Too many draft consents await a signature, either for this patient or at this endpoint.",
-            "Have them signed, or withdraw some with `DELETE Consent/[id]`. Drafts expire after 30 days.",
+            "Ask the patients to sign them, or withdraw some with `DELETE Consent/[id]`. Drafts expire after 30 days.",
         ),
         "gateway.ended": CatalogueEntry(
             "Your access to this patient's chart has expired, and an application's automatic polling does "

@@ -87,21 +87,21 @@ def by_patient(files: Iterable[PlannedFile]) -> list[PatientFiles]:
     return list(files_by_patient.values())
 
 
-def groups_of(patients: Iterable[PatientFiles]) -> Iterator[Group]:
+def groups_of(files_per_patient: Iterable[PatientFiles]) -> Iterator[Group]:
     """Split patients into groups within the limits. A patient who exceeds them forms a group alone."""
     group: list[PatientFiles] = []
-    for patient in patients:
-        if group and not fits([*group, patient]):
+    for patient_files in files_per_patient:
+        if group and not fits([*group, patient_files]):
             yield group
             group = []
-        group.append(patient)
+        group.append(patient_files)
     if group:
         yield group
 
 
 def fits(group: Group) -> bool:
     """Return whether a group is within the limits, so that all its files may be in memory together."""
-    files = [planned_file for patient in group for planned_file in patient]
+    files = [planned_file for patient_files in group for planned_file in patient_files]
     return (
         len(group) <= GROUP_PATIENTS_MAX
         and sum(planned_file.resources for planned_file in files) <= GROUP_RESOURCES_MAX

@@ -144,28 +144,32 @@ class ChartJournal:
         recorder: Session,
         write: Callable[..., Awaitable[Imported]],
         patient: bytes,
-        digest: bytes,
+        source_digest: bytes,
         changes: DeduplicationResult,
-        links: Collection[bytes],
-        resumed: bytes | None,
+        linked_record_ids: Collection[bytes],
+        resumed_bundle_id: bytes | None,
     ) -> Imported:
         """Call `write`, a partial `import_records`, so that the next import can learn its outcome after a crash.
 
-        `digest` identifies the file or run, `links` are the new versions that `write` links to their predecessors,
-        and `resumed` is the bundle that an earlier attempt left incomplete.
+        `source_digest` identifies the file or run, `linked_record_ids` are the new versions that `write` links to their predecessors,
+        and `resumed_bundle_id` is the bundle that an earlier attempt left incomplete.
 
         Raises:
             Refused: `records.id_taken` if that bundle has other records, and as `import_records`.
         """
-        anchored_ids = set() if resumed is None else await self._anchored_ids(resumed, changes.fingerprints)
-        bundle = resumed or new_id()
-        await self.database.write_grouped(self._begin, patient, digest, bundle, changes)
-        outbox = Outbox[Closing](recorder, BundleOutbox(self._journal, bundle))
-        import_result = await outbox.run(
-            lambda keep: write(bundle=bundle, keep_last=keep, anchored=anchored_ids), Closing
+        anchored_ids = (
+            set()
+            if resumed_bundle_id is None
+            else await self._anchored_ids(resumed_bundle_id, changes.fingerprints)
         )
-        if links:
-            await self.database.write_grouped(self._journal.corrected, *links)
+        bundle_id = resumed_bundle_id or new_id()
+        await self.database.write_grouped(self._begin, patient, source_digest, bundle_id, changes)
+        outbox = Outbox[Closing](recorder, BundleOutbox(self._journal, bundle_id))
+        import_result = await outbox.run(
+            lambda keep: write(bundle=bundle_id, keep_last=keep, anchored=anchored_ids), Closing
+        )
+        if linked_record_ids:
+            await self.database.write_grouped(self._journal.corrected, *linked_record_ids)
         await outbox.complete()
         return import_result
 
@@ -194,8 +198,8 @@ class ChartJournal:
         if not await self._link(pending_corrections):
             applied_count = sum(
                 [
-                    await self._link({new_record: old_record})
-                    for new_record, old_record in pending_corrections.items()
+                    await self._link({new_record_id: old_record_id})
+                    for new_record_id, old_record_id in pending_corrections.items()
                 ]
             )
         await self.database.write_grouped(self._journal.corrected, *pending_corrections)
@@ -212,37 +216,47 @@ class ChartJournal:
             general_id, _, _ = await recording.general_compartment(self._session, patient)
             class_map = None if wallet is None else await recording.class_map_from(self._session, wallet)
             sensitive_records = [
-                (line, fingerprint) for line, fingerprint in missing_records if line.compartment != general_id
+                (record_summary, fingerprint)
+                for record_summary, fingerprint in missing_records
+                if record_summary.compartment != general_id
             ]
             await self._classifier.note_found(
                 patient,
-                [(fingerprint, categories_of(line, class_map)) for line, fingerprint in sensitive_records],
+                [
+                    (fingerprint, categories_of(record_summary, class_map))
+                    for record_summary, fingerprint in sensitive_records
+                ],
             )
             fingerprints = [fingerprint for _, fingerprint in missing_records]
             await asyncio.to_thread(self._journal.note_recorded, patient, b"", fingerprints, {})
         self._reconciled[patient] = cursor
 
-    def _begin(self, patient: bytes, digest: bytes, bundle: bytes, changes: DeduplicationResult) -> None:
-        self._journal.begin(digest, patient, bundle)
+    def _begin(
+        self, patient: bytes, source_digest: bytes, bundle_id: bytes, changes: DeduplicationResult
+    ) -> None:
+        self._journal.begin(source_digest, patient, bundle_id)
         self._journal.note_recorded(
-            patient, bundle, [*changes.observed, *changes.fingerprints], changes.corrected
+            patient, bundle_id, [*changes.observed, *changes.fingerprints], changes.corrected
         )
 
-    async def _link(self, outdated: Mapping[bytes, bytes]) -> bool:
-        """Replace records. Return False if one has been erased or corrected manually in the meantime."""
+    async def _link(self, old_ids_by_new_id: Mapping[bytes, bytes]) -> bool:
+        """Link new versions to the records that they replace.
+
+        Return False if an old record has been erased or corrected manually in the meantime.
+        """
         try:
-            await corrections.correct(self._session, outdated)
+            await corrections.correct(self._session, old_ids_by_new_id)
         except Refused as refusal:
             if refusal.code not in UNLINKABLE:
                 raise
             return False
         return True
 
-    async def _anchored_ids(self, bundle: bytes, fingerprints: Sequence[RecordFingerprint]) -> set[bytes]:
+    async def _anchored_ids(self, bundle_id: bytes, fingerprints: Sequence[RecordFingerprint]) -> set[bytes]:
         """Return the record ids that an incomplete bundle has anchored, after checking that it was started with the
         same records.
         """
-        bundle_state = await self._session.state(records.BUNDLES, self._session.identity, bundle)
+        bundle_state = await self._session.state(records.BUNDLES, self._session.identity, bundle_id)
         record_states = await self._session.states(
             records.RECORDS, [fingerprint.record for fingerprint in fingerprints]
         )
@@ -251,11 +265,12 @@ class ChartJournal:
             for position, (fingerprint, record_state) in enumerate(
                 zip(fingerprints, record_states, strict=True)
             )
-            if record_state is not None and (record_state.bundle, record_state.position) == (bundle, position)
+            if record_state is not None
+            and (record_state.bundle, record_state.position) == (bundle_id, position)
         }
         if bundle_state is None or (bundle_state.count, bundle_state.anchored) != (
             len(fingerprints),
             len(anchored_ids),
         ):
-            raise Refused("records.id_taken", f"bundle {bundle.hex()} was started with different records")
+            raise Refused("records.id_taken", f"bundle {bundle_id.hex()} was started with different records")
         return anchored_ids

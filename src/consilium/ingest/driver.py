@@ -92,15 +92,15 @@ class ImportDriver:
         if journal:
             await journal.before_writing(job, prepared, changes)
         if changes.payloads:
-            imported, linked_count = await self._anchor(
+            import_result, linked_count = await self._anchor(
                 patient, job.digest, changes, class_map, job.progress, run.resumed if run else None
             )
         else:
-            imported, linked_count = None, 0
+            import_result, linked_count = None, 0
         if journal:
             await journal.after_writing(job, changes)
-        imported = imported or await recording.empty_import(self._session, patient)
-        return ImportOutcome(imported, changes, linked_count, linked_late)
+        import_result = import_result or await recording.empty_import(self._session, patient)
+        return ImportOutcome(import_result, changes, linked_count, linked_late)
 
     def _needs_comparison(self, job: ChartImport) -> bool:
         """Return whether the import needs fingerprints. It may need them even for an empty chart, because HL7 v2
@@ -147,15 +147,15 @@ class ImportDriver:
     async def _anchor(
         self,
         patient: bytes,
-        digest: bytes,
+        source_digest: bytes,
         changes: DeduplicationResult,
         class_map: ClassMap | None,
         progress: Callable[[int, int], None] = lambda done_count, total: None,
-        resumed: bytes | None = None,
+        resumed_bundle_id: bytes | None = None,
     ) -> tuple[Imported, int]:
         """Write the payloads as one bundle, and return the result and the number of records that were replaced."""
         can_link = changes.corrected and await corrections.can_correct(self._session)
-        links = changes.corrected if can_link else {}
+        old_ids_by_new_id = changes.corrected if can_link else {}
         write = partial(
             recording.import_records,
             self._recorder,
@@ -165,12 +165,12 @@ class ImportDriver:
             class_map=class_map,
             vaults=self._vaults,
             unsorted=class_map is None,
-            closing=partial(corrections.correction_operations, self._session, links),
+            closing=partial(corrections.correction_operations, self._session, old_ids_by_new_id),
             map_is_verified=True,
         )
         if self._journal is None:
-            return await write(), len(links)
-        imported = await self._journal.write_once(
-            self._recorder, write, patient, digest, changes, links, resumed
+            return await write(), len(old_ids_by_new_id)
+        import_result = await self._journal.write_once(
+            self._recorder, write, patient, source_digest, changes, old_ids_by_new_id, resumed_bundle_id
         )
-        return imported, len(links)
+        return import_result, len(old_ids_by_new_id)

@@ -20,7 +20,7 @@ from consilium.ledger.errors import Refused
 
 async def admit(
     session: Session,
-    patient: Wallet,
+    patient_wallet: Wallet,
     other_custodians: Mapping[bytes, RpcClient],
     before_enrolment: Callable[[], Awaitable[object]] | None = None,
 ) -> dict[bytes, RpcClient]:
@@ -32,12 +32,12 @@ async def admit(
     Raises:
         Refused: As `require_custody` for an existing patient, and as `records.enrol`.
     """
-    if await session.state(records.PATIENTS, patient.identity) is not None:
-        await require_custody(session, patient.identity)
+    if await session.state(records.PATIENTS, patient_wallet.identity) is not None:
+        await require_custody(session, patient_wallet.identity)
         return dict(other_custodians)
     if before_enrolment is not None:
         await before_enrolment()
-    await recording.enrol(session, "patient", patient)
+    await recording.enrol(session, "patient", patient_wallet)
     network_settings = await session.state(settings.SETTINGS) or settings.DEFAULTS
     # Use one custodian more than the threshold, to tolerate one outage. Each extra custodian adds exposure.
     return dict(list(other_custodians.items())[: network_settings.sensitive_threshold_min])
@@ -60,7 +60,7 @@ async def require_custody(session: Session, patient: bytes) -> None:
 
 
 async def unserved(
-    session: Session, imported: Imported, other_custodians: Collection[bytes]
+    session: Session, import_result: Imported, other_custodians: Collection[bytes]
 ) -> tuple[bytes, ...]:
     """Return the custodians without a key share, for imported compartments that cannot yet reach their threshold.
 
@@ -70,8 +70,8 @@ async def unserved(
         return ()
     delivered_to = {session.identity, *other_custodians}
     lacking_custodians: dict[bytes, None] = {}
-    for compartment in dict.fromkeys(imported.compartments):
-        _, epoch = await recording.current_epoch(session, compartment)
+    for compartment_id in dict.fromkeys(import_result.compartments):
+        _, epoch = await recording.current_epoch(session, compartment_id)
         if sum(custodian in delivered_to for custodian in epoch.custodians) < len(epoch.commitments):
             lacking_custodians.update(
                 (custodian, None) for custodian in epoch.custodians if custodian not in delivered_to

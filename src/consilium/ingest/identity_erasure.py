@@ -73,13 +73,13 @@ def destroy_mapping(
     return IdentityErasureResult(report.person, report.imports, wallet_path)
 
 
-def _remove_files(database: Database, folder: Path, identity: bytes, file_mark: bytes) -> Path | None:
+def _remove_files(database: Database, folder: Path, identity: bytes, wallet_file_hash: bytes) -> Path | None:
     removed_path = None
     try:
         for name_match in filter(None, map(wallet_folder.WALLET_NAME.fullmatch, names_in(folder))):
             is_marked = (
                 name_match["key"]
-                and erasure.wallet_file_mark(database, identity, name_match["key"]) == file_mark
+                and erasure.wallet_file_mark(database, identity, name_match["key"]) == wallet_file_hash
             )
             if is_marked or name_match["account"] == identity.hex():
                 removed_path = folder / name_match.string

@@ -156,33 +156,36 @@ async def import_bundle(
 
 @asynccontextmanager
 async def _known_records(
-    session: Session, patient: bytes, node: Path | None, *, include_duplicates: bool
+    session: Session, patient: bytes, node_folder: Path | None, *, include_duplicates: bool
 ) -> AsyncIterator[list[RecordFingerprint]]:
-    """Yield the fingerprints of the institution's records in a chart. If `node` is given, hold the chart's lease until
+    """Yield the fingerprints of the institution's records in a chart. If `node_folder` is given, hold the chart's lease until
     the block ends.
     """
-    if node is not None:
+    if node_folder is not None:
         from consilium.ingest.shared_chart import leased_chart  # Only this case needs the database layer.
 
-        async with leased_chart(session, node, patient) as fingerprints:
+        async with leased_chart(session, node_folder, patient) as fingerprints:
             yield fingerprints
-    elif not include_duplicates and (lines := await own_lines(session, patient)):
+    elif not include_duplicates and (record_summaries := await own_lines(session, patient)):
         await wait_until_visible(session.rpc)
-        yield [fingerprint for _, fingerprint in await fingerprint_records(session, patient, lines, {})]
+        yield [
+            fingerprint
+            for _, fingerprint in await fingerprint_records(session, patient, record_summaries, {})
+        ]
     else:
         yield []
 
 
 async def _with_skipped(
     session: Session,
-    imported: Imported,
+    import_result: Imported,
     assigned_ids: Sequence[bytes],
     existing_by_assigned: Mapping[bytes, bytes],
 ) -> Imported:
     """Return an import's result with one record for each assigned id. A skipped entry gets the id of the existing
     record.
     """
-    compartment_by_record = dict(zip(imported.records, imported.compartments, strict=True))
+    compartment_by_record = dict(zip(import_result.records, import_result.compartments, strict=True))
     record_ids = list(assigned_ids)
     while not existing_by_assigned.keys().isdisjoint(
         record_ids
@@ -194,7 +197,7 @@ async def _with_skipped(
     ):
         compartment_by_record[existing_id] = b"" if record is None else record.compartment
     return replace(
-        imported,
+        import_result,
         records=tuple(record_ids),
         compartments=tuple(compartment_by_record[record_id] for record_id in record_ids),
     )
@@ -221,13 +224,13 @@ async def open_chart(
 
 async def _enrol_and_open(
     session: Session,
-    patient: Session,
+    patient_session: Session,
     save: Callable[[Wallet], None],
     other_custodians: Mapping[bytes, RpcClient],
 ) -> Wallet:
-    share_holders = await enrolment.admit(session, patient.wallet, other_custodians)
+    share_holders = await enrolment.admit(session, patient_session.wallet, other_custodians)
     return await records.open_compartments(
-        patient, patient.wallet, session.identity, save, others=share_holders
+        patient_session, patient_session.wallet, session.identity, save, others=share_holders
     )
 
 
@@ -238,10 +241,10 @@ def _keep_nothing(_: Wallet) -> None:
 async def _other_institutions(session: Session, custodians: Sequence[RpcClient]) -> dict[bytes, RpcClient]:
     """Return the other institutions' clients: those given, or else all that the session's node can reach."""
     if not custodians:
-        available = await institutions.available_custodians(session.rpc)
+        available_clients = await institutions.available_custodians(session.rpc)
         return {
             institution_id: client
-            for institution_id, client in available.items()
+            for institution_id, client in available_clients.items()
             if institution_id != session.identity
         }
     clients_by_institution: dict[bytes, RpcClient] = {}
@@ -253,7 +256,10 @@ async def _other_institutions(session: Session, custodians: Sequence[RpcClient])
 
 
 async def _classify_bundle(
-    session: Session, parsed_bundle: Bundle, table: Table, earlier: Mapping[str, tuple[int, ...]] | None
+    session: Session,
+    parsed_bundle: Bundle,
+    table: Table,
+    earlier_classes: Mapping[str, tuple[int, ...]] | None,
 ) -> tuple[Prepared, dict[str, tuple[int, ...]]]:
     """Classify the bundle in a worker thread.
 
@@ -269,8 +275,8 @@ async def _classify_bundle(
             parsed_bundle,
             table,
             author,
-            earlier,
-            resources=[sourced.resource for sourced in sourced_resources],
+            earlier_classes,
+            resources=[sourced_resource.resource for sourced_resource in sourced_resources],
         )
         return prepared, named_classes(
             sourced_resources, [classification.classes for classification in prepared.classified], table

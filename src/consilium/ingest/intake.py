@@ -426,10 +426,10 @@ class Intake:
         include_duplicates: bool,
         run: QueuedRun | None,
     ) -> FileImportResult:
-        lacks_reason = False
+        lacks_basis = False
 
         async def open_account() -> ClassMap | None:
-            nonlocal lacks_reason
+            nonlocal lacks_basis
             if wallet is not None:
                 return await self._prepare_account(
                     wallet, file, owner.patient.person, is_queued=run is not None
@@ -437,7 +437,7 @@ class Intake:
             await enrolment.require_custody(self._session, patient)
             await self._matcher.record_account_grouped(file, patient)
             if run is None:
-                lacks_reason = await writing.lacks_reason(self._session, self._session.identity, patient)
+                lacks_basis = await writing.lacks_reason(self._session, self._session.identity, patient)
             return None
 
         author = await self._classifier.author_of(file.bundle)
@@ -457,7 +457,7 @@ class Intake:
         )
         notes = owner.notes
         if wallet is None and run is None:
-            notes += self._delivery_notes(patient, changes.payloads, lacks_reason=lacks_reason)
+            notes += self._delivery_notes(patient, changes.payloads, lacks_basis=lacks_basis)
         make_result = partial(
             FileImportResult,
             file.path,
@@ -520,25 +520,27 @@ class Intake:
         account = await self._session.state(ACCOUNTS, wallet.identity)
         if account is None or not account.generation:
             return False
-        key = await self._session.state(identity.KEYS, wallet.signing.public)
-        return key is None or key.revoked_ms is not None
+        key_state = await self._session.state(identity.KEYS, wallet.signing.public)
+        return key_state is None or key_state.revoked_ms is not None
 
     async def _prepare_account(
-        self, patient: Wallet, file: ValidatedFile, key: PatientKey, *, is_queued: bool
+        self, patient_wallet: Wallet, file: ValidatedFile, key: PatientKey, *, is_queued: bool
     ) -> ClassMap:
         """Set up the patient's account if necessary, authorise this institution to record, and return the category
         map.
         """
-        if self._class_map_cache is not None and patient.identity in self._class_map_cache:
-            return self._class_map_cache[patient.identity]
-        if is_queued and await self._is_served(patient.identity):
-            await representation.entrust(Session(self._rpc, self._genesis, patient), self._session.identity)
+        if self._class_map_cache is not None and patient_wallet.identity in self._class_map_cache:
+            return self._class_map_cache[patient_wallet.identity]
+        if is_queued and await self._is_served(patient_wallet.identity):
+            await representation.entrust(
+                Session(self._rpc, self._genesis, patient_wallet), self._session.identity
+            )
         else:
-            patient = await self._admit(patient, file, key)
-        await writing.invite(Session(self._rpc, self._genesis, patient), self._session.identity)
-        class_map = await recording.class_map_from(self._session, patient)
+            patient_wallet = await self._admit(patient_wallet, file, key)
+        await writing.invite(Session(self._rpc, self._genesis, patient_wallet), self._session.identity)
+        class_map = await recording.class_map_from(self._session, patient_wallet)
         if self._class_map_cache is not None:
-            self._class_map_cache[patient.identity] = class_map
+            self._class_map_cache[patient_wallet.identity] = class_map
         return class_map
 
     async def _is_served(self, patient: bytes) -> bool:
@@ -548,11 +550,11 @@ class Intake:
         return (await placement.membership(self._session)).is_replicated
 
     def _delivery_notes(
-        self, patient: bytes, payloads: Sequence[Payload], *, lacks_reason: bool
+        self, patient: bytes, payloads: Sequence[Payload], *, lacks_basis: bool
     ) -> tuple[str, ...]:
         """Return warnings about how records imported without the patient's wallet will appear to readers."""
         notes = []
-        if lacks_reason:
+        if lacks_basis:
             notes.append(
                 "this institution has no order or other basis to record for the patient, so readers see "
                 "these records last, marked as not confirmed, until the patient confirms them. Before the "
@@ -567,17 +569,19 @@ class Intake:
             )
         return tuple(notes)
 
-    async def _admit(self, patient: Wallet, file: ValidatedFile, key: PatientKey) -> Wallet:
+    async def _admit(self, patient_wallet: Wallet, file: ValidatedFile, key: PatientKey) -> Wallet:
         """Enrol the patient, open their compartments, deliver key shares, and return the updated wallet."""
-        patient_session = Session(self._rpc, self._genesis, patient)
+        patient_session = Session(self._rpc, self._genesis, patient_wallet)
         # A restore must know the wallet of every account on the ledger, or the patient would get a second account.
         # If the backup target is unreachable, an alert fires and the enrolment proceeds.
         wait_for_backup = partial(wait_until_shipped, self._journal.database, JOURNAL_TIMEOUT_S)
-        share_holders = await enrolment.admit(self._session, patient, self._other_custodians, wait_for_backup)
-        await self._matcher.record_account_grouped(file, patient.identity)
-        patient = await recording.open_compartments(
+        share_holders = await enrolment.admit(
+            self._session, patient_wallet, self._other_custodians, wait_for_backup
+        )
+        await self._matcher.record_account_grouped(file, patient_wallet.identity)
+        patient_wallet = await recording.open_compartments(
             patient_session,
-            patient,
+            patient_wallet,
             self._session.identity,
             lambda wallet: self._save(key, wallet),
             others=share_holders,
@@ -585,7 +589,7 @@ class Intake:
         # The institution holds the only wallet, so it must manage consent.
         if isinstance(self._accounts, FolderAccounts | ManagedAccounts):
             await representation.entrust(patient_session, self._session.identity)
-        return patient
+        return patient_wallet
 
     def _save(self, key: PatientKey, wallet: Wallet) -> None:
         if not isinstance(self._accounts, ExternalAccount):

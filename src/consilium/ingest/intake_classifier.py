@@ -32,7 +32,7 @@ class ImportClassifier:
     ) -> None:
         self.table = table or network_table()
         self._journal = journal
-        self._programs = Part2Lookup(session, issued)
+        self._part2_lookup = Part2Lookup(session, issued)
         self._earlier_classes = EarlierClasses(journal, session.wallet)
         self._run_classes_by_patient: dict[bytes, dict[str, tuple[int, ...]]] = {}
 
@@ -46,8 +46,8 @@ class ImportClassifier:
         )
 
     async def author_of(self, bundle: Bundle) -> Author:
-        """Return what the ledger says about a bundle's authors, for `classify`."""
-        return await self._programs.author_of(bundle)
+        """Return whether the ledger lists the bundle's authors as substance use programmes under 42 CFR Part 2."""
+        return await self._part2_lookup.author_of(bundle)
 
     async def note(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> None:
         """Durably store a bundle's categories before it is recorded, so that later imports can inherit them after a
@@ -68,10 +68,10 @@ class ImportClassifier:
     def _note_served_ids(self, patient: bytes, changes: DeduplicationResult) -> None:
         # The endpoint serves a resource under the id of its oldest readable version.
         classes_by_name = {
-            f"{payload.header.resource_type}/{record.hex()}": payload.classes
+            f"{payload.header.resource_type}/{record_id.hex()}": payload.classes
             for payload, fingerprint in zip(changes.payloads, changes.fingerprints, strict=True)
             if payload.header.resource_type not in self.table.no_links_to
-            for record in (
+            for record_id in (
                 fingerprint.record,
                 *(earlier_version.record for earlier_version in changes.history.get(fingerprint.record, ())),
             )
@@ -111,15 +111,17 @@ class ImportClassifier:
         return classes_by_name
 
     def classify(self, bundle: Bundle, patient: bytes, author: Author, birth_date: str) -> Prepared:
-        """Do the work of `prepare` in this thread."""
+        """Classify a bundle's entries in the calling thread, using the categories of the patient's earlier imports."""
         sourced_resources = _sourced(bundle.entries)
         references = (
-            link for sourced in sourced_resources for link in links_of(sourced.resource, self.table)
+            link
+            for sourced_resource in sourced_resources
+            for link in links_of(sourced_resource.resource, self.table)
         )
         classes_by_reference = self._earlier_classes.by_reference(
             patient, references
         ) | self._run_classes_by_patient.get(patient, {})
-        resources = [sourced.resource for sourced in sourced_resources]
+        resources = [sourced_resource.resource for sourced_resource in sourced_resources]
         if bundle.beside is not None:
             birth_date = parse_validated(bundle.beside.raw).get("birthDate", birth_date)
         return prepare(

@@ -65,10 +65,10 @@ async def settle_import(session: Session, journal: IntakeJournal, started_import
     return is_done
 
 
-async def is_complete(session: Session, bundle: bytes) -> bool:
+async def is_complete(session: Session, bundle_id: bytes) -> bool:
     """Return whether one of the institution's bundles is complete in the blocks that the node has committed."""
     await wait_until_visible(session.rpc)
-    bundle_state = await session.state(records.BUNDLES, session.identity, bundle)
+    bundle_state = await session.state(records.BUNDLES, session.identity, bundle_id)
     return bundle_state is not None and bundle_state.complete
 
 

@@ -51,7 +51,7 @@ class QuotaEstimate(NamedTuple):
         )
 
 
-async def estimate(session: Session, patients: Sequence[PatientFiles]) -> QuotaEstimate:
+async def estimate(session: Session, files_per_patient: Sequence[PatientFiles]) -> QuotaEstimate:
     """Estimate what importing these patients' files costs the session's institution. Raises Refused `rpc.*`."""
     time_ms = await session.tip_ms()
 
@@ -61,7 +61,7 @@ async def estimate(session: Session, patients: Sequence[PatientFiles]) -> QuotaE
 
     limits, available_bytes, version = await CertifiedState(session.rpc).judge(read)
     needed_bytes = certain_bytes = 0
-    for files in patients:
+    for files in files_per_patient:
         sizes = [BUNDLE_BYTES + planned_file.resources * RECORD_BYTES for planned_file in files]
         needed_bytes += sum(sizes)
         if not files[0].owner.patient.identity:

@@ -72,12 +72,14 @@ class _Chart:
 
     def current_resources(self) -> dict[int, bytes | None]:
         """Return the position of each current resource, with its content if the import would change it."""
-        records = (
+        record_ids = (
             versions[-1].record
             for versions in self.index.resources
             if versions and not versions[-1].withdrawal
         )
-        return {self.spool_positions[record]: self.changed_contents.get(record) for record in records}
+        return {
+            self.spool_positions[record_id]: self.changed_contents.get(record_id) for record_id in record_ids
+        }
 
 
 def bundle_json(input_files: InputFiles) -> Iterator[bytes]:
@@ -173,7 +175,7 @@ def _issues(outcome: Outcome, file_prefix: str) -> Iterator[dict[str, Any]]:
             "invalid",
             outcome.refusal.words,
             file_prefix.removesuffix(": "),
-            error=outcome.refusal.code,
+            error_code=outcome.refusal.code,
         )
     for severity, problems in (("error", outcome.left_out), ("warning", outcome.remarks)):
         for problem in problems.listed:
@@ -183,15 +185,18 @@ def _issues(outcome: Outcome, file_prefix: str) -> Iterator[dict[str, Any]]:
                 "invalid" if severity == "error" else "processing",
                 problem.reason,
                 location,
-                error=problem.code,
+                error_code=problem.code,
             )
         if unlisted_count := problems.count - len(problems.listed):
             yield _issue(
                 severity, "too-costly", f"{unlisted_count} more of this severity are not listed", file_prefix
             )
-    for kind, count in sorted(outcome.nobodys.items()):
+    for resource_type, count in sorted(outcome.nobodys.items()):
         yield _issue(
-            "information", "not-supported", f"{count} of type {kind} belong to no patient", file_prefix
+            "information",
+            "not-supported",
+            f"{count} of type {resource_type} belong to no patient",
+            file_prefix,
         )
     for assertion in outcome.claims:
         reason = "it links, separates or moves patients' records, which a person must confirm"
@@ -215,8 +220,15 @@ def _issues(outcome: Outcome, file_prefix: str) -> Iterator[dict[str, Any]]:
 
 
 def _issue(
-    severity: str, code: str, reason: str, location: str, value: str = "", error: str = ""
+    severity: str, code: str, reason: str, location: str, diagnostics: str = "", error_code: str = ""
 ) -> dict[str, Any]:
-    details = {**({"coding": [{"system": _SYSTEM, "code": error}]} if error else {}), "text": reason}
+    details = {
+        **({"coding": [{"system": _SYSTEM, "code": error_code}]} if error_code else {}),
+        "text": reason,
+    }
     issue = {"severity": severity, "code": code, "details": details}
-    return issue | ({"diagnostics": value} if value else {}) | ({"location": [location]} if location else {})
+    return (
+        issue
+        | ({"diagnostics": diagnostics} if diagnostics else {})
+        | ({"location": [location]} if location else {})
+    )

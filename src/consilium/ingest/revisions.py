@@ -179,12 +179,19 @@ class RevisionResolver:
         changes: DeduplicationResult,
     ) -> None:
         """End a chain of versions with a placeholder, so that the new version starts the next chain."""
-        identifier = counterpart(fingerprint.record)
+        placeholder_id = counterpart(fingerprint.record)
         placeholder = RecordFingerprint(
-            identifier, identifier, b"", b"", 0, b"", fingerprint.kind, withdrawal=Withdrawal.WITHDRAWN
+            placeholder_id,
+            placeholder_id,
+            b"",
+            b"",
+            0,
+            b"",
+            fingerprint.kind,
+            withdrawal=Withdrawal.WITHDRAWN,
         )
         if (final_payload := self._final_version(patient, placeholder, classes, is_deleted=True)) is not None:
-            changes.corrected[identifier] = changes.corrected.pop(fingerprint.record)
+            changes.corrected[placeholder_id] = changes.corrected.pop(fingerprint.record)
             changes.payloads.append(final_payload)
             changes.fingerprints.append(placeholder)
 
@@ -197,11 +204,11 @@ class RevisionResolver:
         if erase is not None and (record_ids := [*changes.to_erase, *erroneous_ids]):
             await erase(patient, record_ids)
 
-    async def _predecessor(self, patient: bytes, identifier: bytes) -> _Predecessor | None:
+    async def _predecessor(self, patient: bytes, record_id: bytes) -> _Predecessor | None:
         """Return a record's current version, after corrections and moves within the chart, or None if it is erased."""
         state = CertifiedState(self._session.rpc)
-        while isinstance(outcome := await state.judge(partial(_newest_version, patient, identifier)), bytes):
-            identifier, _ = moving.made_of(self._session.wallet, outcome)
+        while isinstance(outcome := await state.judge(partial(_newest_version, patient, record_id)), bytes):
+            record_id, _ = moving.made_of(self._session.wallet, outcome)
         return outcome
 
     async def _protected(
@@ -263,12 +270,12 @@ class RevisionResolver:
             resource["meta"] = {**resource.get("meta", {}), "lastUpdated": instant(withdrawal.updated_ms)}
             raw = json.dumps(resource).encode()
         full_url = withdrawal.reference if ":" in withdrawal.reference else ""
-        identifier = (
+        resource_id = (
             "" if withdrawal.reference.startswith("urn:") else withdrawal.reference.rpartition("/")[2]
         )
         level = "N" if classes == (GENERAL,) else RESTRICTED_LABEL
         header = HeaderFields(
-            withdrawal.kind, identifier, FHIR_JSON, full_url, labels=tuple(dict.fromkeys([level, *labels]))
+            withdrawal.kind, resource_id, FHIR_JSON, full_url, labels=tuple(dict.fromkeys([level, *labels]))
         )
         return Payload(raw, header, classes, withdrawal.record)
 
@@ -293,18 +300,18 @@ def _categories(predecessor: _Predecessor, class_map: ClassMap | None) -> tuple[
     return (GENERAL,) if predecessor.is_general else categories_of(predecessor.record, class_map)
 
 
-def _newest_version(patient: bytes, identifier: bytes, state: StateReader) -> _Predecessor | bytes | None:
+def _newest_version(patient: bytes, record_id: bytes, state: StateReader) -> _Predecessor | bytes | None:
     """Return a record's newest version, or only its id if it is erased, or None if it is not the patient's."""
-    seen_ids = {identifier}
-    while (version := VERSIONS.get(state, identifier)) is not None:
-        if (next_id := version.later or next_chain(state, identifier, seen_ids)) is None:
+    seen_ids = {record_id}
+    while (version := VERSIONS.get(state, record_id)) is not None:
+        if (next_id := version.later or next_chain(state, record_id, seen_ids)) is None:
             break
-        seen_ids.add(identifier := next_id)
-    record = records.RECORDS.get(state, identifier)
+        seen_ids.add(record_id := next_id)
+    record = records.RECORDS.get(state, record_id)
     if record is None or records.patient_of(state, record) != patient:
         return None
     if records.is_erased(state, record):
-        return identifier
+        return record_id
     compartment = records.COMPARTMENTS.get(state, record.compartment)
     version_number = 1 if version is None else version.number
-    return _Predecessor(identifier, record, compartment is not None and compartment.general, version_number)
+    return _Predecessor(record_id, record, compartment is not None and compartment.general, version_number)

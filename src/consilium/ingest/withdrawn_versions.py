@@ -22,16 +22,18 @@ UNKNOWN: Final = {
 }
 
 
-def withdrawn(kind: str, patient: bytes, labels: Sequence[str], *, is_deleted: bool = False) -> bytes | None:
+def withdrawn(
+    resource_type: str, patient: bytes, labels: Sequence[str], *, is_deleted: bool = False
+) -> bytes | None:
     """Return a minimal entered-in-error resource of this type, or None if the type has no such status.
 
     `is_deleted` adds the tag that makes the FHIR endpoint serve the resource as deleted. With that tag, the type does
     not need an entered-in-error status.
     """
-    definition = types().get(kind)
+    definition = types().get(resource_type)
     if definition is None:
         return None
-    status = next(
+    status_element = next(
         (
             name
             for name, element in sorted(definition.members.items(), key=lambda member: member[0] != "status")
@@ -39,9 +41,9 @@ def withdrawn(kind: str, patient: bytes, labels: Sequence[str], *, is_deleted: b
         ),
         None,
     )
-    if status is None and not is_deleted:
+    if status_element is None and not is_deleted:
         return None
-    resource: dict[str, Any] = {"resourceType": kind}
+    resource: dict[str, Any] = {"resourceType": resource_type}
     if labels:
         systems = {RESTRICTED_LABEL: _CONFIDENTIALITY}
         resource["meta"] = {
@@ -49,8 +51,8 @@ def withdrawn(kind: str, patient: bytes, labels: Sequence[str], *, is_deleted: b
         }
     if is_deleted:
         resource["meta"] = {**resource.get("meta", {}), "tag": [DELETED]}
-    if status is not None:
-        resource[status] = _status(definition, status)
+    if status_element is not None:
+        resource[status_element] = _status(definition, status_element)
     for names in definition.required:
         if not any(name in resource for name in names):
             name, value = _unknown(definition, names, patient)

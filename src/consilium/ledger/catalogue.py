@@ -857,7 +857,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Publish the file again. If you were fetching it, ask another node.",
         ),
         "documents.published_already": _entry(
-            "The document is published, or was withdrawn. Neither can be changed.",
+            "This document has already been published or withdrawn, so you cannot publish it again.",
             "Publish the changed document as a new version.",
         ),
         "documents.too_many": _entry(
@@ -875,7 +875,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "governance.already_member": _entry(
             "The institution that is to be admitted is already a member of the network.",
-            "Nothing to do. `--add-validator` makes its node a validator, `--change-roles` gives it other roles.",
+            "No action is needed. Use `--add-validator` to make its node a validator, or `--change-roles` "
+            "to change its roles.",
         ),
         "governance.already_validator": _entry(
             "The key is or was the key of a validator or candidate.",
@@ -954,7 +955,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "governance.not_candidate": _entry(
             "The key is not a validator candidate of the sender's institution, or its candidacy has expired.",
-            "Have its addition proposed and approved first.",
+            "Propose adding this key as a validator, and wait for the institutions to approve it.",
         ),
         "governance.not_proposer": _entry(
             "Another institution made the proposal.",
@@ -966,7 +967,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Let the candidate catch up and sign a recent block.",
         ),
         "governance.not_validator": _entry(
-            "The key is not a validator's.",
+            "The key does not belong to a validator.",
             "Compare it with the validators that `consilium network show` lists.",
         ),
         "governance.other_block": _entry(
@@ -1168,7 +1169,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Sign the digest that the operation asks for with the new key, for this chain and this sponsor.",
         ),
         "identity.bad_roles": _entry(
-            "The roles are not in alphabetical order, or one is there twice.",
+            "The roles are not in alphabetical order, or a role is listed twice.",
             "List each role once, in alphabetical order.",
         ),
         "identity.key_not_authorised": _entry(
@@ -1234,7 +1235,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "session.unknown": _entry(
             "The key does not belong to an active session of this practitioner.",
-            "Nothing to do: it has ended.",
+            "No action is needed, because the session has already ended.",
         ),
         "staff.bad_answer": _entry(
             "The staff directory response is not signed by the institution.",
@@ -1248,7 +1249,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "staff.none": _entry(
             "The node has no institution wallet, so it has no staff directory.",
-            "Ask the node of the institution that employs them.",
+            "Ask the node of the institution that employs the staff member.",
         ),
     },
     "Wallets and encryption": {
@@ -1438,7 +1439,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "records.bundle_mismatch": _entry(
             "The bundle was started for a different patient, or with a different record count.",
-            "Anchor the rest of a bundle with the same patient and count, or draw a new bundle id.",
+            "Anchor the rest of a bundle with the same patient and count, or generate a new bundle id.",
         ),
         "readings.bad_log": _entry(
             "The node's log of local reads is damaged or was modified. The message names the first invalid "
@@ -1470,8 +1471,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Use `consilium records read` for records that other institutions created.",
         ),
         "readings.not_yours": _entry(
-            "The node has no institution's wallet, so it has no records of its own.",
-            "Ask the node of the institution that recorded them.",
+            "The node has no institution wallet, so it has no records of its own.",
+            "Ask the node of the institution that created the records.",
         ),
         "readings.out_of_order": _entry(
             "The access log entries do not continue from the last commitment on the ledger.",
@@ -1525,7 +1526,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Name the patient's identity.",
         ),
         "records.not_durable": _entry(
-            "Too few custodians confirm that they hold the record and their key share. It stays anchored.",
+            "Too few custodians confirm that they hold the record and their key share. "
+            "The record stays anchored on the ledger.",
             "Keep your copy, and ask again later. `consilium node status` shows under `replication` whether the "
             "network replicates records, and whether a custodian is unreachable.",
         ),
@@ -1585,7 +1587,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "patients.bad_deal": _entry(
             "A share of the tag key (used to match national identifiers) is invalid or inconsistent with "
             "the others.",
-            "Ask the institution that the message names for its deal again, and give every member the same files.",
+            "Ask the institution that the message names to resend its deal file, and give every member the same files.",
         ),
         "patients.bad_part": _entry(
             "An institution returned an invalid partial result for the patient lookup tag.",
@@ -1668,7 +1670,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "patients.too_many_cards": _entry(
             "The node has reached its limit of stored patient cards.",
-            "Show the card itself, or ask for a one-time key in some minutes.",
+            "Show the card itself, or ask for a one-time key in a few minutes.",
         ),
         "patients.too_many_numbers": _entry(
             "The patient has reached the limit of registered identifiers.",
@@ -1706,7 +1708,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check the patient's id. `consilium death show` names the executor.",
         ),
         "death.not_attested": _entry(
-            "No institution attests this patient's death, so there is nothing to cancel.",
+            "No institution has recorded this patient's death, so you cannot cancel it.",
             "Check the patient's id. Someone may already have vetoed or reversed the death.",
         ),
         "death.not_yours": _entry(
@@ -1714,14 +1716,14 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Sign as the patient. A guardian can veto only once, and only before the death takes effect.",
         ),
         "death.veto_first": _entry(
-            "The executor cannot change while an institution attests the patient's death.",
+            "The executor cannot change while an institution's attestation of the patient's death is active.",
             "Veto the attestation first, with `consilium death veto` or in the portal.",
         ),
     },
     "Share links": {
         "guest.bad_link": _entry(
             "This is not a patient's share link, or the link is incomplete.",
-            "Copy it whole: it ends in `#/open/` and 22 characters. Or scan the QR code.",
+            "Copy the whole link, which ends in `#/open/` and 22 characters. Or scan the QR code.",
         ),
         "guest.bad_period": _entry(
             "The share link's end time is in the past or more than 90 days ahead.",
@@ -1740,8 +1742,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask the patient for another link.",
         ),
         "guest.unknown": _entry(
-            "There is no such link on this network, or no such guest of this patient.",
-            "Check that the node is of the patient's network. Patients find their links with `consilium guest list`.",
+            "This share link does not exist on this network, or this patient has no such guest.",
+            "Check that the node is on the patient's network. Patients find their links with `consilium guest list`.",
         ),
     },
     "Relayed operations": {
@@ -1898,7 +1900,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Sign as the patient concerned.",
         ),
         "consent.purpose_missing": _entry(
-            "A permit names no purpose.",
+            "A consent provision that permits access does not name a purpose of use.",
             "Name at least one purpose: only a denial may apply to all purposes.",
         ),
         "consent.too_many": _entry(
@@ -2022,19 +2024,19 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Generate a new random id.",
         ),
         "teams.member_already": _entry(
-            "The practitioner is already a member.",
+            "The practitioner is already a member of this team.",
             "Nothing to do.",
         ),
         "teams.no_member": _entry(
-            "The practitioner is neither a member nor invited.",
+            "The practitioner is not a member of this team, and has not been invited to it.",
             "Nothing to do.",
         ),
         "teams.not_a_practitioner": _entry(
-            "Only practitioners are members of teams.",
+            "Only practitioners can be members of a team.",
             "Name a practitioner.",
         ),
         "teams.not_employed": _entry(
-            "A role is for the institution's own staff.",
+            "Only the institution's own staff can be given one of its roles.",
             "Form a care team for people of several institutions.",
         ),
         "teams.not_invited": _entry(
@@ -2058,15 +2060,15 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Choose an end within thirty days, and attest it again if treatment goes on.",
         ),
         "treatment.ended_already": _entry(
-            "The relationship has already ended.",
+            "The treatment relationship has already ended.",
             "Nothing to do.",
         ),
         "treatment.id_taken": _entry(
-            "A relationship with this id already exists.",
+            "A treatment relationship with this id already exists.",
             "Generate a new random id.",
         ),
         "treatment.not_employed": _entry(
-            "A practitioner who is named does not work for the institution.",
+            "One of the listed practitioners does not work for the institution.",
             "List only the institution's own staff, or leave the list empty to include all staff.",
         ),
         "treatment.not_yours": _entry(
@@ -2078,7 +2080,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "End a relationship that is no longer needed.",
         ),
         "treatment.unknown": _entry(
-            "No relationship has this id.",
+            "No treatment relationship has this id.",
             "Compare the id with the one in the relationship's event.",
         ),
     },
@@ -2088,7 +2090,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Choose an earlier end, or ask a treating institution to place the order.",
         ),
         "writing.decided_already": _entry(
-            "The same decision has already been recorded for this entry.",
+            "This chart entry has already been confirmed or hidden as you requested.",
             "Nothing to do.",
         ),
         "writing.has_reason": _entry(
@@ -2110,7 +2112,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask one of them.",
         ),
         "writing.patient_decided": _entry(
-            "The patient decided on this entry in person.",
+            "The patient confirmed or hid this chart entry, so a representative cannot change that decision.",
             "Ask the patient to change it.",
         ),
         "writing.stopped": _entry(
@@ -2225,7 +2227,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "access.not_allowed": _entry(
             "The committed decision does not allow this, or the ledger would no longer allow it.",
-            "Look at the verdict's basis, ask the patient for consent, then ask again.",
+            "Check the reason in the access decision, ask the patient for consent, and request access again.",
         ),
         "access.nothing_named": _entry(
             "The request names neither records nor compartments, or both.",
@@ -2266,7 +2268,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask the other custodians of the patient's compartments as well, and report the one that left them out.",
         ),
         "custodian.no_conditions": _entry(
-            "The patient's conditions, on which the decision depends, are not kept here.",
+            "This custodian does not have the consent conditions on which the access decision depends.",
             "Ask another custodian, or tell the patient's institution to deliver the conditions again.",
         ),
         "custodian.no_decision": _entry(
@@ -2312,8 +2314,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Deposit the share at the custodian that the chain names.",
         ),
         "custodian.nothing_allowed": _entry(
-            "Every verdict of the decision is a denial.",
-            "Look at the bases of the verdicts, and ask the patient for consent.",
+            "The access decision denies everything that was requested.",
+            "Check the reason for each denial, and ask the patient for consent.",
         ),
         "custodian.release_too_large": _entry(
             "The access decision covers more data than a reader can load into memory in one call.",
@@ -2371,7 +2373,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "emergency.reported_already": _entry(
             "This review has already been reported as overdue.",
-            "Nothing to do: it is counted.",
+            "No action is needed, because the earlier report was recorded.",
         ),
         "emergency.reviewed_already": _entry(
             "The emergency has already been reviewed.",
@@ -2414,7 +2416,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask two of the holders listed in the institution's emergency key.",
         ),
         "summary.not_employed": _entry(
-            "An emergency key is held by practitioners whom the institution employs.",
+            "Only practitioners whom the institution employs can hold its emergency key.",
             "Name the institution's own staff.",
         ),
         "summary.not_yours": _entry(
@@ -2423,11 +2425,11 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "summary.opted_out": _entry(
             "The patient has opted out of emergency summaries.",
-            "Nothing to do: it is the patient's choice.",
+            "No action is needed, because this is the patient's choice.",
         ),
         "summary.out_of_order": _entry(
-            "The entry is not the next of its log.",
-            "Report the entries in their order. Those that were reported already are done.",
+            "This entry is not the next one in the offline emergency access log.",
+            "Report the entries in order, and skip those that were already reported.",
         ),
         "summary.quorum_present": _entry(
             "The network is committing blocks. Emergency summaries can be opened only while no quorum is "
@@ -2488,12 +2490,12 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check this node's clock: nothing is released outside the window.",
         ),
         "disclosure.too_many": _entry(
-            "More records were released than the verdict names.",
+            "More records were released than the access decision allows.",
             "Report this to the operator of the custodian's node, because its count is wrong.",
         ),
         "erasure.attested_already": _entry(
             "The institution has already attested to this erasure.",
-            "Nothing to do: once is enough.",
+            "No action is needed, because one attestation is enough.",
         ),
         "erasure.bad_certificate": _entry(
             "The file is not an erasure certificate, was damaged, or its receipts do not belong together.",
@@ -2531,7 +2533,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "erasure.not_yours": _entry(
             "The sender may not order, contest or carry out this erasure.",
-            "The patient orders it, a guardian for the general class, an author for its own records.",
+            "Ask the patient to order the erasure. A guardian can order it for the general category, "
+            "and an author for its own records.",
         ),
         "erasure.still_a_member": _entry(
             "The institution still runs a validator, so only its node may attest an erasure.",
@@ -2562,16 +2565,16 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Choose an end within that time.",
         ),
         "retention.id_taken": _entry(
-            "A hold with this id already exists.",
-            "Draw a new random id.",
+            "A retention hold with this id already exists.",
+            "Generate a new random id.",
         ),
         "retention.lifted_already": _entry(
-            "The hold has already been lifted.",
+            "The retention hold has already been lifted.",
             "Nothing to do.",
         ),
         "retention.not_yours": _entry(
             "Only the party that placed a hold can lift it.",
-            "Ask its holder.",
+            "Ask the party that placed the hold to lift it.",
         ),
         "retention.too_many_holds": _entry(
             "The patient's records have reached the limit of holds, in total or for this sender.",
@@ -2582,7 +2585,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Withdraw a rule, or place holds on single patients.",
         ),
         "retention.unknown_hold": _entry(
-            "No hold has this id.",
+            "No retention hold has this id.",
             "Check the id.",
         ),
         "export.not_imported": _entry(

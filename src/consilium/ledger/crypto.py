@@ -126,24 +126,28 @@ CLAIM_BYTES: Final = KEY_BYTES + DIGEST_BYTES + SIGNATURE_BYTES
 """The size of one signature verification request (a claim): key, digest and signature, concatenated."""
 
 
-def verify_claims(claims: bytes) -> bytes:
+def verify_claims(signature_entries: bytes) -> bytes:
     """Verify concatenated 128-byte (key, digest, signature) entries. Return one byte each: 1 if valid, 0 if not.
 
     The extension releases the GIL once for all entries. Raises ValueError if the length is not a multiple of 128.
     """
-    if len(claims) % CLAIM_BYTES:
-        raise ValueError(f"the input must be a multiple of {CLAIM_BYTES} bytes, but has {len(claims)}")
+    if len(signature_entries) % CLAIM_BYTES:
+        raise ValueError(
+            f"the input must be a multiple of {CLAIM_BYTES} bytes, but has {len(signature_entries)}"
+        )
     verifier = compiled.verifier
     validity_flags = bytearray(
-        len(claims) // CLAIM_BYTES if verifier is None else verifier.accepts_claims(bytes(claims))
+        len(signature_entries) // CLAIM_BYTES
+        if verifier is None
+        else verifier.accepts_claims(bytes(signature_entries))
     )
     index = -1
     while (index := validity_flags.find(0, index + 1)) >= 0:
-        claim = claims[index * CLAIM_BYTES : (index + 1) * CLAIM_BYTES]
+        signature_entry = signature_entries[index * CLAIM_BYTES : (index + 1) * CLAIM_BYTES]
         key, digest, signature = (
-            claim[:KEY_BYTES],
-            claim[KEY_BYTES:-SIGNATURE_BYTES],
-            claim[-SIGNATURE_BYTES:],
+            signature_entry[:KEY_BYTES],
+            signature_entry[KEY_BYTES:-SIGNATURE_BYTES],
+            signature_entry[-SIGNATURE_BYTES:],
         )
         validity_flags[index] = _verify_with_libsodium(key, digest, signature)
     return bytes(validity_flags)

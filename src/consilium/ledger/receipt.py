@@ -282,9 +282,9 @@ def _check_statement(statement: Statement, header: Header, chain_id: bytes) -> P
 
 def _check_transaction(statement: TransactionStatement, header: Header, chain_id: bytes) -> Proved:
     transaction = verify_transaction(statement.transaction, chain_id)
-    root = _root_from_path(statement.transaction, statement.in_batch)
-    batch = batch_digest(chain_id, statement.author, statement.sequence, root)
-    if _root_from_path(batch, statement.in_block) != header.batches_root:
+    transactions_root = _root_from_path(statement.transaction, statement.in_batch)
+    digest_of_batch = batch_digest(chain_id, statement.author, statement.sequence, transactions_root)
+    if _root_from_path(digest_of_batch, statement.in_block) != header.batches_root:
         raise Refused("receipt.invalid", "the transaction does not lead to the header's batches root")
     return Proved(
         "transaction",

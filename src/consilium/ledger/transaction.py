@@ -84,17 +84,17 @@ _SIGNATURE_FIELD_BYTES: Final = 2 + 64
 
 
 def _signing_digest(transaction: Transaction) -> Digest:
-    t = transaction
+    content = transaction
     return _SIGNING_TAG.digest(
         codec.encode(
             (
-                t.version,
-                t.chain_id,
-                t.sender,
-                t.key,
-                t.nonce,
-                t.valid_until,
-                [(operation.name, operation.body) for operation in t.operations],
+                content.version,
+                content.chain_id,
+                content.sender,
+                content.key,
+                content.nonce,
+                content.valid_until,
+                [(operation.name, operation.body) for operation in content.operations],
             )
         )
     )

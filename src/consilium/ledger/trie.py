@@ -168,9 +168,9 @@ class _Pass:
         self.buckets: dict[bytes, bytes | None] = {}
         self.moves: dict[bytes, bytes] = {}
 
-    def branch(self, key: bytes, depth: int, low: int, high: int) -> Child | None:
-        """Apply the changes [low, high) to the branch at `key`, which is at `depth` on their common path."""
-        node = self.read_branch(key)
+    def branch(self, position: bytes, depth: int, low: int, high: int) -> Child | None:
+        """Apply the changes [low, high) to the branch at `position`, which is at `depth` on their common path."""
+        node = self.read_branch(position)
         bitmap, branch_bitmap = branch_head(node)
         keys = self.keys
         byte_index, shift = depth >> 1, 0 if depth & 1 else 4
@@ -214,23 +214,23 @@ class _Pass:
                 offset = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
                 self.moves[child_key] = b"".join((node[offset : offset + 32], digest, _SAME_KIND[kind]))
                 node = b"".join((node[:offset], digest, node[offset + 32 :]))
-                self.branches[key] = node
+                self.branches[position] = node
                 return sha256(node[:-2]).digest(), BRANCH
         return (
-            self._rebuild_branch(key, bytearray(node), bitmap, branch_bitmap, changed_children)
+            self._rebuild_branch(position, bytearray(node), bitmap, branch_bitmap, changed_children)
             if changed_children
             else None
         )
 
     def _rebuild_branch(
         self,
-        key: bytes,
+        position: bytes,
         body: bytearray,
         bitmap: int,
         branch_bitmap: int,
         changed_children: list[tuple[bytes, int, Child]],
     ) -> Child:
-        """Rebuild the branch at `key` from its changed children, and return its hash and kind."""
+        """Rebuild the branch at `position` from its changed children, and return its hash and kind."""
         moves = self.moves
         for child_key, bit, (digest, kind) in changed_children:
             offset = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
@@ -250,67 +250,67 @@ class _Pass:
         body[BITMAP_AT:HASHES_AT] = bitmap.to_bytes(2, "big")
         body[-2:] = branch_bitmap.to_bytes(2, "big")
         if self.has_deletes and not branch_bitmap:
-            pairs = self._pairs_below(key, bitmap)
+            pairs = self._pairs_below(position, bitmap)
             if pairs is not None:
-                return self._collapse(key, body, pairs)
+                return self._collapse(position, body, pairs)
         node = bytes(body)
-        self.branches[key] = node
+        self.branches[position] = node
         return branch_hash(node), BRANCH
 
-    def pair(self, key: bytes, depth: int, index: int) -> Child | None:
+    def pair(self, position: bytes, depth: int, index: int) -> Child | None:
         """Apply a single change to a bucket. This is the fast path of `bucket` for the most common case."""
-        path, value = self.keys[index], self.values[index]
-        node = self.read_bucket(key)
+        path, new_value_hash = self.keys[index], self.values[index]
+        node = self.read_bucket(position)
         offset = node.find(path, PAIRS_AT)
-        if value is None or (offset < 0 and len(node) >= FULL_BYTES):
-            return self.bucket(key, depth, index, index + 1)
+        if new_value_hash is None or (offset < 0 and len(node) >= FULL_BYTES):
+            return self.bucket(position, depth, index, index + 1)
         if offset < 0:
             offset = insertion_offset(node, path)
-            node = b"".join((node[:offset], path, value, node[offset:]))
+            node = b"".join((node[:offset], path, new_value_hash, node[offset:]))
         elif (offset - PAIRS_AT) % PAIR_BYTES:  # The match straddles two other hashes.
-            return self.bucket(key, depth, index, index + 1)
+            return self.bucket(position, depth, index, index + 1)
         else:
             offset += 32
-            if node.startswith(value, offset):
+            if node.startswith(new_value_hash, offset):
                 return None
-            node = b"".join((node[:offset], value, node[offset + 32 :]))
-        self.buckets[key] = node
+            node = b"".join((node[:offset], new_value_hash, node[offset + 32 :]))
+        self.buckets[position] = node
         return sha256(node).digest(), BUCKET
 
-    def bucket(self, key: bytes, depth: int, low: int, high: int) -> Child | None:
-        """Apply the changes [low, high) to the bucket at `key`, which is at `depth` on their common path."""
-        node = old_node = self.read_bucket(key)
+    def bucket(self, position: bytes, depth: int, low: int, high: int) -> Child | None:
+        """Apply the changes [low, high) to the bucket at `position`, which is at `depth` on their common path."""
+        node = old_node = self.read_bucket(position)
         for index in range(low, high):
             node = _bucket_with(node, self.keys[index], self.values[index])
         if node == old_node:
             return None
         if len(node) == PAIRS_AT:
-            self.buckets[key] = None
+            self.buckets[position] = None
             return _GONE
         if len(node) <= FULL_BYTES:
-            self.buckets[key] = node
+            self.buckets[position] = node
             return sha256(node).digest(), BUCKET
-        self.buckets[key] = None
+        self.buckets[position] = None
         return self._build(
-            key,
+            position,
             [(node[offset : offset + 32], node[offset + 32 : offset + 64]) for offset in _pair_offsets(node)],
             depth,
         )
 
-    def grow(self, key: bytes, depth: int, low: int, high: int) -> Child | None:
+    def grow(self, position: bytes, depth: int, low: int, high: int) -> Child | None:
         """Apply the changes [low, high) at an empty position. Return None if all of them are deletions."""
         pairs = [
             (self.keys[index], value)
             for index in range(low, high)
             if (value := self.values[index]) is not None
         ]
-        return self._build(key, pairs, depth) if pairs else None
+        return self._build(position, pairs, depth) if pairs else None
 
-    def _build(self, key: bytes, pairs: Sequence[tuple[bytes, bytes]], depth: int) -> Child:
+    def _build(self, position: bytes, pairs: Sequence[tuple[bytes, bytes]], depth: int) -> Child:
         """Build the subtree over one or more sorted pairs that share their first `depth` nibbles."""
         if len(pairs) <= BUCKET_KEYS_MAX:
             node = BUCKET_HEAD + b"".join([path + value for path, value in pairs])
-            self.buckets[key] = node
+            self.buckets[position] = node
             return sha256(node).digest(), BUCKET
         byte_index, shift = depth >> 1, 0 if depth & 1 else 4
         pairs_by_slot: list[list[tuple[bytes, bytes]]] = [[] for _ in range(16)]
@@ -324,14 +324,14 @@ class _Pass:
                 self.moves[child_key] = node_move(b"", digest, NOTHING, kind)
                 children.append((slot, NodeRef(digest, kind == BRANCH)))
         branch = branch_of(children)
-        self.branches[key] = branch
+        self.branches[position] = branch
         return branch_hash(branch), BRANCH
 
-    def _pairs_below(self, key: bytes, bitmap: int) -> list[bytes] | None:
+    def _pairs_below(self, position: bytes, bitmap: int) -> list[bytes] | None:
         """Return the pairs of the buckets below a branch, or None if they do not fit in one bucket."""
         bucket_pairs: list[bytes] = []
         size_bytes = 0
-        for slot, child_key in enumerate(child_keys(key)):
+        for slot, child_key in enumerate(child_keys(position)):
             if bitmap >> slot & 1:
                 node = self.buckets.get(child_key) or self.read_bucket(child_key)
                 size_bytes += len(node) - PAIRS_AT
@@ -340,15 +340,15 @@ class _Pass:
                 bucket_pairs.append(node[PAIRS_AT:])
         return bucket_pairs
 
-    def _collapse(self, key: bytes, body: bytearray, pairs: list[bytes]) -> Child:
+    def _collapse(self, position: bytes, body: bytearray, pairs: list[bytes]) -> Child:
         """Replace a branch that has too few keys with a single bucket that holds all its pairs."""
-        self.branches[key] = None
-        keys_by_slot = child_keys(key)
-        for slot, ref in children_of(bytes(body)):
+        self.branches[position] = None
+        keys_by_slot = child_keys(position)
+        for slot, child_ref in children_of(bytes(body)):
             child_key = keys_by_slot[slot]
             self.buckets[child_key] = None
             move = self.moves.get(child_key)
-            old_hash, kind = (ref.hash, BUCKET) if move is None else (move[:32], move[64] >> 4)
+            old_hash, kind = (child_ref.hash, BUCKET) if move is None else (move[:32], move[64] >> 4)
             if kind == NOTHING:
                 del self.moves[child_key]
             else:
@@ -356,7 +356,7 @@ class _Pass:
         if not pairs:
             return _GONE
         node = BUCKET_HEAD + b"".join(pairs)
-        self.buckets[key] = node
+        self.buckets[position] = node
         return sha256(node).digest(), BUCKET
 
 
@@ -368,20 +368,20 @@ def prove(reader: NodeReader, root: NodeRef | None, key: bytes) -> TrieProof:
 def prove_hash(reader: NodeReader, root: NodeRef | None, path: bytes) -> TrieProof:
     """Like `prove`, but takes the key's 32-byte hash."""
     steps: list[BranchStep] = []
-    ref = root
-    while ref is not None:
+    node_ref = root
+    while node_ref is not None:
         depth = len(steps)
-        key = node_key(depth, path)
-        if not ref.branch:
-            return TrieProof(tuple(steps), reader.bucket(key)[PAIRS_AT:])
-        node = reader.branch(key)
+        position = node_key(depth, path)
+        if not node_ref.branch:
+            return TrieProof(tuple(steps), reader.bucket(position)[PAIRS_AT:])
+        node = reader.branch(position)
         bitmap, branch_bitmap = branch_head(node)
         bit = 1 << (path[depth >> 1] >> (0 if depth & 1 else 4) & 15)
         offset = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
         hashes_before, hashes_after = node[HASHES_AT:offset], node[offset:-2]
-        ref = None
+        node_ref = None
         if bitmap & bit:
-            ref, hashes_after = NodeRef(hashes_after[:32], bool(branch_bitmap & bit)), hashes_after[32:]
+            node_ref, hashes_after = NodeRef(hashes_after[:32], bool(branch_bitmap & bit)), hashes_after[32:]
         steps.append(BranchStep(bitmap, hashes_before + hashes_after))
     return TrieProof(tuple(steps), b"")
 
@@ -390,14 +390,18 @@ def _pair_offsets(node: bytes) -> range:
     return range(PAIRS_AT, len(node), PAIR_BYTES)
 
 
-def _bucket_with(node: bytes, path: bytes, value: bytes | None) -> bytes:
-    """Return the bucket with one key set to a value hash, or removed if the value is None."""
+def _bucket_with(node: bytes, path: bytes, new_value_hash: bytes | None) -> bytes:
+    """Return the bucket with one key set to a value hash, or with that key removed if `new_value_hash` is None."""
     offset = node.find(path, PAIRS_AT)
     while offset >= 0 and (offset - PAIRS_AT) % PAIR_BYTES:  # The match straddles two other hashes.
         offset = node.find(path, offset + 1)
     if offset >= 0:
-        return node[:offset] + (path + value if value is not None else b"") + node[offset + PAIR_BYTES :]
-    if value is None:
+        return (
+            node[:offset]
+            + (path + new_value_hash if new_value_hash is not None else b"")
+            + node[offset + PAIR_BYTES :]
+        )
+    if new_value_hash is None:
         return node
     offset = insertion_offset(node, path)
-    return b"".join((node[:offset], path, value, node[offset:]))
+    return b"".join((node[:offset], path, new_value_hash, node[offset:]))

@@ -56,11 +56,11 @@ Child = tuple[bytes, int]
 class NodeReader(Protocol):
     """A source of trie nodes, usually a cached store. Both methods raise InvariantBroken for a missing node."""
 
-    def branch(self, key: bytes) -> bytes:
+    def branch(self, position: bytes) -> bytes:
         """Return the branch at a position."""
         ...
 
-    def bucket(self, key: bytes) -> bytes:
+    def bucket(self, position: bytes) -> bytes:
         """Return the bucket at a position."""
         ...
 
@@ -73,23 +73,23 @@ def node_key(depth: int, path: bytes) -> bytes:
     return DEPTHS[depth] + path[:whole_bytes]
 
 
-def child_keys(key: bytes) -> list[bytes]:
+def child_keys(position: bytes) -> list[bytes]:
     """Return the 16 child positions of a node."""
-    depth_prefix = DEPTHS[key[0] + 1]
-    if key[0] & 1:
-        return [depth_prefix + key[1:-1] + BYTES[key[-1] | slot] for slot in range(16)]
-    return [depth_prefix + key[1:] + BYTES[slot << 4] for slot in range(16)]
+    depth_prefix = DEPTHS[position[0] + 1]
+    if position[0] & 1:
+        return [depth_prefix + position[1:-1] + BYTES[position[-1] | slot] for slot in range(16)]
+    return [depth_prefix + position[1:] + BYTES[slot << 4] for slot in range(16)]
 
 
-def parent_key(key: bytes) -> bytes:
+def parent_key(position: bytes) -> bytes:
     """Return the parent position of a non-root node."""
-    depth = key[0] - 1
-    return DEPTHS[depth] + key[1:-1] + (HIGH_NIBBLES[key[-1]] if depth & 1 else b"")
+    depth = position[0] - 1
+    return DEPTHS[depth] + position[1:-1] + (HIGH_NIBBLES[position[-1]] if depth & 1 else b"")
 
 
-def slot_of(key: bytes) -> int:
+def slot_of(position: bytes) -> int:
     """Return a node's slot number within its parent."""
-    return key[-1] >> 4 if key[0] & 1 else key[-1] & 15
+    return position[-1] >> 4 if position[0] & 1 else position[-1] & 15
 
 
 def branch_of(children: Sequence[tuple[int, NodeRef]]) -> bytes:
@@ -119,7 +119,7 @@ def child_hash(node: bytes, slot: int) -> bytes:
 
 
 def branch_hash(node: bytes) -> bytes:
-    """The hash of a branch."""
+    """Return the hash of an encoded branch node."""
     return sha256(node[:-2]).digest()
 
 

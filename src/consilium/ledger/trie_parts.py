@@ -84,15 +84,15 @@ def find(reader: NodeReader, root: NodeRef, prefix: bytes) -> NodeRef | None:
 
     Raises InvariantBroken for a missing branch.
     """
-    path, ref = pack_prefix(prefix), root
+    path, node_ref = pack_prefix(prefix), root
     for depth, slot in enumerate(prefix):
-        if not ref.branch:
+        if not node_ref.branch:
             return None
         child = dict(children_of(reader.branch(node_key(depth, path)))).get(slot)
         if child is None:
             return None
-        ref = child
-    return ref
+        node_ref = child
+    return node_ref
 
 
 def bucket_of(pairs: Sequence[Pair]) -> bytes:

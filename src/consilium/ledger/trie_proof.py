@@ -75,16 +75,18 @@ def verify_state(root_hash: bytes, key: bytes, value: bytes | None, proof: TrieP
     return verify_state_hashes(root_hash, key_hash(key), None if value is None else value_hash(value), proof)
 
 
-def verify_state_hashes(root_hash: bytes, path: bytes, value: bytes | None, proof: TrieProof) -> bool:
+def verify_state_hashes(
+    root_hash: bytes, path: bytes, expected_value_hash: bytes | None, proof: TrieProof
+) -> bool:
     """Like `verify_state`, but takes the 32-byte hashes of the key and value."""
     depth = len(proof.steps)
     running_hash: bytes | None
     if proof.bucket:
         proved_value = _bucket_value(proof.bucket, path, depth)
-        if proved_value is False or proved_value != value:
+        if proved_value is False or proved_value != expected_value_hash:
             return False
         running_hash = BUCKET_TAG.digest(proof.bucket)
-    elif value is not None:
+    elif expected_value_hash is not None:
         return False
     elif depth == 0:
         return root_hash == EMPTY_STATE_ROOT

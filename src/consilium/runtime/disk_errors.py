@@ -38,16 +38,16 @@ AMBIGUOUS_ERRNOS: Final = frozenset(
     (errno.EACCES, errno.EPERM, errno.ENOMEM, errno.ENXIO, errno.ENODEV, errno.ENOTCONN, errno.ETIMEDOUT)
 )
 """Errors that sockets and processes also produce. They count as disk errors only if a file is named."""
-_CODES_BY_MESSAGE: Final = {os.strerror(number): code for number, code in CODES.items()}
+_CODES_BY_MESSAGE: Final = {os.strerror(error_number): code for error_number, code in CODES.items()}
 
 
-def code_in(text: str) -> str | None:
+def code_in(message: str) -> str | None:
     """Return the error code for a library message that ends with the system's error text, or None."""
     return next(
         (
             code
             for system_message, code in _CODES_BY_MESSAGE.items()
-            if text.rstrip().endswith(system_message)
+            if message.rstrip().endswith(system_message)
         ),
         None,
     )
@@ -90,5 +90,5 @@ def damage(error: InvariantBroken) -> Refused:
     return Refused(error.code if isinstance(error, StoreFailed) else "store.corrupt", str(error))
 
 
-def _text(name: object) -> str:
-    return os.fsdecode(name) if isinstance(name, bytes) else str(name)
+def _text(file_name: object) -> str:
+    return os.fsdecode(file_name) if isinstance(file_name, bytes) else str(file_name)

@@ -154,15 +154,15 @@ class NameIndex:
             key=lambda known_name: (sanitise_name(known_name.name).casefold(), known_name.id),
         )
 
-    def resolve(self, text: str, size: int) -> KnownName:
-        """Resolve a name or the prefix of an id of `size` bytes.
+    def resolve(self, text: str, id_bytes: int) -> KnownName:
+        """Resolve a name or the prefix of an id that is `id_bytes` long.
 
         Raises `UnresolvedName` unless exactly one entry matches.
         """
-        name_matches = {id_: match for id_, match in self._namesakes(text).items() if len(id_) == size}
+        name_matches = {id_: match for id_, match in self._namesakes(text).items() if len(id_) == id_bytes}
         user_chosen = [match for match in name_matches.values() if match.is_own]
         matches_by_id = {match.id: match for match in user_chosen} if len(user_chosen) == 1 else name_matches
-        matches_by_id |= {match.id: match for match in self._match_id_prefix(text, size)}
+        matches_by_id |= {match.id: match for match in self._match_id_prefix(text, id_bytes)}
         if len(matches_by_id) != 1:
             raise UnresolvedName(
                 list(matches_by_id.values()), [] if matches_by_id else self._similar_names(text)
@@ -202,11 +202,11 @@ class NameIndex:
     def _namesakes(self, text: str) -> dict[bytes, KnownName]:
         return self._names_by_skeleton.get(visual_skeleton(text), {}) if sanitise_name(text) else {}
 
-    def _match_id_prefix(self, text: str, size: int) -> list[KnownName]:
+    def _match_id_prefix(self, text: str, id_bytes: int) -> list[KnownName]:
         digits = text.strip().rstrip("…").lower()
         if len(digits) < TYPED_DIGITS_MIN or not _HEX.fullmatch(digits):
             return []
-        hex_ids, matches = self._hex_ids_by_size.get(size, []), []
+        hex_ids, matches = self._hex_ids_by_size.get(id_bytes, []), []
         for hex_id in islice(hex_ids, bisect_left(hex_ids, digits), None):
             if not hex_id.startswith(digits):
                 break
@@ -222,13 +222,13 @@ class NameIndex:
         ]
 
 
-def may_be_known(text: str, size: int) -> bool:
+def may_be_known(text: str, id_bytes: int) -> bool:
     """Return whether the text could be a name or id prefix, so that invalid input causes no lookup."""
     digits = text.strip().rstrip("…").lower()
     if _HEX.fullmatch(digits) and (
         len(digits) >= SHOWN_DIGITS_MIN or any(character.isdigit() for character in digits)
     ):
-        return TYPED_DIGITS_MIN <= len(digits) < 2 * size
+        return TYPED_DIGITS_MIN <= len(digits) < 2 * id_bytes
     return len(text.strip().encode("utf-8", "replace")) >= TYPED_BYTES_MIN and bool(sanitise_name(text))
 
 

@@ -85,14 +85,14 @@ def _strip_quotes(name: str) -> str:
 
 def json_fault(raw: bytes, error: Exception) -> str:
     """Format a JSON decoding error with its line number and field path."""
-    sentence, _, field_path = str(error).partition(" - at `$")
-    if offset := re.search(r"\(byte (\d+)\)$", sentence):
-        line_number = raw.count(b"\n", 0, int(offset[1])) + 1
-        return f"line {line_number}: {sentence}"
-    member = field_path.strip("`.")
-    names = re.findall(r"\w+", re.sub(r"\[[^\]]*\]", "", member))
-    key_matches = [*re.finditer(rb'"%s"\s*:' % names[-1].encode(), raw)] if names else []
+    error_message, _, field_path = str(error).partition(" - at `$")
+    if offset_match := re.search(r"\(byte (\d+)\)$", error_message):
+        line_number = raw.count(b"\n", 0, int(offset_match[1])) + 1
+        return f"line {line_number}: {error_message}"
+    field_name = field_path.strip("`.")
+    field_names = re.findall(r"\w+", re.sub(r"\[[^\]]*\]", "", field_name))
+    key_matches = [*re.finditer(rb'"%s"\s*:' % field_names[-1].encode(), raw)] if field_names else []
     line_prefix = (
         f"line {raw.count(bytes([10]), 0, key_matches[0].start()) + 1}: " if len(key_matches) == 1 else ""
     )
-    return f"{line_prefix}{member}: {sentence}" if member else sentence
+    return f"{line_prefix}{field_name}: {error_message}" if field_name else error_message

@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 from typing import Final
 
-_MARKS: Final = (
+_BYTE_ORDER_MARKS: Final = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
@@ -21,7 +21,7 @@ def encoding_of(head: bytes) -> tuple[int, str]:
     Without a mark, a zero byte next to the first ASCII character indicates UTF-16, unless two more zero bytes
     follow.
     """
-    for bom, encoding in _MARKS:
+    for bom, encoding in _BYTE_ORDER_MARKS:
         if head.startswith(bom):
             return len(bom), encoding
     if len(head) > 1 and head[2:4] != b"\0\0":

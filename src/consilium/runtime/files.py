@@ -74,12 +74,12 @@ def write_atomically(path: Path, raw: bytes, mode: int = 0o644) -> None:
     """Replace a file atomically and durably: readers, and a restart after a crash, see either the old or the new
     contents.
     """
-    temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+    temporary_path = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     try:
-        _create(temporary, raw, mode)
-        temporary.replace(path)
+        _create(temporary_path, raw, mode)
+        temporary_path.replace(path)
     finally:
-        temporary.unlink(missing_ok=True)
+        temporary_path.unlink(missing_ok=True)
     sync_folder(path.parent)
 
 
@@ -162,8 +162,8 @@ def load_token(path: Path) -> str:
     """Load the RPC bearer token. Raises `Refused` (`config.*`) without revealing the contents."""
     token = read_secret(path)
     if not TOKEN_CHARS_MIN <= len(token) <= TOKEN_CHARS_MAX or not token.isprintable() or " " in token:
-        expected = f"expected {TOKEN_CHARS_MIN} to {TOKEN_CHARS_MAX} printable characters without spaces"
-        raise Refused("config.malformed_secret", f"{path}: {expected}")
+        requirement = f"expected {TOKEN_CHARS_MIN} to {TOKEN_CHARS_MAX} printable characters without spaces"
+        raise Refused("config.malformed_secret", f"{path}: {requirement}")
     return token
 
 

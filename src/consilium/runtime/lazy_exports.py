@@ -54,10 +54,10 @@ def lazy_module(name: str) -> Any:
 @cache
 def _origins(package: str) -> dict[str, tuple[str, str]]:
     tree = ast.parse(Path(str(sys.modules[package].__file__)).read_bytes())
-    block = next(node for node in tree.body if isinstance(node, ast.If))
+    type_checking_block = next(node for node in tree.body if isinstance(node, ast.If))
     return {
         alias.asname or alias.name: (str(node.module), alias.name)
-        for node in block.body
+        for node in type_checking_block.body
         if isinstance(node, ast.ImportFrom)
         for alias in node.names
     }

@@ -12,6 +12,6 @@ LIGHT_BYTES: Final = 4 * 1024
 _T = TypeVar("_T")
 
 
-async def compute(work: Callable[[], _T], size: int) -> _T:
-    """Run CPU-bound work on `size` bytes, in a thread unless it is light. The work must do no I/O."""
-    return work() if size < LIGHT_BYTES else await asyncio.to_thread(work)
+async def compute(work: Callable[[], _T], input_bytes: int) -> _T:
+    """Run CPU-bound work in a thread, or directly if `input_bytes` is small. The work must do no I/O."""
+    return work() if input_bytes < LIGHT_BYTES else await asyncio.to_thread(work)

@@ -41,26 +41,28 @@ _log = structlog.get_logger("consilium.node")
 @contextlib.contextmanager
 def handle_signals(handlers: Mapping[signal.Signals, Callable[[], object]]) -> Iterator[None]:
     """Run the given signal handlers in a dedicated thread during the block. Call this only from the main thread."""
-    reader, writer = os.pipe()
-    os.set_blocking(writer, False)
-    previous_handlers = {number: signal.signal(number, _ignore_signal) for number in handlers}
-    previous_wakeup_fd = signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
+    read_descriptor, write_descriptor = os.pipe()
+    os.set_blocking(write_descriptor, False)
+    previous_handlers = {
+        signal_number: signal.signal(signal_number, _ignore_signal) for signal_number in handlers
+    }
+    previous_wakeup_fd = signal.set_wakeup_fd(write_descriptor, warn_on_full_buffer=False)
 
     def dispatch_signals() -> None:
-        while signal_numbers := os.read(reader, SIGNALS_READ_BYTES):
-            for number in signal_numbers:
-                if (handler := handlers.get(signal.Signals(number))) is not None:
+        while signal_numbers := os.read(read_descriptor, SIGNALS_READ_BYTES):
+            for signal_number in signal_numbers:
+                if (handler := handlers.get(signal.Signals(signal_number))) is not None:
                     handler()
-        os.close(reader)
+        os.close(read_descriptor)
 
     threading.Thread(target=dispatch_signals, name="signals", daemon=True).start()
     try:
         yield
     finally:
         signal.set_wakeup_fd(previous_wakeup_fd)
-        for number, handler in previous_handlers.items():
-            signal.signal(number, signal.SIG_DFL if handler is None else handler)
-        os.close(writer)
+        for signal_number, handler in previous_handlers.items():
+            signal.signal(signal_number, signal.SIG_DFL if handler is None else handler)
+        os.close(write_descriptor)
 
 
 def _ignore_signal(_number: int, _frame: FrameType | None) -> None:

@@ -74,8 +74,8 @@ def _name_thread(name: str) -> None:
         ctypes.CDLL(None).prctl(_PR_SET_NAME, name.encode(), 0, 0, 0)
 
 
-def _pool(name: str, size: int) -> ThreadPoolExecutor:
-    return ThreadPoolExecutor(size, name, _name_thread, (name,))
+def _pool(name: str, thread_count: int) -> ThreadPoolExecutor:
+    return ThreadPoolExecutor(thread_count, name, _name_thread, (name,))
 
 
 _durable = _pool("durable", DURABLE_THREADS)

@@ -50,11 +50,11 @@ def worker_processes() -> Iterator[Workers]:
 
     The workers end with the block, or as soon as this process dies.
     """
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    size = min(cores + SPARE_WORKERS, WORKERS_MAX)
-    pool = ProcessPoolExecutor(size, multiprocessing.get_context("spawn"), _start)
+    core_count = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    worker_count = min(core_count + SPARE_WORKERS, WORKERS_MAX)
+    pool = ProcessPoolExecutor(worker_count, multiprocessing.get_context("spawn"), _start)
     try:
-        yield Workers(pool, size)
+        yield Workers(pool, worker_count)
     finally:
         pool.shutdown(cancel_futures=True)
 

@@ -175,15 +175,15 @@ class Adapter:
             Refused: The ledger or a client rejected the step.
             NotReplayable: The adapter has no such method.
         """
-        verb = str(step.said.get("op", step.said.get("does", "")))
-        handler = getattr(self, _handler_name(verb), None)
+        op_name = str(step.said.get("op", step.said.get("does", "")))
+        handler = getattr(self, _handler_name(op_name), None)
         if handler is None:
             supported_ops = sorted(
                 name.removeprefix(_handler_name(""))
                 for name in dir(self)
                 if name.startswith(_handler_name(""))
             )
-            raise NotReplayable(f"unknown op {verb!r}: known are {', '.join(supported_ops)}")
+            raise NotReplayable(f"unknown op {op_name!r}: known are {', '.join(supported_ops)}")
         step_result: Mapping[str, Any] | str | None = await handler(step)
         return step_result
 
@@ -207,10 +207,10 @@ async def vote_in(
 ) -> None:
     """Have the first founder make a proposal and the others approve it, and wait for certified state."""
     founders = [_certified(network.session(index)) for index in range(len(network.clients))]
-    proposal, tally = await propose(founders[0])
+    proposal_id, tally = await propose(founders[0])
     for founder in founders[1:]:
         if tally.outcome == "open":
-            tally = await governance.vote(founder, proposal)
+            tally = await governance.vote(founder, proposal_id)
 
 
 def _certified(session: Session) -> Session:
@@ -219,5 +219,5 @@ def _certified(session: Session) -> Session:
     )
 
 
-def _handler_name(verb: str) -> str:
-    return "do_" + verb.replace("-", "_").replace(" ", "_")
+def _handler_name(op_name: str) -> str:
+    return "do_" + op_name.replace("-", "_").replace(" ", "_")

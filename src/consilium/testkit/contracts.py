@@ -113,9 +113,9 @@ ROLES: dict[str, list[identity.Role]] = {
 
 
 def founding_operation(institution: Actor) -> identity.FoundInstitution:
-    point = some_point(f"point/{institution.name}")
+    author_point = some_point(f"point/{institution.name}")
     return identity.FoundInstitution(
-        institution.key.public, institution.encryption_key, point, ROLES[institution.name]
+        institution.key.public, institution.encryption_key, author_point, ROLES[institution.name]
     )
 
 
@@ -297,18 +297,18 @@ def opening(patient: Actor, custodian: Actor = NORTH) -> records.OpenCompartment
     other_custodian = SOUTH if custodian is NORTH else NORTH
     compartments = []
     for code in CLASSES:
-        identifier = compartment_of(patient, code)
+        compartment_id = compartment_of(patient, code)
         blinding = some(f"blinding/{patient.name}/{code}", 32)
-        points = [some_point(f"C/{patient.name}")]
+        commitment_points = [some_point(f"C/{patient.name}")]
         if code != GENERAL:
-            points = [some_point(f"C/{patient.name}/{code}/{i}") for i in range(2)]
+            commitment_points = [some_point(f"C/{patient.name}/{code}/{i}") for i in range(2)]
         compartments.append(
             records.NewCompartment(
-                identifier,
+                compartment_id,
                 code == GENERAL,
-                class_commitment(CLASS_CHAIN, patient.id, identifier, code, blinding),
-                points,
-                [custodian.id, other_custodian.id][: len(points)],
+                class_commitment(CLASS_CHAIN, patient.id, compartment_id, code, blinding),
+                commitment_points,
+                [custodian.id, other_custodian.id][: len(commitment_points)],
             )
         )
     return records.OpenCompartments(
@@ -473,15 +473,15 @@ def evidence(world: ContractHarness, validator: Actor, height: int, view: int = 
 
 
 def admission(world: ContractHarness, institution: Actor) -> ballot.AdmitInstitution:
-    point = some_point(f"point/{institution.name}")
+    author_point = some_point(f"point/{institution.name}")
     roles: list[identity.Role] = ["author"]
     digest = ballot.admission_digest(
         chain_id=world.chain_id,
         key=institution.key.public,
         encryption_key=institution.encryption_key,
-        author_point=point,
+        author_point=author_point,
         roles=roles,
     )
     return ballot.AdmitInstitution(
-        institution.key.public, institution.encryption_key, point, roles, institution.key.sign(digest)
+        institution.key.public, institution.encryption_key, author_point, roles, institution.key.sign(digest)
     )

@@ -48,15 +48,15 @@ def ignored_fields(document: Any, read: Callable[[Any], object]) -> set[str]:
     return ignored_paths
 
 
-def _is_reported(keys: list[str], lines: list[str]) -> bool:
+def _is_reported(keys: list[str], note_lines: list[str]) -> bool:
     """Return whether a note names the field, or an element that contains it, below some resource or file name."""
-    parts = {".".join(keys[start:end]) for end in range(1, len(keys) + 1) for start in range(end)}
-    for line in lines:
-        if line.startswith("Not read: "):
-            path = line.removeprefix("Not read: ").replace("[]", "")
+    partial_paths = {".".join(keys[start:end]) for end in range(1, len(keys) + 1) for start in range(end)}
+    for note_line in note_lines:
+        if note_line.startswith("Not read: "):
+            path = note_line.removeprefix("Not read: ").replace("[]", "")
             if (
-                path in parts
-                or path.partition(".")[2] in parts
+                path in partial_paths
+                or path.partition(".")[2] in partial_paths
                 or path.endswith((f" {keys[-1]}", f"/{keys[-1]}"))
             ):
                 return True

@@ -22,13 +22,13 @@ _Ready = list[tuple[selectors.SelectorKey, int]]
 
 
 class _Selector(selectors.DefaultSelector):
-    """A selector that advances the virtual clock instead of blocking. It blocks only if the `skip` callback returns
-    False.
+    """A selector that advances the virtual clock instead of blocking. It blocks only if the `advance_clock` callback
+    returns False.
     """
 
-    def __init__(self, skip: Callable[[float], bool]) -> None:
+    def __init__(self, advance_clock: Callable[[float], bool]) -> None:
         super().__init__()
-        self._skip = skip
+        self._skip = advance_clock
 
     def select(self, timeout: float | None = None) -> _Ready:
         ready_events = super().select(0)

@@ -94,14 +94,16 @@ def policy_text(logs: Sequence[VerifierKey], witness: VerifierKey, url: str) -> 
     return "".join(f"log {log}\n" for log in logs) + f"witness outside {witness} {url}\nquorum outside\n"
 
 
-def backdated(raw: bytes, by_ms: int, genesis: Genesis, keys: Sequence[SigningKey]) -> bytes:
+def backdated(raw_receipt: bytes, backdate_ms: int, genesis: Genesis, keys: Sequence[SigningKey]) -> bytes:
     """Forge a receipt whose header has an earlier time, with the keys of the founding validators."""
-    receipt, validators = decode_receipt(raw), genesis.validator_set
-    header = msgspec.structs.replace(receipt.header, time_ms=receipt.header.time_ms - by_ms)
+    receipt, validators = decode_receipt(raw_receipt), genesis.validator_set
+    header = msgspec.structs.replace(receipt.header, time_ms=receipt.header.time_ms - backdate_ms)
     keys_by_public_key = {key.public: key for key in keys}
     signers = [keys_by_public_key[public_key] for public_key in validators.keys[: validators.quorum]]
-    seals = b"".join(sign_seal(key, header.chain_id, header.height, 0, header.hash) for key in signers)
-    sealing = Sealing(0, (1 << validators.quorum) - 1, seals)
+    commit_signatures = b"".join(
+        sign_seal(key, header.chain_id, header.height, 0, header.hash) for key in signers
+    )
+    sealing = Sealing(0, (1 << validators.quorum) - 1, commit_signatures)
     return encode_receipt(msgspec.structs.replace(receipt, header=header, extension=None, sealing=sealing))
 
 
@@ -112,10 +114,10 @@ class SecondHistory:
 
     EXTRA_HEADERS: Final = 10_000
 
-    def __init__(self, hashes: Sequence[bytes]) -> None:
+    def __init__(self, header_hashes: Sequence[bytes]) -> None:
         self._nodes: dict[merkle.NodePosition, bytes] = {}
         self._tree = merkle.MountainRange()
-        for header_hash in hashes:
+        for header_hash in header_hashes:
             self._tree, completed_nodes = self._tree.grow(merkle.leaf_hash(header_hash))
             self._nodes.update(completed_nodes)
 

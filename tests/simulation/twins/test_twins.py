@@ -124,7 +124,7 @@ def test_a_quorum_that_is_too_small_is_found() -> None:
 
 
 @pytest.mark.integration
-def test_a_forgotten_lock_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_search_detects_a_replica_that_forgets_its_lock(monkeypatch: pytest.MonkeyPatch) -> None:
     def forget(promise: Promise, view: int) -> Promise:
         votes = promise_view_change(promise, view).votes
         return Promise(Votes(votes.height, votes.view, votes.changed, None, None, None), [])
@@ -134,7 +134,7 @@ def test_a_forgotten_lock_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.integration
-def test_an_ignored_certificate_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_search_detects_a_replica_that_ignores_a_certificate(monkeypatch: pytest.MonkeyPatch) -> None:
     """Neither the new primary nor those who judge its proposal ask what was prepared."""
 
     def afresh(changes: list[tuple[int, ViewChange]], quorum: int) -> Mandate | None:
@@ -151,7 +151,9 @@ TWO_CERTIFICATES = "03/124:one-prepares,0134/2:one-decides,03/124:whole"
 it. Found by a walk of three views with two cuts, with the fault below."""
 
 
-def test_a_lower_certificate_that_wins_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_search_detects_a_replica_that_prefers_a_lower_certificate(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     sound = run_plainly(Council(4, (0,)), read(TWO_CERTIFICATES))
     assert sound.violation is None
 

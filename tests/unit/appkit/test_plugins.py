@@ -166,7 +166,7 @@ def test_a_broken_application_stops_start_up(notary, file, old, new, message):
         ("doctor", "is a built-in command"),
     ],
 )
-def test_a_name_that_is_in_use_stops_start_up(site, name, message):  # noqa: F811
+def test_an_application_name_that_is_already_in_use_stops_start_up(site, name, message):  # noqa: F811
     install_scaffold(site, name)
     with pytest.raises(Refused, match=f"application.broken: .*{message}"):
         start_up()

@@ -33,7 +33,7 @@ def test_only_the_institutions_wallet_creates_and_opens_its_database(tmp_path, i
     open_database(config, node.wallet).close()
 
 
-def test_another_path_gets_a_separate_database(tmp_path):
+def test_a_store_outside_the_node_folder_gets_a_separate_database(tmp_path):
     institution_config(tmp_path / "node")
     node = Node(tmp_path / "node")
     location = StoreLocation.of(SimpleNamespace(wallet=node.wallet), node, "notes", tmp_path / "mine")

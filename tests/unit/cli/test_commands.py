@@ -61,7 +61,9 @@ def test_the_version_is_shown() -> None:
 
 @pytest.mark.parametrize(("extension", "note"), [(object(), "is in use"), (None, "is not in use")])
 @pytest.mark.parametrize(("command", "output"), [("version", "consilium "), ("doctor", "nothing found")])
-def test_the_use_of_the_extension_is_reported(monkeypatch, command, output, extension, note) -> None:
+def test_the_cli_reports_whether_the_native_extension_is_used(
+    monkeypatch, command, output, extension, note
+) -> None:
     monkeypatch.setattr("consilium.cli.doctor.examination.examine", lambda node: [])
     monkeypatch.setattr("consilium.ledger.compiled.loops", extension)
     done = CliRunner().invoke(app, [command])

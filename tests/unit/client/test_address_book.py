@@ -50,7 +50,7 @@ def test_an_invalid_name_is_rejected(tmp_path: Path) -> None:
             AddressBook(tmp_path / "names").set_name(ANNA, name)
 
 
-def test_the_path_comes_from_the_environment() -> None:
+def test_the_address_book_path_comes_from_the_environment() -> None:
     assert book_path({"CONSILIUM_NAMES": "/x/y", "HOME": "/h"}) == Path("/x/y")
     assert book_path({"XDG_STATE_HOME": "/s", "HOME": "/h"}) == Path("/s/consilium/names")
     assert book_path({"HOME": "/h"}) == Path("/h/.local/state/consilium/names")

@@ -22,7 +22,7 @@ from consilium.client.wallet import (
     pseudonyms,
     recovery_words,
 )
-from consilium.contracts.people.guests import door_id
+from consilium.contracts.people.guests import share_link_id
 from consilium.formats.national_identifiers import official_number
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey, Tag
@@ -106,7 +106,7 @@ def make_guest_link() -> dict[str, Any]:
         "passcode": own.passcode,
         "patient": shared.patient.hex(),
         "patient_secret": patient.secret.hex(),
-        "place": door_id(door).hex(),
+        "place": share_link_id(door).hex(),
         "root": shared.root.hex(),
         "token": share_link.token_of(own.secret),
     }

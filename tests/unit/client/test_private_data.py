@@ -30,7 +30,9 @@ async def refused(question: Any) -> str:
     return refusal.value.code
 
 
-async def test_the_patient_always_reads_and_a_pharmacy_only_while_it_holds_the_slip(nodes: list[Any]) -> None:
+async def test_a_patient_can_always_read_but_a_pharmacy_only_while_it_holds_the_slip(
+    nodes: list[Any],
+) -> None:
     here, there, far = nodes
     await leave(here.session(NORTH), nodes, slips.LETTER, SLIP, TEXT)
     assert [node.index.totals.letters for node in nodes] == [1, 1, 1]

@@ -108,7 +108,7 @@ def test_configuring_two_passphrase_sources_is_refused(folder):
 @pytest.mark.skipif(
     not (shutil.which("softhsm2-util") and SOFTHSM.exists()), reason="SoftHSM is not installed"
 )
-def test_a_copy_of_the_folder_does_not_open_without_the_token(folder, tmp_path):
+def test_a_copied_wallet_does_not_open_without_the_pkcs11_token(folder, tmp_path):
     def token(name):
         (tmp_path / name).mkdir()
         (settings := tmp_path / f"{name}.conf").write_text(f"directories.tokendir = {tmp_path / name}\n")

@@ -124,7 +124,7 @@ def test_golden_messages_are_plain_messagepack_arrays() -> None:
 
 
 @pytest.mark.parametrize("name", good())
-def test_every_flipped_bit_is_refused(name: str) -> None:
+def test_a_message_with_any_flipped_bit_is_rejected(name: str) -> None:
     """Nothing in a message is outside its signatures, its hashes or its form, but what one flip turns into another
     valid message: the quorum's own choice of signers cannot be."""
     raw = encode_message(good()[name])

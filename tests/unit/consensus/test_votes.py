@@ -70,7 +70,7 @@ def test_the_requested_view_matches_the_reference_implementation(
     assert book.requested_view(count) == max(views, default=0)
 
 
-def test_memory_is_bounded_whatever_one_validator_sends() -> None:
+def test_tally_memory_is_bounded_whatever_one_validator_sends() -> None:
     tally: Tally[Prepare] = Tally(VALIDATORS)
     for view in [*range(1_000), 2**63 - 1, 5, 2**40]:
         tally.add(Prepare(H, view, KEYS[0].public, BLOCK.hash, bytes(64)))

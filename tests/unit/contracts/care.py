@@ -101,7 +101,7 @@ def licensing(
     """Bound to the subject's own key, or to another of `holder`."""
     identifier = some(f"credential/{label}")
     digest = credentials.holder_digest(
-        chain_id=world.chain_id, issuer=issuer.id, credential=identifier, subject=who.id
+        chain_id=world.chain_id, issuer_id=issuer.id, credential_id=identifier, subject_id=who.id
     )
     key = (holder or who).key
     not_after = world.time_ms + 365 * 24 * HOUR_MS

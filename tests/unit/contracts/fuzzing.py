@@ -347,7 +347,7 @@ def _digest(body: codec.Wire, sender: bytes, chain_id: bytes, state: StateReader
             )
         case credentials.IssueCredential(credential, subject):
             return credentials.holder_digest(
-                chain_id=chain_id, issuer=sender, credential=credential, subject=subject
+                chain_id=chain_id, issuer_id=sender, credential_id=credential, subject_id=subject
             )
         case _ if {"patient", "key", "encryption_key", "proof"} <= {
             *body.__struct_fields__

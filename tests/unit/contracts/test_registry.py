@@ -117,7 +117,7 @@ def test_an_unknown_operation_is_refused() -> None:
         (b"\x91\x07" + bytes(20_000), "codec.oversized"),
     ],
 )
-def test_a_bad_body_is_refused(raw: bytes, code: str) -> None:
+def test_an_operation_with_a_malformed_body_is_rejected(raw: bytes, code: str) -> None:
     contract = Contract("test", (OperationSpec("test.do", Body, lambda body, context: None),))
     with pytest.raises(Refused) as caught:
         registry.Registry([contract]).run(Operation("test.do", raw), context())

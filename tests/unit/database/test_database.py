@@ -274,7 +274,7 @@ def test_a_process_continues_after_the_server_restarts(tmp_path):
 
 
 @pytest.mark.parametrize("step", ["_import_errors", "destroy", "_overwrite", "sync_folder", None])
-def test_an_earlier_file_is_imported_once_despite_a_crash(database, monkeypatch, step):
+def test_a_legacy_file_is_imported_once_despite_a_crash(database, monkeypatch, step):
     write_old_file(database.folder / "notes.sqlite")
     if step:
         with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):  # noqa: PT012

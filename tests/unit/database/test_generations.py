@@ -20,7 +20,7 @@ def test_only_the_new_wallet_decrypts_new_values_and_an_erasure_covers_all_gener
     running = KeyStore(backend, owner_secret_of(wallet), wallet)
     keys = [running.require(ADA), running.institution_key]
     old = [key.encrypt(b"old") for key in keys]
-    wallet.take(stolen.with_generations(Generations((os.urandom(32),))))
+    wallet.adopt_keys(stolen.with_generations(Generations((os.urandom(32),))))
     new = [key.encrypt(b"new") for key in keys]
 
     restarted = KeyStore(backend, owner_secret_of(wallet), wallet)

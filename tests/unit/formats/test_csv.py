@@ -40,7 +40,7 @@ def test_the_separator_is_not_taken_from_inside_a_cell(text, separator):
     assert csv_reader.read_sheet(text.encode()).separator == separator
 
 
-def test_a_row_has_the_line_on_which_it_starts():
+def test_a_row_reports_the_line_number_on_which_it_starts():
     raw = b'sep=,\nTitle\n\nid,note\n1,"two\r\nlines"\n\n2,x\n'
     assert csv_reader.read_table(raw, ["id"]).rows == [(5, ["1", "two\nlines"]), (8, ["2", "x"])]
 

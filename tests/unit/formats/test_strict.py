@@ -110,5 +110,5 @@ def test_the_error_names_an_unsupported_format(text, name, encoding):
 
 
 @pytest.mark.parametrize("data", [b"", b"{}", b"ISA,name\n", b'<Bundle xmlns="x">', b"MSH|^~\\&|A"])
-def test_supported_and_unknown_formats_pass(data):
+def test_the_format_check_accepts_supported_and_unrecognised_formats(data):
     assert refuse_other_formats(data, ["hl7v2"]) is None

@@ -175,7 +175,7 @@ async def record(sources, crash, monkeypatch):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_every_history_ends_with_the_same_chart(opened, monkeypatch, seed):
+async def test_every_history_of_imports_ends_with_the_same_chart(opened, monkeypatch, seed):
     chance = random.Random(seed)
     events = history(chance)
     async with opened() as hospital:

@@ -113,7 +113,7 @@ def test_the_queue_and_the_message_store_are_migrated(database):
     assert [inbox.is_erased(one, [b"blocked"]) for one in (ADA, ERASED, b"")] == [False, True, True]
     (pending,) = inbox.leases.available((), 5)
     assert inbox.next_group(pending) == Group(ADA, GROUP, [1], [b"her part"], follows_another=False)
-    inbox.finish_parts(ADA, [1], height=0, code="records.not_yours", ledger_ids={})
+    inbox.finish_parts(ADA, [1], height=0, error_code="records.not_yours", ledger_ids={})
     assert (inbox.ledger_id(NEW), rows_of(database)["queue_totals"][0].pending_bytes) == (SAME, 0)
 
     store.finish(b"second")

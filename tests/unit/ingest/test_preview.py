@@ -29,7 +29,7 @@ def preview(request, tmp_path):
     return run
 
 
-def test_only_current_versions_are_shown(preview):
+def test_an_import_preview_shows_only_current_versions(preview):
     found, issues = preview(
         report(9, "F", {POTASSIUM: 2, SODIUM: 3}),
         report(10, "C", {POTASSIUM: 4}),

@@ -93,7 +93,7 @@ def test_batches_with_equal_contents_and_different_sequences_have_different_dige
     assert sealed(sequence=1).digest != sealed(sequence=2).digest
 
 
-def test_any_changed_byte_is_refused() -> None:
+def test_a_batch_with_any_changed_byte_is_rejected() -> None:
     raw = sealed(2).raw
     for at in range(len(raw)):
         changed = raw[:at] + bytes([raw[at] ^ 1 << at % 8]) + raw[at + 1 :]

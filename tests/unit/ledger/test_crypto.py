@@ -102,7 +102,7 @@ def test_small_order_keys_are_rejected(key: str) -> None:
             assert not crypto.verify(bytes.fromhex(key), digest, bytes.fromhex(point) + bytes(32))
 
 
-def test_a_key_does_not_show_its_secret() -> None:
+def test_printing_a_signing_key_does_not_reveal_its_secret() -> None:
     key = SigningKey(SEED)
     assert SEED.hex() not in repr(key)
     assert repr(SEED) not in repr(key)

@@ -74,7 +74,7 @@ def test_the_genesis_file_is_indented_and_shows_the_chain_id() -> None:
 @pytest.mark.parametrize(
     "reformat", [lambda d: json.dumps(d).encode(), lambda d: json.dumps(d, indent=8).encode()]
 )
-def test_white_space_does_not_matter(reformat: Any) -> None:
+def test_whitespace_in_the_genesis_file_is_ignored(reformat: Any) -> None:
     assert genesis_from_json(reformat(document())) == GENESIS
     assert genesis_from_json(genesis_to_json(GENESIS).replace(b"\n", b"\r\n")) == GENESIS
 

@@ -23,7 +23,7 @@ def subproof(old_size, leaves, is_whole):
     return [*subproof(old_size - split, leaves[split:], False), root(leaves[:split])]
 
 
-def test_every_proof_matches_the_rfc_and_no_changed_one_verifies():
+def test_consistency_proofs_match_the_rfc_and_altered_proofs_fail():
     for size in range(1, len(LEAVES) + 1):
         root = merkle.history_root(source, size)
         assert root == merkle.merkle_root_of_hashes(LEAVES[:size])

@@ -65,7 +65,7 @@ def test_growth_is_the_change_in_state_size_since_the_last_committed_writes(
 
 
 @given(STATES, st.lists(st.tuples(STEPS, st.sets(KEYS), st.booleans()), max_size=5))
-def test_dropped_writes_leave_no_trace(
+def test_discarded_writes_do_not_change_the_state(
     base: dict[bytes, bytes], transactions: list[tuple[list[tuple[bytes, bytes | None]], set[bytes], bool]]
 ) -> None:
     """As a block does: its transactions one after the other on one overlay, the refused ones taken back."""

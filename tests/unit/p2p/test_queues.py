@@ -50,7 +50,7 @@ def test_an_outbox_is_a_bounded_list(steps: list[int | str], drops_oldest: bool)
         assert (metrics.dropped, metrics.refused) == (dropped, refused)
 
 
-async def test_an_outbox_says_when_it_is_ready() -> None:
+async def test_an_outbox_signals_when_it_is_ready() -> None:
     outbox = Outbox(MESSAGES_MAX, BYTES_MAX, drops_oldest=True, metrics=LaneMetrics())
     waiting = asyncio.create_task(outbox.ready())
     await asyncio.sleep(0)

@@ -26,7 +26,7 @@ def test_the_penalty_decays_over_time() -> None:
     assert score.value(500.0) == 0.0
 
 
-def test_bans_double_up_to_a_limit_and_start_anew_after_long_peace() -> None:
+def test_bans_double_up_to_a_limit_and_reset_after_a_long_time_without_faults() -> None:
     score = Score(POLICY)
     now_s = 0.0
     for length_s in (10.0, 20.0, 35.0, 35.0):

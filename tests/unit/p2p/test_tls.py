@@ -142,7 +142,7 @@ async def test_a_server_with_no_members_rejects_every_client() -> None:
     assert isinstance(met, ssl.SSLError)
 
 
-async def test_no_certificate_is_refused() -> None:
+async def test_a_client_without_a_certificate_is_rejected() -> None:
     server = Credentials(SERVER).server_context([CLIENT.public])
     bare = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     bare.check_hostname = False
@@ -272,7 +272,7 @@ def test_certificates_are_derived_deterministically_from_the_key() -> None:
         assert tls.certificate_key(bytes.fromhex(case["leaf"])) == key.public
 
 
-def test_an_anchor_needs_the_public_key_only() -> None:
+def test_a_trust_anchor_is_built_from_the_public_key_alone() -> None:
     anchor = x509.load_der_x509_certificate(tls.anchor_certificate(CLIENT.public))
     constraints = anchor.extensions.get_extension_for_class(x509.BasicConstraints).value
     assert (constraints.ca, constraints.path_length) == (True, 0)

@@ -55,7 +55,7 @@ def test_a_short_id_grows_when_a_new_id_shares_its_prefix() -> None:
 @pytest.mark.parametrize(
     "called", ["St. Anna", "ST ANNA", "St. \u0410nna", "St.\u200b Anna", "\u202eSt. Anna", "St. Ann\u00e1"]
 )
-def test_an_impostor_is_noticed_whatever_letters_it_takes(called: str) -> None:
+def test_a_lookalike_name_is_detected_whichever_characters_it_uses(called: str) -> None:
     impostor = KnownName(b"\x01" * 16, called)
     names = NameIndex([ANNA, impostor])
     assert found(names, "St. Anna") == [ANNA, impostor]
@@ -105,7 +105,7 @@ def test_a_name_is_cleaned(text: str, shown: str) -> None:
 
 
 @given(st.text(max_size=200))
-def test_a_cleaned_name_is_one_short_line_that_stays_as_it_is(text: str) -> None:
+def test_cleaning_a_name_gives_one_short_line_and_is_idempotent(text: str) -> None:
     name = sanitise_name(text)
     assert len(name) <= NAME_CHARS_MAX
     assert not any(unicodedata.category(one)[0] == "C" for one in name)

@@ -46,7 +46,7 @@ def test_converting_arbitrary_bytes_to_utf8_does_not_raise(raw: bytes) -> None:
     as_utf8(raw)
 
 
-def test_an_old_encoding_is_named_with_its_line(tmp_path: Path) -> None:
+def test_a_legacy_encoding_is_reported_with_its_line_number(tmp_path: Path) -> None:
     path = tmp_path / "consilium.toml"
     path.write_bytes(TEXT.encode("cp1252"))
     with pytest.raises(Refused, match=r"line 2: the byte at offset 24 is not UTF-8\. Save the file as UTF-8"):
@@ -65,7 +65,7 @@ def test_a_toml_key_is_located_by_its_line_number(tmp_path: Path) -> None:
     assert file.place("nowhere") == str(path)
 
 
-def test_a_passphrase_that_notepad_saved_is_the_same(tmp_path: Path) -> None:
+def test_a_passphrase_file_saved_by_notepad_gives_the_same_passphrase(tmp_path: Path) -> None:
     path = tmp_path / "passphrase"
     for encoding in ("utf-8-sig", "utf-16"):
         path.write_bytes("a sentence of several words\r\n".encode(encoding))

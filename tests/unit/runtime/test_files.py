@@ -165,7 +165,7 @@ def test_a_file_is_replaced_whole_or_not_at_all(tmp_path: Path, monkeypatch: pyt
     assert path.read_bytes() == b"new"
 
 
-def test_no_more_than_the_bound_is_read(tmp_path: Path) -> None:
+def test_a_bounded_read_never_reads_beyond_its_limit(tmp_path: Path) -> None:
     (tmp_path / "x").write_bytes(bytes(10))
     assert files.read_bounded(tmp_path / "x", 10) == bytes(10)
     with pytest.raises(Refused, match="more than 9 bytes"):

@@ -30,7 +30,7 @@ def options_of(command: str, capsys: pytest.CaptureFixture[str]) -> set[str]:
     return set(_OPTION.findall(capsys.readouterr().out))
 
 
-def test_every_documented_command_and_option_exists(capsys: pytest.CaptureFixture[str]) -> None:
+def test_every_documented_benchmark_command_and_option_exists(capsys: pytest.CaptureFixture[str]) -> None:
     named = list(documented())
     assert {"cluster", "steps", "state"} <= {command for _, command, _ in named}
     for page, command, rest in named:

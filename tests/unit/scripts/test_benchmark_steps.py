@@ -32,7 +32,7 @@ def test_the_steps_benchmark_times_every_processing_stage() -> None:
 
 
 def test_a_state_that_grows_is_measured_at_each_size(tmp_path: Path) -> None:
-    found = state.run([50, 100], blocks=4, changes=20, folder=tmp_path)
+    found = state.run([50, 100], block_count=4, changes_per_block=20, folder=tmp_path)
     assert [size["keys"] for size in found["sizes"]] == [50, 100]
     for size in found["sizes"]:
         assert size["bytes_per_key"] > state.VALUE_BYTES

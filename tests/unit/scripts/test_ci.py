@@ -77,7 +77,7 @@ def run_ci(checkout: Path) -> tuple[subprocess.CompletedProcess[str], list[str]]
     return done, sorted(log)
 
 
-def test_every_step_runs(checkout: Path) -> None:
+def test_the_ci_script_runs_every_step(checkout: Path) -> None:
     done, log = run_ci(checkout)
     assert (done.returncode, log) == (0, STEPS)
     assert "everything that ran passed" in done.stdout
@@ -113,12 +113,12 @@ def test_the_default_tier_runs_on_the_oldest_python_before_the_extension_is_buil
     assert log.index("--strict-skips /old") < log.index("scripts/compiled") < log.index("--integration usual")
 
 
-def test_the_project_has_the_programs_of_the_steps() -> None:
+def test_the_programs_that_the_ci_steps_run_exist_in_the_project() -> None:
     assert [name for name in PROGRAMS if name[:2] != ".." and not os.access(PROJECT / name, os.X_OK)] == []
 
 
 @pytest.mark.parametrize("absent", [None, "chromium-headless-shell", "promtool", "helm", "mvn"])
-def test_a_tool_that_cannot_be_installed_is_named(tmp_path: Path, absent: str | None) -> None:
+def test_ci_reports_a_tool_that_cannot_be_installed(tmp_path: Path, absent: str | None) -> None:
     """PATH holds only stand-ins, so every installation fails."""
     for tool in {*TOOLS, "mkdir"} - {absent}:
         write_script(tmp_path / "bin" / tool, "")

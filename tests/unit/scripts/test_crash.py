@@ -94,7 +94,7 @@ def test_honest_votes_are_not_reported_as_contradictions() -> None:
         (change(3, 1), commit(2, A)),
     ],
 )
-def test_contradictions_are_found_in_any_order(said: tuple[Message, Message]) -> None:
+def test_contradicting_votes_are_detected_in_any_order(said: tuple[Message, Message]) -> None:
     assert len(heard(*said).contradictions) == 1
     assert len(heard(*reversed(said)).contradictions) == 1
 
@@ -103,7 +103,7 @@ def test_relayed_votes_are_not_attributed_to_the_relayer() -> None:
     assert heard(prepare(0, A), prepare(0, B), by=OTHER).votes == 0
 
 
-def test_old_heights_are_forgotten() -> None:
+def test_the_vote_monitor_forgets_votes_at_old_heights() -> None:
     ballots = Ballots()
     for height in range(1, HEIGHTS_KEPT + 2_001):
         ballots.record(KEY.public, sign_prepare(KEY, CHAIN, height, 0, A))

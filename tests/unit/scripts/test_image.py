@@ -38,7 +38,7 @@ def test_the_image_script_rejects_an_unknown_option(tmp_path: Path, arguments: t
     assert (done.returncode, arguments[0] in done.stderr) == (2, True)
 
 
-def test_help_names_every_option(tmp_path: Path) -> None:
+def test_the_image_scripts_help_lists_every_option(tmp_path: Path) -> None:
     done = _run(tmp_path, "--help")
     assert done.returncode == 0
     assert all(

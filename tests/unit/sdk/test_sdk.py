@@ -24,7 +24,7 @@ async def test_connect_yields_a_session_for_the_wallet() -> None:
 
 
 @pytest.mark.integration
-async def test_another_network_is_refused() -> None:
+async def test_connecting_to_a_node_of_another_network_is_refused() -> None:
     async with served() as running:
         with pytest.raises(Refused, match=r"genesis\.wrong_network"):
             async with sdk.connect(running.url, Wallet.create("ada"), chain_id=bytes(32)):

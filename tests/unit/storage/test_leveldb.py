@@ -142,7 +142,7 @@ def test_a_store_with_a_missing_file_is_reported_as_corrupt(tmp_path: Path, patt
     assert code_of_opening(folder) == "store.corrupt"
 
 
-def test_an_undamaged_store_passes_its_check(tmp_path: Path) -> None:
+def test_an_undamaged_store_passes_the_integrity_check(tmp_path: Path) -> None:
     store = LevelKV(filled(tmp_path / "store"))
     assert store.check() == len(ROWS) + 20
     assert store.size_bytes(b"key") > 500 * 1_000

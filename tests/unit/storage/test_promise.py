@@ -70,7 +70,7 @@ def test_a_new_vote_log_is_empty(store: PromiseStore) -> None:
     assert reopened(store).load() == SavedVotes(None, {})
 
 
-def test_load_returns_the_last_save(store: PromiseStore) -> None:
+def test_loading_the_vote_log_returns_the_last_saved_votes(store: PromiseStore) -> None:
     for number in range(3 * RING_SLOTS):
         store.save(b"votes %d" % number)
         store = reopened(store)

@@ -37,8 +37,8 @@ class Command(TyperCommand):
             use_fast_conversion(parameter)
         try:
             return super().parse_args(ctx, args)
-        except typer.BadParameter as caught:
-            error: Any = caught
+        except typer.BadParameter as usage_error:
+            error: Any = usage_error
             missing_names = (
                 self._missing_parameters(ctx, original_args) if hasattr(error, "param_type") else []
             )

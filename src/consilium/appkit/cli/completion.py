@@ -68,8 +68,8 @@ def _configured_names() -> Iterator[str]:
 
 def _node() -> str | None:
     """Return the value of `--node` on the command line being completed, or else CONSILIUM_NODE."""
-    line = os.environ.get("COMP_WORDS") or os.environ.get("_TYPER_COMPLETE_ARGS") or ""
-    match = re.search(r"\s--node[\s=]+(\S+)", line)
+    command_line = os.environ.get("COMP_WORDS") or os.environ.get("_TYPER_COMPLETE_ARGS") or ""
+    match = re.search(r"\s--node[\s=]+(\S+)", command_line)
     return match[1] if match else os.environ.get("CONSILIUM_NODE")
 
 

@@ -27,7 +27,7 @@ WAIT_S: Final = 10.0
 POLL_INTERVAL_S: Final = 0.25
 
 
-class _Times(NamedTuple):
+class _NetworkTimes(NamedTuple):
     block_ms: int
     clock_ms: int
 
@@ -59,7 +59,7 @@ async def quorum_clock_time(session: Session) -> int:
     return (await _wait_for_agreement(session)).clock_ms
 
 
-async def _wait_for_agreement(session: Session, *durations: FromNow) -> _Times:
+async def _wait_for_agreement(session: Session, *durations: FromNow) -> _NetworkTimes:
     """Return block time and the quorum's clock time once they agree.
 
     Raises:
@@ -78,7 +78,7 @@ async def _wait_for_agreement(session: Session, *durations: FromNow) -> _Times:
     raise Refused("clock.apart", "; ".join([problem, *suggestions]))
 
 
-def _suggested_time(duration: FromNow, times: _Times) -> int:
+def _suggested_time(duration: FromNow, times: _NetworkTimes) -> int:
     """Return the explicit time to suggest in place of a duration.
 
     A time before block time has already expired, so the suggestion is at least one minute after block time.
@@ -86,7 +86,7 @@ def _suggested_time(duration: FromNow, times: _Times) -> int:
     return max(times.clock_ms + duration.duration_ms, times.block_ms + APART_MS_MAX)
 
 
-async def _times(session: Session) -> _Times:
+async def _times(session: Session) -> _NetworkTimes:
     """Return block time and the quorum's clock time.
 
     If the node reports no clock time (it runs the first release, or cannot reach a quorum), block time is used for
@@ -94,7 +94,7 @@ async def _times(session: Session) -> _Times:
     """
     status = await session.rpc.status()
     block_ms, clock = int(status["tip_time_ms"]), status.get("clock") or {}
-    return _Times(block_ms, int(clock["time_ms"]) if clock.get("quorum") else block_ms)
+    return _NetworkTimes(block_ms, int(clock["time_ms"]) if clock.get("quorum") else block_ms)
 
 
 def _exact(time_ms: int) -> str:

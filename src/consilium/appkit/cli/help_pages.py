@@ -49,8 +49,8 @@ def page(command: Any, context: Any, sections: Sections | None = None) -> str:
     command_rows: dict[str, list[tuple[str, str]]] = {}
     if hasattr(command, "commands"):
         command_rows = {
-            title: [*lines.items()]
-            for title, lines in (sections or {DEFAULT_HEADING: _summaries(command)}).items()
+            title: [*summaries_by_name.items()]
+            for title, summaries_by_name in (sections or {DEFAULT_HEADING: _summaries(command)}).items()
         }
     parameter_rows = {
         "Required": [_row(parameter) for parameter in parameters if parameter.required],
@@ -79,25 +79,27 @@ def value_name(parameter: Any) -> str:
         return str(parameter.metavar)
     if getattr(parameter, "is_flag", False):
         return ""
-    words = "|".join(choices(parameter))
-    if 0 < len(words) <= WORDS_MAX:
-        return words
+    choices_text = "|".join(choices(parameter))
+    if 0 < len(choices_text) <= WORDS_MAX:
+        return choices_text
     return str(parameter.name).upper().replace("_", "-")
 
 
 def choices(parameter: Any) -> list[str]:
     """Return the values that a choice parameter accepts."""
-    kind = getattr(parameter, "type_descriptor", None) or parameter.type
-    return [str(getattr(choice, "value", choice)) for choice in getattr(kind, "choices", None) or ()]
+    parameter_type = getattr(parameter, "type_descriptor", None) or parameter.type
+    return [
+        str(getattr(choice, "value", choice)) for choice in getattr(parameter_type, "choices", None) or ()
+    ]
 
 
 def about(parameter: Any) -> str:
     """Return a parameter's help text, followed by its choices if they are too long to show next to its name."""
-    text = " ".join((getattr(parameter, "help", None) or "").split())
-    words = choices(parameter)
-    if len("|".join(words)) > WORDS_MAX:
-        text += f" One of: {', '.join(words)}."
-    return text
+    help_text = " ".join((getattr(parameter, "help", None) or "").split())
+    choice_values = choices(parameter)
+    if len("|".join(choice_values)) > WORDS_MAX:
+        help_text += f" One of: {', '.join(choice_values)}."
+    return help_text
 
 
 def default(parameter: Any) -> str:
@@ -182,24 +184,24 @@ def _row(parameter: Any) -> tuple[str, str]:
             ", ".join(sorted((*parameter.opts, *parameter.secondary_opts), key=len)),
             value_name(parameter),
         ]
-    text = about(parameter)
-    variable = getattr(parameter, "envvar", None)
-    if variable:
-        text += f" Environment variable: {variable}."
+    help_text = about(parameter)
+    environment_variable = getattr(parameter, "envvar", None)
+    if environment_variable:
+        help_text += f" Environment variable: {environment_variable}."
     if default(parameter):
-        text += f" [{default(parameter).strip('()')}]"
-    return " ".join(filter(None, names)), text
+        help_text += f" [{default(parameter).strip('()')}]"
+    return " ".join(filter(None, names)), help_text
 
 
-def _render_lists(lists: Mapping[str, Sequence[tuple[str, str]]], width: int) -> list[str]:
+def _render_lists(rows_by_heading: Mapping[str, Sequence[tuple[str, str]]], width: int) -> list[str]:
     """Render lists under their headings, with all descriptions aligned in one column."""
-    name_lengths = [len(name) for rows in lists.values() for name, _ in rows]
+    name_lengths = [len(name) for rows in rows_by_heading.values() for name, _ in rows]
     name_width = max((length for length in name_lengths if length <= LEFT_MAX), default=LEFT_MAX)
     blocks = []
-    for title, rows in lists.items():
+    for title, rows in rows_by_heading.items():
         lines = [typer.style(title, bold=True)]
-        for name, text in rows:
-            description = wrapped(text, width, " " * (name_width + 4))
+        for name, help_text in rows:
+            description = wrapped(help_text, width, " " * (name_width + 4))
             if len(name) > name_width:
                 lines += [f"  {name}", *filter(None, [description])]
             else:

@@ -116,22 +116,22 @@ class Retyped:
         outbox = Outbox[Kept](session, store)
         entry = await store.load()
         while True:
-            if entry is not None and (committed := await _resume(outbox, store, entry)) is not None:
-                if committed.time_ms + RETYPED_MS < session.clock_ms and not however_late:
+            if entry is not None and (transaction := await _resume(outbox, store, entry)) is not None:
+                if transaction.time_ms + RETYPED_MS < session.clock_ms and not however_late:
                     store.mark_reported(entry)  # This error is the report.
                     raise Refused(
                         "cli.done_before",
-                        f"at {when(committed.time_ms)}, by transaction {committed.id.hex()}",
+                        f"at {when(transaction.time_ms)}, by transaction {transaction.id.hex()}",
                     )
                 await outbox.complete()
-                return Once(committed, is_again=True, beside=entry.beside)
+                return Once(transaction, is_again=True, beside=entry.beside)
             try:
-                committed = await outbox.run(perform, lambda raw: Kept(raw, tuple(beside)))
+                transaction = await outbox.run(perform, lambda raw: Kept(raw, tuple(beside)))
             except _ConcurrentEntry as conflict:
                 entry = conflict.entry
             else:
                 await outbox.complete()
-                return Once(committed, is_again=False, beside=tuple(beside))
+                return Once(transaction, is_again=False, beside=tuple(beside))
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,7 +238,10 @@ def _holds_entry(path: Path, entry: Kept) -> bool:
 
 
 async def _resume(outbox: Outbox[Kept], store: _EntryFile | _DatabaseEntry, entry: Kept) -> Committed | None:
-    """Resume an entry. An entry of another network belongs to another command, and must not block this one."""
+    """Resume a stored outbox entry, and return its committed transaction or None.
+
+    An entry of another network belongs to another command, so it is discarded and does not block this one.
+    """
     try:
         return await outbox.resume(entry)
     except Refused as error:

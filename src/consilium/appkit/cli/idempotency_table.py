@@ -48,10 +48,10 @@ def load_file(transaction: DatabaseTransaction, schema: StoreSchema, path: Path)
 class EntryRow:
     """The entry of one idempotency key, within one transaction."""
 
-    def __init__(self, transaction: DatabaseTransaction, schema: StoreSchema, digest: str) -> None:
+    def __init__(self, transaction: DatabaseTransaction, schema: StoreSchema, key_digest: str) -> None:
         self._transaction = transaction
         self._table = schema.metadata.tables[f"{schema.name}_{_NAME}"]
-        self._key = transaction.database.lookup("idempotency key", digest)
+        self._key = transaction.database.lookup("idempotency key", key_digest)
 
     def get(self, since_s: float | None = None) -> Kept | None:
         """Return the entry if it is unreported, or if it was reported at or after `since_s`."""

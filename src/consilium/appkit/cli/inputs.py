@@ -89,9 +89,9 @@ def hexadecimal(text: str, size: int, what: str) -> bytes:
     return naming.current().resolve_prefix(text, size, what)
 
 
-def _is_full_hex(text: str, size: int) -> bool:
+def _is_full_hex(text: str, size_bytes: int) -> bool:
     digits = text.strip().lower()
-    return len(digits) == 2 * size and _HEX.fullmatch(digits) is not None
+    return len(digits) == 2 * size_bytes and _HEX.fullmatch(digits) is not None
 
 
 def digits(size: int, what: str) -> Callable[[str], bytes]:
@@ -244,22 +244,22 @@ def passphrase(
         Refused: `cli.no_passphrase` if a prompt is needed and standard input is not a terminal, or
             `wallet.weak_passphrase`.
     """
-    secret = optional_passphrase(file, variable)
-    is_prompted = secret is None
-    if secret is None:
+    passphrase_text = optional_passphrase(file, variable)
+    is_prompted = passphrase_text is None
+    if passphrase_text is None:
         if not sys.stdin.isatty():
-            hint = "" if variable == PASSPHRASE_VARIABLE else f"; set {variable}"
-            raise Refused("cli.no_passphrase", f"for {what}{hint}")
+            variable_advice = "" if variable == PASSPHRASE_VARIABLE else f"; set {variable}"
+            raise Refused("cli.no_passphrase", f"for {what}{variable_advice}")
         _before_asking.get()()
-        secret = str(
+        passphrase_text = str(
             typer.prompt(f"Passphrase for {what}", hide_input=True, confirmation_prompt=confirm, err=True)
         )
     if confirm:
         from consilium.client.wallet.weak_passphrases import require_uncommon, warn_if_common
 
         check = require_uncommon if is_prompted else warn_if_common
-        check(secret, what)
-    return secret
+        check(passphrase_text, what)
+    return passphrase_text
 
 
 def optional_passphrase(file: Path | None, variable: str = PASSPHRASE_VARIABLE) -> str | None:
@@ -290,8 +290,8 @@ def open_wallet_to_change(
         get_passphrase = cache(lambda: passphrase(passphrase_file, str(path)))
         store = open_managed_wallets(config, passphrase)
         stored_wallet = find_managed_wallet(store, path)
-        return store.open(stored_wallet, get_passphrase), lambda before, after: store.save_change(
-            stored_wallet.identity, before, after, get_passphrase
+        return store.open(stored_wallet, get_passphrase), lambda old_wallet, new_wallet: store.save_change(
+            stored_wallet.identity, old_wallet, new_wallet, get_passphrase
         )
     wallet_file = find_wallet(path)
     if not wallet_file.is_file():
@@ -301,8 +301,8 @@ def open_wallet_to_change(
     passphrase_text = external_passphrase(wallet_file) or passphrase(
         folder_passphrase_file if is_managed else passphrase_file, str(wallet_file)
     )
-    return wallets.load(wallet_file, passphrase_text), lambda before, after: wallets.save_change(
-        before, after, wallet_file, passphrase_text
+    return wallets.load(wallet_file, passphrase_text), lambda old_wallet, new_wallet: wallets.save_change(
+        old_wallet, new_wallet, wallet_file, passphrase_text
     )
 
 

@@ -34,14 +34,14 @@ def remove_if_rejected(report: Report, json_fields: dict[str, Any]) -> Iterator[
     except BaseException:
         if written_paths:
             report.stands(json_fields)
-            names = ", ".join(str(path) for path in written_paths)
+            paths_text = ", ".join(str(path) for path in written_paths)
             report.errors.print(
-                f"{escape(names)}: kept, because the ledger may have accepted the new key, or may do so yet"
+                f"{escape(paths_text)}: kept, because the ledger may have accepted the new key, or may do so yet"
             )
         raise
 
 
-def write_secrets(folder: Path, contents: Mapping[str, bytes]) -> list[Path]:
+def write_secrets(folder: Path, contents_by_name: Mapping[str, bytes]) -> list[Path]:
     """Write new secret files into an owner-only folder, creating it if needed. Either all files are written or none.
 
     Returns:
@@ -53,8 +53,8 @@ def write_secrets(folder: Path, contents: Mapping[str, bytes]) -> list[Path]:
     created_paths = [] if folder.exists() else [folder]
     try:
         private_folder(folder)
-        for name, raw in contents.items():
-            write_new(folder / name, raw, SECRET_MODE)
+        for name, content in contents_by_name.items():
+            write_new(folder / name, content, SECRET_MODE)
             created_paths.append(folder / name)
     except BaseException:
         _remove(created_paths)

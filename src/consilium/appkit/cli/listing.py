@@ -49,10 +49,10 @@ def plain(value: Any) -> Any:
     return value.hex() if isinstance(value, bytes) else value
 
 
-def _cell(name: str, value: Any) -> str:
-    if value is None:
+def _cell(field_name: str, field_value: Any) -> str:
+    if field_value is None:
         return "-"
-    if name.endswith("_ms") and isinstance(value, int):
-        return when(value)
-    json_value = plain(value)
+    if field_name.endswith("_ms") and isinstance(field_value, int):
+        return when(field_value)
+    json_value = plain(field_value)
     return ", ".join(map(str, json_value)) if isinstance(json_value, list) else str(json_value)

@@ -127,25 +127,27 @@ def _to_unix_ms(naive_time: datetime, zone: tzinfo | None, text: str, abbreviati
 
     `abbreviation` is a zone abbreviation. Only the local zone's is accepted, because abbreviations are not unique.
     """
-    first, second = (naive_time.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
-    if first.astimezone(zone).replace(tzinfo=None) != naive_time:
+    earlier_time, later_time = (naive_time.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
+    if earlier_time.astimezone(zone).replace(tzinfo=None) != naive_time:
         raise _parse_error(text, "that time does not exist because the clocks go forward")
     if abbreviation is not None:
         matching_times = [
-            utc_time for utc_time in (first, second) if utc_time.astimezone().tzname() == abbreviation.upper()
+            utc_time
+            for utc_time in (earlier_time, later_time)
+            if utc_time.astimezone().tzname() == abbreviation.upper()
         ]
         if not matching_times:
             raise _parse_error(
                 text,
                 f"{abbreviation} is not your time zone on that date: use an offset or a name such as Europe/Berlin",
             )
-        first, second = matching_times[0], matching_times[-1]
-    if first != second:
+        earlier_time, later_time = matching_times[0], matching_times[-1]
+    if earlier_time != later_time:
         raise _parse_error(
             text,
             "that time occurs twice because the clocks go back: add the offset, such as +02:00 or +01:00",
         )
-    return dates.to_ms(first)
+    return dates.to_ms(earlier_time)
 
 
 def _parse_error(text: str, reason: str) -> Refused:

@@ -28,8 +28,8 @@ def managing_institution(path: Path) -> Config | None:
     return institution_of(path.parent) if is_managed_name and not is_own_file else None
 
 
-def open_managed_wallets(config: Config, passphrase: Callable[..., str]) -> ManagedWallets:
-    """Return an institution's managed wallets. `passphrase` is `appkit.cli.inputs.passphrase`.
+def open_managed_wallets(config: Config, read_passphrase: Callable[..., str]) -> ManagedWallets:
+    """Return an institution's managed wallets. `read_passphrase` is `appkit.cli.inputs.passphrase`.
 
     The database closes when nothing refers to it any more.
 
@@ -39,10 +39,10 @@ def open_managed_wallets(config: Config, passphrase: Callable[..., str]) -> Mana
     from consilium.database import open_database
     from consilium.database.managed_wallets import ManagedWallets
 
-    secret = wallet_passphrase(
-        config, lambda: passphrase(None, str(wallet_path(config)), variable=INSTITUTION_VARIABLE)
+    passphrase_text = wallet_passphrase(
+        config, lambda: read_passphrase(None, str(wallet_path(config)), variable=INSTITUTION_VARIABLE)
     )
-    return ManagedWallets(open_database(config, wallets.load(wallet_path(config), secret)))
+    return ManagedWallets(open_database(config, wallets.load(wallet_path(config), passphrase_text)))
 
 
 def external_passphrase(path: Path) -> str | None:

@@ -113,30 +113,35 @@ class NameResolver:
         self._check(resolved_name)
         return known_name.id
 
-    def resolve_prefix(self, text: str, size: int, value_label: str) -> bytes:
+    def resolve_prefix(self, text: str, size_bytes: int, value_label: str) -> bytes:
         """Resolve the prefix of an unnamed id, such as a consent's, among the ids that earlier commands have shown.
 
         Raises:
             Refused: `cli.bad_value` or `cli.ambiguous`.
         """
-        if not may_be_known(text, size):
-            raise _bad_value(text, size, value_label)
+        if not may_be_known(text, size_bytes):
+            raise _bad_value(text, size_bytes, value_label)
         return self._resolve(
-            NameIndex(KnownName(known_name.id) for known_name in self._saved_names), text, size, value_label
+            NameIndex(KnownName(known_name.id) for known_name in self._saved_names),
+            text,
+            size_bytes,
+            value_label,
         ).id
 
-    def _resolve(self, names: NameIndex, text: str, size: int, value_label: str) -> KnownName:
+    def _resolve(self, names: NameIndex, text: str, size_bytes: int, value_label: str) -> KnownName:
         try:
-            return names.resolve(text, size)
+            return names.resolve(text, size_bytes)
         except UnresolvedName as error:
             if error.matches:
                 raise Refused(
                     "cli.ambiguous", f"{text[:100]!r}: {_describe_matches(names, error.matches)}"
                 ) from None
-            hint = f"; similar names: {', '.join(error.similar_names)}" if error.similar_names else ""
-            raise _bad_value(text, size, value_label, hint) from None
+            suggestions_text = (
+                f"; similar names: {', '.join(error.similar_names)}" if error.similar_names else ""
+            )
+            raise _bad_value(text, size_bytes, value_label, suggestions_text) from None
 
-    def require_meant(self, note: Callable[[str], None]) -> None:
+    def require_meant(self, print_note: Callable[[str], None]) -> None:
         """Report the identity behind each typed name or prefix, including those parsed later.
 
         Asks for confirmation if a name is ambiguous or is not one that the user assigned.
@@ -145,11 +150,11 @@ class NameResolver:
             Refused: `cli.unconfirmed` if confirmation is needed and there is no terminal.
             typer.Abort: If the user declines.
         """
-        self._check = partial(self._confirm, note=note)
+        self._check = partial(self._confirm, print_note=print_note)
         for resolved_name in self._resolved_names:
             self._check(resolved_name)
 
-    def _confirm(self, resolved_name: ResolvedName, note: Callable[[str], None]) -> None:
+    def _confirm(self, resolved_name: ResolvedName, print_note: Callable[[str], None]) -> None:
         identity, namesakes = resolved_name.identity, self.names.namesakes(resolved_name.identity)
         message = f"{sanitise_name(identity.name) or resolved_name.text.strip()} is {identity.id.hex()}"
         if identity.name:
@@ -157,7 +162,7 @@ class NameResolver:
         if namesakes:
             message += f"; others have the same name: {_describe_matches(self.names, namesakes)}"
         if YES_OPTION in self._arguments or not resolved_name.is_name or (identity.is_own and not namesakes):
-            note(message)
+            print_note(message)
         elif not sys.stdin.isatty():
             raise Refused("cli.unconfirmed", message)
         elif not typer.confirm(f"{folded(message, columns())}\nIs that who you mean?", err=True):
@@ -225,12 +230,12 @@ def _digits(text: str) -> str:
     return text.strip().rstrip("…").lower()
 
 
-def _bad_value(text: str, size: int, value_label: str, hint: str = "") -> Refused:
-    if hint:
-        return Refused("cli.bad_value", f"{text[:100]!r}: unknown name{hint}")
-    preamble = "unknown name or id prefix; in full, " if may_be_known(text, size) else ""
+def _bad_value(text: str, size_bytes: int, value_label: str, suggestions_text: str = "") -> Refused:
+    if suggestions_text:
+        return Refused("cli.bad_value", f"{text[:100]!r}: unknown name{suggestions_text}")
+    preamble = "unknown name or id prefix; in full, " if may_be_known(text, size_bytes) else ""
     return Refused(
-        "cli.bad_value", f"{text[:100]!r}: {preamble}{value_label} has {2 * size} hexadecimal digits"
+        "cli.bad_value", f"{text[:100]!r}: {preamble}{value_label} has {2 * size_bytes} hexadecimal digits"
     )
 
 

@@ -355,11 +355,13 @@ def one_line(text: str) -> str:
 
 
 def with_notes(value: Any) -> Any:
-    """Add the readers' notes to a JSON object as `reading_notes`. For another value, print them on standard error."""
-    lines = strict.notes_so_far()
-    if lines and isinstance(value, dict):
-        return {**value, "reading_notes": lines}
-    sys.stderr.writelines(f"{line}\n" for line in lines)
+    """Add the file parsers' notes to a JSON object as `reading_notes`. If the value is not an object, print the notes
+    on standard error.
+    """
+    note_lines = strict.notes_so_far()
+    if note_lines and isinstance(value, dict):
+        return {**value, "reading_notes": note_lines}
+    sys.stderr.writelines(f"{line}\n" for line in note_lines)
     return value
 
 

@@ -25,14 +25,14 @@ def patients_in(path: Path) -> list[bytes]:
     if not path.is_file() and (config := institution_of(path)) is not None:
         return sorted(open_managed_wallets(config, passphrase).accounts())
     if path.is_dir():
-        names = sorted({file.name[: 2 * ID_BYTES] for file in path.iterdir()})
+        id_texts = sorted({file.name[: 2 * ID_BYTES] for file in path.iterdir()})
     else:
-        names = as_utf8(read_given(path, LIST_BYTES_MAX)).decode(errors="replace").split()
+        id_texts = as_utf8(read_given(path, LIST_BYTES_MAX)).decode(errors="replace").split()
     patients = []
-    for name in names:
+    for id_text in id_texts:
         try:
-            patients.append(bytes.fromhex(name))
+            patients.append(bytes.fromhex(id_text))
         except ValueError:
             if not path.is_dir():
-                raise Refused("cli.bad_value", f"{name[:100]!r} in {path} is not a patient id") from None
+                raise Refused("cli.bad_value", f"{id_text[:100]!r} in {path} is not a patient id") from None
     return [patient for patient in dict.fromkeys(patients) if len(patient) == ID_BYTES]

@@ -122,8 +122,8 @@ def _longest_line(text: str) -> int:
     return max(map(cell_len, text.splitlines()), default=1)
 
 
-def _width(columns: Sequence[int]) -> int:
-    return sum(columns) + COLUMN_GAP * (len(columns) - 1)
+def _width(column_widths: Sequence[int]) -> int:
+    return sum(column_widths) + COLUMN_GAP * (len(column_widths) - 1)
 
 
 def _distribute_width(

@@ -165,9 +165,11 @@ async def waive(session: Session, subject: bytes) -> bool:
     return open_pledge is not None
 
 
-async def _find_pledge(session: Session, subject: bytes, programme: bytes | None = None) -> OpenPledge | None:
+async def _find_pledge(
+    session: Session, subject: bytes, programme_id: bytes | None = None
+) -> OpenPledge | None:
     """Return the first matching pledge. Only one can be collected, because an attestation is single-use."""
-    receiver = programme or session.identity
+    receiver = programme_id or session.identity
     return next(
         (open_pledge for open_pledge in await client.pledged(session, subject) if open_pledge.to == receiver),
         None,

@@ -278,14 +278,14 @@ async def show(session: Session, agreement: Id) -> Answer:
 
 async def _describe_agreement(
     session: Session,
-    agreement: bytes,
+    agreement_id: bytes,
     extra_fields: dict[str, Any],
     notes: Sequence[str] = (),
     *,
     with_wording: bool = False,
 ) -> Answer:
     agreement_details = await details.details(
-        session, await client.agreement(session, agreement), session.identity
+        session, await client.agreement(session, agreement_id), session.identity
     )
     summary = agreement_details.summary
     lines = [

@@ -74,7 +74,7 @@ class Explanation(Struct):
     warnings: list[str]
 
 
-def _id(request: Request) -> bytes:
+def _agreement_id(request: Request) -> bytes:
     if not re.fullmatch(r"[0-9a-f]{32}", request.path["id"]):
         raise model.UNKNOWN("the id must have 32 hexadecimal digits")
     return bytes.fromhex(request.path["id"])
@@ -84,9 +84,9 @@ def _parse_template(text: str) -> Template:
     return source.parse(Path("template"), text.encode()).checked()
 
 
-async def _load_details(context: Context, identifier: bytes) -> details.Details:
+async def _load_details(context: Context, agreement_id: bytes) -> details.Details:
     session = context.session
-    return await details.details(session, await client.agreement(session, identifier), session.identity)
+    return await details.details(session, await client.agreement(session, agreement_id), session.identity)
 
 
 async def list_agreements(context: Context, request: Request) -> list[details.Summary]:
@@ -97,7 +97,7 @@ async def list_agreements(context: Context, request: Request) -> list[details.Su
 
 
 async def show(context: Context, request: Request) -> details.Details:
-    return await _load_details(context, _id(request))
+    return await _load_details(context, _agreement_id(request))
 
 
 async def proposal_options(context: Context, request: Request) -> Options:
@@ -128,7 +128,7 @@ async def propose(context: Context, request: Request) -> details.Details:
     body: Proposal = request.value
     session, agreement_id = context.session, context.stable_secret("agreement")[:16]
     template = await asyncio.to_thread(_parse_template, body.text)
-    terms, currency = await inputs.parse_terms(session, template, body.terms, body.currency)
+    terms, currency_id = await inputs.parse_terms(session, template, body.terms, body.currency)
     parties = {role: bytes.fromhex(identity_hex) for role, identity_hex in body.parties.items()}
     amended_id = bytes.fromhex(body.replaces) if body.replaces else None
     await context.once(
@@ -139,7 +139,7 @@ async def propose(context: Context, request: Request) -> details.Details:
             parties,
             body.end_ms,
             terms=terms,
-            currency=currency,
+            currency=currency_id,
             replaces=amended_id,
             identifier=agreement_id,
             keep=keep,
@@ -149,12 +149,14 @@ async def propose(context: Context, request: Request) -> details.Details:
 
 
 async def sign(context: Context, request: Request) -> details.Details:
-    await context.once("sign", lambda keep: client.sign(context.session, _id(request), keep=keep))
+    await context.once("sign", lambda keep: client.sign(context.session, _agreement_id(request), keep=keep))
     return await show(context, request)
 
 
 async def decline(context: Context, request: Request) -> details.Details:
-    await context.once("decline", lambda keep: client.decline(context.session, _id(request), keep=keep))
+    await context.once(
+        "decline", lambda keep: client.decline(context.session, _agreement_id(request), keep=keep)
+    )
     return await show(context, request)
 
 
@@ -162,7 +164,7 @@ async def move(context: Context, request: Request) -> details.Details:
     body: Move = request.value
     move_arguments = (
         context.session,
-        _id(request),
+        _agreement_id(request),
         body.transition,
         body.arguments,
         inputs.attestation_ids(body.attestations),
@@ -172,7 +174,7 @@ async def move(context: Context, request: Request) -> details.Details:
 
 
 async def settle(context: Context, request: Request) -> details.Details:
-    await client.settle(context.session, _id(request))
+    await client.settle(context.session, _agreement_id(request))
     return await show(context, request)
 
 

@@ -159,9 +159,9 @@ async def coverage(session: Session, shown: PresentedCard, known: int = 0) -> tu
         return None
     state_key, reading_key = shown.payer + shown.place(latest_version), shown.reading_key(latest_version)
     ciphertext = await letters.fetch(session, (), contract.COVERAGE_LETTER, state_key, reading_key)
-    text = private_data.unseal(shown.text_key, ciphertext, CoverText)
-    await require_not_erased(session, text.person)
-    return latest_version, text
+    cover_text = private_data.unseal(shown.text_key, ciphertext, CoverText)
+    await require_not_erased(session, cover_text.person)
+    return latest_version, cover_text
 
 
 async def earlier_cards(session: Session, card: Card) -> list[Card]:
@@ -209,7 +209,7 @@ async def payer_of(session: Session, look: bytes) -> PresentedCard:
         if raw_entry
     ]
     if not issuers:
-        raise UNKNOWN_CARD("no institution in this network has issued it")
+        raise UNKNOWN_CARD("no institution in this network has issued this card")
     # Any institution that has seen the code could write a coverage under the same name, but only after the payer.
     return PresentedCard(min(issuers)[1], look)
 
@@ -371,22 +371,22 @@ async def submit(
         Refused: `claims.billed_before`, `claims.billed_to_another_payer`, `claims.unconfirmed`.
     """
     payer = await identity_of(session, view.payer)
-    claim = view.claim(number)
+    claim_id = view.claim(number)
     coverage_reference = (
         view.reference if await shared_version(session) >= REFERENCE_VERSION_MIN else view.look
     )
     ciphertext = private_data.seal(
-        view.claim_text_key(claim), text, private_data.hint(payer.encryption_key, coverage_reference)
+        view.claim_text_key(claim_id), text, private_data.hint(payer.encryption_key, coverage_reference)
     )
     nullifiers = text.marks()
     confirm_operations = [] if handed is None else [operation("claims.confirm", handed.body)]
     evidence = evidence if handed is None else evidence_of(handed, session.identity)
     body = contract.Submit(
-        claim=claim,
+        claim=claim_id,
         name=view.name(number),
         payer=view.payer,
         use=text.bill.use,
-        key=view.claim_reading_key(claim).public,
+        key=view.claim_reading_key(claim_id).public,
         text=letter_digest(ciphertext),
         lines=nullifiers,
         after=after,
@@ -394,12 +394,12 @@ async def submit(
         uses=list(uses),
         evidence=evidence,
     )
-    claim_ids = [claim, *(claim_id for claim_id in (after, corrects and corrects.claim) if claim_id)]
+    claim_ids = [claim_id, *(claim_id for claim_id in (after, corrects and corrects.claim) if claim_id)]
     prefetch_keys = [
         CLAIMS.key(claim_id) for claim_id in (*claim_ids, *(usage.authorisation for usage in uses))
     ]
     prefetch_keys += [
-        SETTLED.key(claim),
+        SETTLED.key(claim_id),
         *(LINES.key(session.identity, nullifier) for nullifier in nullifiers),
     ]
     operations = [*confirm_operations, operation("claims.submit", body)]
@@ -407,7 +407,7 @@ async def submit(
     await _submit_with_private_data(
         session,
         operations,
-        [(contract.CLAIM_LETTER, claim, ciphertext)],
+        [(contract.CLAIM_LETTER, claim_id, ciphertext)],
         prefetch_keys,
         state_overrides,
         keep=keep,
@@ -416,8 +416,10 @@ async def submit(
     with suppress(Refused):
         if patient is None and (latest_coverage := await coverage(session, view)) is not None:
             patient = latest_coverage[1].person
-        await log_disclosure(session, disclosure_of(claim, view.payer), [] if patient is None else [patient])
-    return claim
+        await log_disclosure(
+            session, disclosure_of(claim_id, view.payer), [] if patient is None else [patient]
+        )
+    return claim_id
 
 
 def disclosure_of(claim: bytes, payer: bytes) -> Disclosure:
@@ -582,9 +584,13 @@ async def finish(session: Session, unfinished: Unfinished, keep: Keep | None = N
     """
     outbox = Outbox[Unfinished](session, keep)
     commit_result = await outbox.resubmit(unfinished)
-    kinds = contract.CONTRACT.letters
+    private_data_kinds = contract.CONTRACT.letters
     await _deliver_private_data(
-        session, [(kinds[kind], state_key, text) for kind, state_key, text in unfinished.letters]
+        session,
+        [
+            (private_data_kinds[kind_index], state_key, ciphertext)
+            for kind_index, state_key, ciphertext in unfinished.letters
+        ],
     )
     await outbox.complete()
     return commit_result
@@ -627,10 +633,10 @@ async def still_active(session: Session, claims: Sequence[bytes]) -> list[bytes]
         The ids of the claims that have not been denied, voided or replaced, in order.
     """
     active_ids = []
-    for claim, state in zip(claims, await look(session, claims) if claims else [], strict=True):
-        settlement = None if state else await settled(session, claim)
+    for claim_id, state in zip(claims, await look(session, claims) if claims else [], strict=True):
+        settlement = None if state else await settled(session, claim_id)
         if (state and contract.is_active(state)) or (settlement and settlement.state in ("granted", "paid")):
-            active_ids.append(claim)
+            active_ids.append(claim_id)
     return active_ids
 
 
@@ -834,7 +840,8 @@ async def _submit_with_private_data(
     await rehearse(session, _RULES, operations, state, time_ms)
     item_list, outbox = list(private_items), Outbox[Unfinished](session, keep)
     stored_items = tuple(
-        (contract.CONTRACT.letters.index(kind), state_key, text) for kind, state_key, text in item_list
+        (contract.CONTRACT.letters.index(kind), state_key, ciphertext)
+        for kind, state_key, ciphertext in item_list
     )
     commit_result = await outbox.submit(operations, lambda raw: Unfinished(raw, stored_items))
     await _deliver_private_data(session, item_list)
@@ -844,5 +851,5 @@ async def _submit_with_private_data(
 
 async def _deliver_private_data(session: Session, private_items: Iterable[Letter]) -> None:
     await asyncio.gather(
-        *(deliver(session, (), kind, state_key, text) for kind, state_key, text in private_items)
+        *(deliver(session, (), kind, state_key, ciphertext) for kind, state_key, ciphertext in private_items)
     )

@@ -14,9 +14,16 @@ from consilium.client import Session
 async def estimate(
     session: Session, plan: bytes, day: date, code: str, price: int, currency: str
 ) -> Estimate | None:
-    """Estimate the share under a published plan. Raises Refused `claims.bad_plan` or `documents.*`."""
-    version = await Plans(session).on(plan, day)
-    return estimate_under(version, code, price) if version and version.currency == currency else None
+    """Estimate the patient's share of a price under a published plan.
+
+    Raises Refused `claims.bad_plan` or `documents.*`.
+    """
+    plan_version = await Plans(session).on(plan, day)
+    return (
+        estimate_under(plan_version, code, price)
+        if plan_version and plan_version.currency == currency
+        else None
+    )
 
 
 def estimate_under(plan: Plan, code: str, price: int) -> Estimate:

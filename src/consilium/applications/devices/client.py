@@ -114,11 +114,11 @@ async def gateways(session: Session, institution: bytes) -> list[KnownGateway]:
     """
     known_gateways = []
     async for event_entry in events_of(session.rpc, (contract.BEGAN.name,), institution):
-        gateway = event_entry.event.subjects[-1]
-        anchor_state = await session.state(contract.GATEWAYS, gateway)
+        gateway_id = event_entry.event.subjects[-1]
+        anchor_state = await session.state(contract.GATEWAYS, gateway_id)
         if anchor_state is not None:
-            gateway_identity = await session.identity_of(gateway)
-            known_gateways.append(KnownGateway(gateway, anchor_state, gateway_identity.status != "active"))
+            gateway_identity = await session.identity_of(gateway_id)
+            known_gateways.append(KnownGateway(gateway_id, anchor_state, gateway_identity.status != "active"))
     return known_gateways
 
 
@@ -144,7 +144,9 @@ async def plan(
         Refused: `devices.not_yours`, `devices.id_taken`, `devices.bad_plan`, `devices.unknown_plan`, and as
             `Session.submit`.
     """
-    return await _act(session, "devices.plan", contract.Plan(plan, rules, list(responders), minutes))
+    return await _dry_run_and_submit(
+        session, "devices.plan", contract.Plan(plan, rules, list(responders), minutes)
+    )
 
 
 async def flag(session: Session, look: bytes, plan: bytes) -> Committed:
@@ -160,7 +162,7 @@ async def flag(session: Session, look: bytes, plan: bytes) -> Committed:
     Raises:
         Refused: `devices.unknown_plan`, `devices.not_yours`, `devices.id_taken`, and as `Session.submit`.
     """
-    return await _act(session, "devices.flag", contract.Flag(look, plan))
+    return await _dry_run_and_submit(session, "devices.flag", contract.Flag(look, plan))
 
 
 async def answer(session: Session, look: bytes) -> Committed:
@@ -176,7 +178,7 @@ async def answer(session: Session, look: bytes) -> Committed:
         Refused: `devices.unknown_look`, `devices.not_a_responder`, `devices.answered_already`,
             `devices.not_your_turn`, and as `Session.submit`.
     """
-    return await _act(session, "devices.answer", contract.Answer(look))
+    return await _dry_run_and_submit(session, "devices.answer", contract.Answer(look))
 
 
 async def close(session: Session, look: bytes) -> Committed:
@@ -191,7 +193,7 @@ async def close(session: Session, look: bytes) -> Committed:
     Raises:
         Refused: `devices.unknown_look`, `devices.not_a_responder`, `devices.not_answered`, and as `Session.submit`.
     """
-    return await _act(session, "devices.close", contract.Close(look))
+    return await _dry_run_and_submit(session, "devices.close", contract.Close(look))
 
 
 async def plan_of(session: Session, plan: bytes) -> StandingPlan | None:
@@ -250,7 +252,7 @@ async def asked(session: Session, who: bytes, after: Cursor = BEFORE_ALL) -> tup
     return alert_ids, cursor.position
 
 
-async def _act(session: Session, name: str, body: codec.Wire) -> Committed:
-    operations = [registry.operation(name, body)]
+async def _dry_run_and_submit(session: Session, operation_name: str, body: codec.Wire) -> Committed:
+    operations = [registry.operation(operation_name, body)]
     await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())
     return await session.submit(operations, certified=True)

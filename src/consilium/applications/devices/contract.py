@@ -298,7 +298,7 @@ def _anchor(body: Anchor, context: OperationContext) -> None:
         )
     if body.last * MINUTE_MS > context.time_ms + MINUTE_MS:
         raise CLOCK_AHEAD(
-            f"minute {body.last} begins at {body.last * MINUTE_MS} ms; it is {context.time_ms} ms"
+            f"minute {body.last} begins at {body.last * MINUTE_MS} ms; the ledger's time is {context.time_ms} ms"
         )
     old_tree = merkle.MountainRange() if gateway is None else _range_of(gateway)
     new_tree = old_tree.append(minute_leaf(body.first, body.last, body.root))
@@ -355,9 +355,9 @@ def _answer(body: Answer, context: OperationContext) -> None:
         raise NOT_A_RESPONDER(context.sender.hex())
     if alert.answered_by is not None:
         raise ANSWERED_ALREADY(alert.answered_by.hex())
-    turn = turn_of(alert, context.time_ms)
-    if min(responder_indexes) > turn:
-        raise NOT_YOUR_TURN(alert.responders[turn].hex())
+    responder_index = turn_of(alert, context.time_ms)
+    if min(responder_indexes) > responder_index:
+        raise NOT_YOUR_TURN(alert.responders[responder_index].hex())
     acknowledged_alert = msgspec.structs.replace(
         alert, answered_by=context.sender, answered_ms=context.time_ms
     )
@@ -408,10 +408,10 @@ def _responder_indexes(alert: Look, context: OperationContext) -> list[int]:
     ]
 
 
-def _emit_alert_event(kind: EventKind, identifier: bytes, alert: Look, context: OperationContext) -> None:
-    subjects = dict.fromkeys((identifier, alert.institution, *alert.responders))
-    event_data = Looked(identifier, context.sender, alert.flagged_ms, alert.answered_by, alert.answered_ms)
-    kind.emit(context, list(subjects), event_data)
+def _emit_alert_event(event_kind: EventKind, alert_id: bytes, alert: Look, context: OperationContext) -> None:
+    subjects = dict.fromkeys((alert_id, alert.institution, *alert.responders))
+    event_data = Looked(alert_id, context.sender, alert.flagged_ms, alert.answered_by, alert.answered_ms)
+    event_kind.emit(context, list(subjects), event_data)
 
 
 CONTRACT: Final = Contract(

@@ -108,8 +108,8 @@ UNKNOWN_DEVICE: Final = Refusal(
 )
 UNKNOWN_NAME: Final = Refusal(
     "devices.unknown_name",
-    "No plan has this name.",
-    "`consilium devices plans` lists them.",
+    "No monitoring plan has this name.",
+    "List the monitoring plans with `consilium devices plans`.",
 )
 WHOSE_IS_UNKNOWN: Final = Refusal(
     "devices.whose_is_unknown",

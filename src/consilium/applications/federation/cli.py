@@ -57,10 +57,10 @@ async def _chain_id(session: Session, name_or_id: str) -> bytes:
     return matching_networks[0].chain_id
 
 
-def _tally_answer(tally: contract.LinkTally, decision: str, **extra_fields: str) -> Answer:
+def _tally_answer(tally: contract.LinkTally, decision_text: str, **extra_fields: str) -> Answer:
     json_value = {"chain_id": tally.chain_id.hex(), "agreeing": tally.agreeing, "needed": tally.needed}
     summary = (
-        decision if tally.is_decided else f"{tally.agreeing} of the {tally.needed} votes that are needed"
+        decision_text if tally.is_decided else f"{tally.agreeing} of the {tally.needed} votes that are needed"
     )
     return Answer(
         {**json_value, "decided": tally.is_decided, **extra_fields},

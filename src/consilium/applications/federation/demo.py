@@ -27,7 +27,7 @@ async def tell(stage: Stage) -> None:
     teller, second_network = stage.teller, stage.second
     if second_network is None:
         raise Refused("demo.failed", "the demo needs a second network")
-    north, (lakeside, chamber) = stage.sessions[0], second_network.sessions
+    north_hospital, (lakeside, chamber) = stage.sessions[0], second_network.sessions
     teller.heading("Each network recognises the other by vote")
     await asyncio.gather(
         link(stage.sessions, second_network.sessions, *ABROAD),
@@ -39,56 +39,62 @@ async def tell(stage: Stage) -> None:
     )
 
     teller.heading("A patient is treated abroad")
-    ada = await patient_with_allergy(north)
-    doctor = (await demo_actors.practitioner(lakeside)).identity
+    ada = await patient_with_allergy(north_hospital)
+    doctor_id = (await demo_actors.practitioner(lakeside)).identity
     async with Readers(lakeside) as readers:
         teller.tell(
             f"{PATIENT}, a fictional patient of {HOME[0]}, comes to {SECOND_NETWORK[0]}. {DOCTOR} has no licence yet:"
         )
-        await stage.refused(readers.session(north.chain_id, doctor), "federation")
-        await credentials.issue(chamber, doctor, "licence", chamber.clock_ms + 365 * DAY_MS)
-        reader = await readers.session(north.chain_id, doctor)
+        await stage.refused(readers.session(north_hospital.chain_id, doctor_id), "federation")
+        await credentials.issue(chamber, doctor_id, "licence", chamber.clock_ms + 365 * DAY_MS)
+        reader_session = await readers.session(north_hospital.chain_id, doctor_id)
         teller.tell(
             f"{HOME[0]} verifies the proof of a new licence, and admits {DOCTOR}. That alone opens nothing:"
         )
-        await _show_chart(stage, reader, ada)
-        trusted_link = await client.trusted_link(north, lakeside.chain_id)
-        (hospital,) = (
+        await _show_chart(stage, reader_session, ada)
+        trusted_link = await client.trusted_link(north_hospital, lakeside.chain_id)
+        (hospital_id,) = (
             institution_id
             for institution_id, remote_institution in trusted_link.network.local_institutions().items()
             if remote_institution.institution == lakeside.identity
         )
-        _, committed = await client.consent(ada, hospital, not_after_ms=north.clock_ms + 14 * DAY_MS)
-        reader.rpc.note_write(committed)
-        await readers.introduce(reader, ada.identity, DOCTOR)
+        _, committed = await client.consent(
+            ada, hospital_id, not_after_ms=north_hospital.clock_ms + 14 * DAY_MS
+        )
+        reader_session.rpc.note_write(committed)
+        await readers.introduce(reader_session, ada.identity, DOCTOR)
         teller.tell(f"She consents for 14 days that her records go to {SECOND_NETWORK[0]} ({ABROAD[1]}):")
-        await _show_chart(stage, reader, ada)
-        names = await hooks.foreign_names(ada, ada.identity, [reader.identity])
+        await _show_chart(stage, reader_session, ada)
+        names_by_reader = await hooks.foreign_names(ada, ada.identity, [reader_session.identity])
         teller.tell("Her access log names the reader:")
-        teller.row(", ".join(names[reader.identity]))
+        teller.row(", ".join(names_by_reader[reader_session.identity]))
         teller.tell(
             "This demo reads with the SDK. A FHIR client gets the same records at the hospital's own endpoint:"
         )
-        teller.row(f"GET /fhir/Patient/{client.patient_reference(north.chain_id, ada.identity)}/$summary")
+        teller.row(
+            f"GET /fhir/Patient/{client.patient_reference(north_hospital.chain_id, ada.identity)}/$summary"
+        )
 
     teller.heading(f"{ABROAD[0]} replaces all of its validators")
     for validator_index, name in enumerate(SECOND_NETWORK):
-        await replace_and_await_follower(second_network, validator_index, north)
+        await replace_and_await_follower(second_network, validator_index, north_hospital)
         teller.tell(f"{name} has a new validator key, and the nodes of {HOME[0]} have followed the change.")
     async with Readers(lakeside) as readers:
-        reader = await readers.session(north.chain_id, doctor)
+        reader_session = await readers.session(north_hospital.chain_id, doctor_id)
         teller.tell(f"{DOCTOR} is admitted again, with a proof that only new keys have signed:")
-        await _show_chart(stage, reader, ada)
+        await _show_chart(stage, reader_session, ada)
 
         teller.heading("A fork freezes the link")
-        await client.freeze(north, *await second_network.fork())
+        await client.freeze(north_hospital, *await second_network.fork())
         teller.tell(
             f"A member submits two headers of one height, both signed with {ABROAD[0]}'s keys. {DOCTOR} reads:"
         )
-        await stage.refused(charts.read_chart(reader, reader.rpc, "TREAT", ada.identity), "identity")
+        await stage.refused(
+            charts.read_chart(reader_session, reader_session.rpc, "TREAT", ada.identity), "identity"
+        )
         await link(stage.sessions, second_network.sessions, *ABROAD)
         teller.tell("Once the cause has been removed, one vote on a new description revives the link:")
-        await _show_chart(stage, reader, ada)
+        await _show_chart(stage, reader_session, ada)
 
 
 async def link(
@@ -149,9 +155,9 @@ async def replace_and_await_follower(
 async def _show_chart(stage: Stage, reader: Session, patient: Session) -> None:
     reader.rpc.share_writes(patient.rpc)
     chart = await charts.read_chart(reader, reader.rpc, "TREAT", patient.identity)
-    resources = [json.loads(record.payload) for record in chart.opened]
+    resources = [json.loads(opened_record.payload) for opened_record in chart.opened]
     allergies = [
-        record["code"]["text"] for record in resources if record["resourceType"] == "AllergyIntolerance"
+        resource["code"]["text"] for resource in resources if resource["resourceType"] == "AllergyIntolerance"
     ]
     text = (
         f"{len(resources)} records. Allergy: {', '.join(allergies)}"

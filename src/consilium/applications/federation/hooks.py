@@ -32,11 +32,11 @@ async def foreign_names(
 ) -> dict[bytes, ForeignName]:
     """Return the names of those `parties` that belong to another network, by id."""
 
-    async def name_of(party: bytes) -> ForeignName | None:
-        institution = await CertifiedState(session.rpc).judge(partial(_foreign_institution, party))
+    async def name_of(party_id: bytes) -> ForeignName | None:
+        institution = await CertifiedState(session.rpc).judge(partial(_foreign_institution, party_id))
         if institution is None:
             return None
-        reader_name = await client.reader_name(session, party) if session.identity == patient else ""
+        reader_name = await client.reader_name(session, party_id) if session.identity == patient else ""
         return ForeignName(
             reader_name, institution.name, f"{institution.called[:59]} ({institution.country})"
         )
@@ -45,6 +45,6 @@ async def foreign_names(
     return {party: name for party, name in zip(parties, names, strict=True) if name is not None}
 
 
-def _foreign_institution(party: bytes, state: StateReader) -> links.ForeignInstitution | None:
-    lineage = foreign.lineage(state, party)
+def _foreign_institution(party_id: bytes, state: StateReader) -> links.ForeignInstitution | None:
+    lineage = foreign.lineage(state, party_id)
     return links.INSTITUTIONS.get(state, lineage[-2]) if len(lineage) > 1 else None

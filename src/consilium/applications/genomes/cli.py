@@ -56,7 +56,7 @@ def call(report: Report, file: VcfFile, panel: PanelFolder) -> Answer:
     """
     calls = client.call_file(file, client.read_panel(panel))
     report.note(NOTICE)
-    return Answer(_calls_value(calls), _calls_table("Phenotypes", calls))
+    return Answer(_calls_json(calls), _calls_table("Phenotypes", calls))
 
 
 @app.command("publish", epilog=example("consilium genomes publish panel --version 1 --node demo/node-0"))
@@ -99,22 +99,22 @@ async def import_genome(
         asyncio.to_thread(client.read_panel, panel) if panel else client.adopted_panel(session)
     )
     class_map = await _class_map(session, chosen, patient, patient_wallet)
-    imported = await client.import_genome(session, patient, file, selected_panel, class_map)
-    if class_map is None and imported.is_new:
+    import_result = await client.import_genome(session, patient, file, selected_panel, class_map)
+    if class_map is None and import_result.is_new:
         report.note("Without the patient's wallet, the genome is filed under all sensitive categories.")
     report.note(NOTICE)
     json_value = {
         "patient": patient.hex(),
-        "imported": imported.is_new,
-        "unsorted": class_map is None and imported.is_new,
+        "imported": import_result.is_new,
+        "unsorted": class_map is None and import_result.is_new,
         "panel": selected_panel.digest,
-        "lines": imported.lines,
-        "remainder_lines": imported.remainder_lines,
-        "genes": _calls_value(imported.calls),
+        "lines": import_result.lines,
+        "remainder_lines": import_result.remainder_lines,
+        "genes": _calls_json(import_result.calls),
     }
-    line_count_text = plural(sum(imported.lines.values()) + imported.remainder_lines, "line")
-    title = f"Imported {line_count_text}" if imported.is_new else "This genome was already imported"
-    return Answer(json_value, _calls_table(title, imported.calls))
+    line_count_text = plural(sum(import_result.lines.values()) + import_result.remainder_lines, "line")
+    title = f"Imported {line_count_text}" if import_result.is_new else "This genome was already imported"
+    return Answer(json_value, _calls_table(title, import_result.calls))
 
 
 @app.command(
@@ -144,7 +144,7 @@ async def permit(
         )
     return Answer(
         {
-            **_permission_value(permission),
+            **_permission_json(permission),
             "unreached": [custodian.hex() for custodian in unreached_custodians],
             **committed(committed_transaction),
         },
@@ -173,7 +173,7 @@ async def permissions(session: Session) -> Answer:
     ]
     permissions_table = table("Permissions", ("consent", "reader", "genes", "until"), rows)
     return Answer(
-        list(map(_permission_value, gene_permissions)),
+        list(map(_permission_json, gene_permissions)),
         permissions_table if gene_permissions else "You have not permitted any individual genes.",
     )
 
@@ -205,11 +205,11 @@ async def export(
     ] = None,
 ) -> Answer:
     """Export the parts of a genome that you may read as a bgzip VCF, encrypted with Crypt4GH for one recipient."""
-    recipient = await asyncio.to_thread(client.read_public_key, key)
+    recipient_key = await asyncio.to_thread(client.read_public_key, key)
     patient = patient or session.identity
     purpose = purpose or (OWN_PURPOSE if patient == session.identity else "TREAT")
     genome = client.choose(await client.read_genomes(session, purpose, patient), genes or ())
-    line_count = await client.export_genome(session, purpose, genome, recipient, out)
+    line_count = await client.export_genome(session, purpose, genome, recipient_key, out)
     contents_text = ", ".join(genome.regions) + (
         " and the rest of the genome" if genome.is_whole else " only"
     )
@@ -235,16 +235,22 @@ async def _class_map(
         raise
 
 
-def _calls_value(calls: Sequence[client.Call]) -> dict[str, Any]:
-    return {call.gene: {"phenotype": call.phenotype, "diplotypes": list(call.diplotypes)} for call in calls}
+def _calls_json(gene_calls: Sequence[client.Call]) -> dict[str, Any]:
+    return {
+        gene_call.gene: {"phenotype": gene_call.phenotype, "diplotypes": list(gene_call.diplotypes)}
+        for gene_call in gene_calls
+    }
 
 
-def _calls_table(title: str, calls: Sequence[client.Call]) -> Any:
-    def diplotypes(call: client.Call) -> str:
-        count = len(call.diplotypes)
-        return " or ".join(call.diplotypes) if 0 < count <= LISTED_MAX else f"{count} fit"
+def _calls_table(title: str, gene_calls: Sequence[client.Call]) -> Any:
+    def diplotypes(gene_call: client.Call) -> str:
+        count = len(gene_call.diplotypes)
+        return " or ".join(gene_call.diplotypes) if 0 < count <= LISTED_MAX else f"{count} fit"
 
-    rows = [(call.gene, call.phenotype, diplotypes(call), call.reason) for call in calls]
+    rows = [
+        (gene_call.gene, gene_call.phenotype, diplotypes(gene_call), gene_call.reason)
+        for gene_call in gene_calls
+    ]
     return table(title, ("gene", "phenotype", "diplotypes", "reason"), rows)
 
 
@@ -252,7 +258,7 @@ def _genes_text(permission: client.Permission) -> str:
     return ", ".join(permission.genes or ["unknown"])
 
 
-def _permission_value(permission: client.Permission) -> dict[str, Any]:
+def _permission_json(permission: client.Permission) -> dict[str, Any]:
     return {
         "consent": permission.consent.hex(),
         "reader": permission.reader and permission.reader.hex(),

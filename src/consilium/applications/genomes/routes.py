@@ -69,12 +69,12 @@ async def variants(context: Context, request: Request) -> Response:
 
 async def service_info(context: Context, request: Request) -> Response:
     """Describe the service in the format of GA4GH service-info."""
-    name = context.institution_name(context.session.identity) or "Consilium"
+    institution_name = context.institution_name(context.session.identity) or "Consilium"
     service_description: dict[str, Any] = {
         "id": f"consilium.genomes.{context.session.identity.hex()}",
-        "name": f"{name} variants",
+        "name": f"{institution_name} variants",
         "version": VERSION,
-        "organization": {"name": name, "url": context.fhir_url},
+        "organization": {"name": institution_name, "url": context.fhir_url},
         "type": {"group": "org.ga4gh", "artifact": "htsget", "version": VERSION},
         "htsget": {
             "datatype": "variants",
@@ -119,8 +119,8 @@ def _ticket(genomes: list[Genome], requested_range: Interval | None, header_only
 
 
 def _error(problem: Problem) -> Response:
-    name = _ERRORS.get(problem.status, "InvalidInput" if problem.status < 500 else "InternalError")
-    body = {"error": _ERRORS_BY_FIELD.get(problem.field, name), "message": problem.message}
+    error_name = _ERRORS.get(problem.status, "InvalidInput" if problem.status < 500 else "InternalError")
+    body = {"error": _ERRORS_BY_FIELD.get(problem.field, error_name), "message": problem.message}
     return Response({"htsget": body}, content_type="application/json")
 
 

@@ -84,13 +84,13 @@ async def send(
     Returns:
         The thread's id.
     """
-    contents = {reference_to(title, content): content for title, content in (files or {}).items()}
+    contents = {reference_to(file_name, content): content for file_name, content in (files or {}).items()}
     require_sizes(tuple(contents))
-    for file, content in contents.items():
-        attachment_of(file, content)
-    opening, thread = (None, to) if isinstance(to, str) else (to, None)
+    for file_reference, content in contents.items():
+        attachment_of(file_reference, content)
+    opening, thread_id = (None, to) if isinstance(to, str) else (to, None)
     try:
-        draft = Draft((message_id or new_id()).hex(), text, opening, thread, tuple(contents), name)
+        draft = Draft((message_id or new_id()).hex(), text, opening, thread_id, tuple(contents), name)
         msgspec.json.decode(msgspec.json.encode(draft), type=Draft)
     except (ValueError, msgspec.ValidationError) as error:
         raise Refused("rpc.invalid_params", str(error)) from None
@@ -100,11 +100,11 @@ async def send(
     except Refused as refusal:
         if refusal.code != MISSING_FILE.code:
             raise
-    for file, content in contents.items():
-        received_bytes = msgspec.json.decode(await channel.call("received", file.sha256), type=int)
+    for file_reference, content in contents.items():
+        received_bytes = msgspec.json.decode(await channel.call("received", file_reference.sha256), type=int)
         for start in range(received_bytes, len(content), channel.data_bytes_max):
             part = content[start : start + channel.data_bytes_max]
-            await channel.call("upload", {"sha256": file.sha256, "start": start}, part)
+            await channel.call("upload", {"sha256": file_reference.sha256, "start": start}, part)
     return msgspec.json.decode(await channel.call("send", draft), type=str)
 
 

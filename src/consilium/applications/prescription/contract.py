@@ -442,9 +442,9 @@ def accredited(state: StateReader, subject: bytes, task: Task, time_ms: int) -> 
     )
 
 
-def find(state: StateReader, name: bytes) -> tuple[bytes, Slip] | None:
+def find(state: StateReader, slip_name: bytes) -> tuple[bytes, Slip] | None:
     """Look up a slip by its name or its state key. Return the key and the slip, or None."""
-    for state_key in (place_of(name), name):
+    for state_key in (place_of(slip_name), slip_name):
         slip = SLIPS.get(state, state_key)
         if slip is not None:
             return state_key, slip
@@ -495,11 +495,11 @@ def _deducted(slip: Slip, parts: int, time_ms: int) -> Slip:
 
     An emergency supply uses up the rest of the current portion but does not delay later ones.
     """
-    ready, again_ms = slip.ready, slip.again_ms
-    if parts > ready and time_ms >= again_ms:
-        ready, again_ms = slip.most, time_ms + slip.every_ms
+    ready_parts, again_ms = slip.ready, slip.again_ms
+    if parts > ready_parts and time_ms >= again_ms:
+        ready_parts, again_ms = slip.most, time_ms + slip.every_ms
     return msgspec.structs.replace(
-        slip, left=slip.left - parts, ready=max(ready - parts, 0), again_ms=again_ms
+        slip, left=slip.left - parts, ready=max(ready_parts - parts, 0), again_ms=again_ms
     )
 
 
@@ -727,13 +727,13 @@ def _require_accredited(context: OperationContext, task: Task, institution: byte
     subject_identity = identity.IDENTITIES.get(context.state, subject)
     is_institution = subject_identity is not None and subject_identity.kind == identity.INSTITUTION
     if not is_institution or not may(context.state, subject, task, context.time_ms):
-        raise NOT_ACCREDITED(f"{subject.hex()} to {task}")
+        raise NOT_ACCREDITED(f"{subject.hex()} is not accredited to {task}")
 
 
 def _require_slip_signature(
     body: Claim | Release | Cancel | Supply,
     slip: Slip,
-    operation: str,
+    operation_name: str,
     context: OperationContext,
     *,
     must_name_sender: bool = False,
@@ -748,18 +748,18 @@ def _require_slip_signature(
     if must_name_sender and body.act.carrier is None:
         raise NOT_SIGNED_FOR("the slip's signature names no pharmacy")
     unsigned_body = msgspec.structs.replace(body, act=None)
-    carried.require(body.act, operation, unsigned_body, slip.key, context, once=True)
+    carried.require(body.act, operation_name, unsigned_body, slip.key, context, once=True)
 
 
-def _require_slip(name: bytes, context: OperationContext) -> Slip:
-    located_slip = find(context.state, name)
+def _require_slip(slip_name: bytes, context: OperationContext) -> Slip:
+    located_slip = find(context.state, slip_name)
     if located_slip is None:
         raise UNKNOWN()
     return located_slip[1]
 
 
-def _require_held_slip(name: bytes, context: OperationContext) -> Slip:
-    slip = _require_slip(name, context)
+def _require_held_slip(slip_name: bytes, context: OperationContext) -> Slip:
+    slip = _require_slip(slip_name, context)
     if slip.pharmacy != context.sender:
         # if it can no longer be dispensed, report that instead of asking for a claim
         _require_live(slip, context.time_ms)
@@ -768,17 +768,17 @@ def _require_held_slip(name: bytes, context: OperationContext) -> Slip:
     return slip
 
 
-def _require_own_slip(name: bytes, context: OperationContext) -> Slip:
-    slip = _require_slip(name, context)
+def _require_own_slip(slip_name: bytes, context: OperationContext) -> Slip:
+    slip = _require_slip(slip_name, context)
     if slip.clinic != context.sender:
         raise NOT_THE_PRESCRIBER()
     return slip
 
 
 def _dispensing_record(
-    slip: Slip, parts: int, excess_parts: int, fact: bytes | None, context: OperationContext
+    slip: Slip, parts: int, excess_parts: int, attestation_id: bytes | None, context: OperationContext
 ) -> Given:
-    return Given(context.sender, parts, excess_parts, slip.ready, slip.again_ms, slip.fills, fact)
+    return Given(context.sender, parts, excess_parts, slip.ready, slip.again_ms, slip.fills, attestation_id)
 
 
 def _without_holder(slip: Slip, state: State = "issued") -> Slip:

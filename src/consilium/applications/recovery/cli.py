@@ -114,7 +114,7 @@ async def complete(session: Session, key: KeyArgument, patient: options.Patient)
     transaction = await client.complete(session, patient, key)
     return Answer(
         {"patient": patient.hex(), "key": key.hex(), **committed(transaction)},
-        f"key {key.hex()} is the patient's",
+        f"key {key.hex()} now belongs to the patient",
     )
 
 

@@ -281,12 +281,12 @@ REVOKED: Final = EventKind("register.revoked", Said)
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def trial_id(owner: bytes, name: bytes) -> bytes:
+def trial_id(owner: bytes, random_name: bytes) -> bytes:
     """Derive a 16-byte trial id from a pseudorandom name.
 
     The second half depends only on the owner, so that no other institution can claim the id first.
     """
-    return name[:_OWN_BYTES] + _OWNER.digest(owner)[:_OWN_BYTES]
+    return random_name[:_OWN_BYTES] + _OWNER.digest(owner)[:_OWN_BYTES]
 
 
 def commitment_of(trial: bytes, salt: bytes, file_hash: bytes) -> Digest:
@@ -302,9 +302,9 @@ def place_of(version: int) -> bytes:
     return version.to_bytes(4, "big")
 
 
-def number_key(number: str) -> bytes:
+def number_key(registry_number: str) -> bytes:
     """Pad a registry number with spaces for a state key."""
-    return number.encode("ascii").ljust(NUMBER_CHARS_MAX)
+    return registry_number.encode("ascii").ljust(NUMBER_CHARS_MAX)
 
 
 def trial_of(state: StateReader, trial: bytes) -> Trial:
@@ -329,10 +329,10 @@ def approvals_of(state: StateReader, trial: bytes, version: int) -> list[Approva
     return [] if trial_approvals is None else trial_approvals.approvals
 
 
-def trials_under(state: StateReader, number: str) -> list[Namesake]:
+def trials_under(state: StateReader, registry_number: str) -> list[Namesake]:
     """Return the trials under a registry number, in registration order."""
-    namesakes = NUMBERS.get(state, number_key(number))
-    return [] if namesakes is None else namesakes.trials
+    index_entry = NUMBERS.get(state, number_key(registry_number))
+    return [] if index_entry is None else index_entry.trials
 
 
 # --- handlers ---------------------------------------------------------------------------------------------------------
@@ -350,22 +350,28 @@ def _enter(body: Enter, context: OperationContext) -> None:
         ENTERED.emit(context, [body.trial, owner], Said(body.trial, None))
     elif trial_state.owner != owner:
         raise NOT_YOURS(trial_state.owner.hex())
-    numbers = [
+    registry_numbers = [
         *trial_state.numbers,
-        *(number for number in dict.fromkeys(body.numbers) if number not in trial_state.numbers),
+        *(
+            registry_number
+            for registry_number in dict.fromkeys(body.numbers)
+            if registry_number not in trial_state.numbers
+        ),
     ]
-    if len(numbers) > NUMBERS_MAX:
+    if len(registry_numbers) > NUMBERS_MAX:
         raise TOO_MANY(f"a trial has at most {NUMBERS_MAX} numbers")
-    for number in numbers[len(trial_state.numbers) :]:
-        namesakes = trials_under(state, number)
-        own_count = sum(namesake.owner == owner for namesake in namesakes)
+    for registry_number in registry_numbers[len(trial_state.numbers) :]:
+        listed_trials = trials_under(state, registry_number)
+        own_count = sum(listed_trial.owner == owner for listed_trial in listed_trials)
         limit = FURTHER_NAMESAKES_MAX if own_count else NAMESAKES_MAX
-        if len(namesakes) >= limit or own_count >= NAMESAKES_PER_OWNER_MAX:
+        if len(listed_trials) >= limit or own_count >= NAMESAKES_PER_OWNER_MAX:
             raise TOO_MANY(
-                f"{len(namesakes)} trials are registered under {number}, {own_count} of them this institution's"
+                f"{len(listed_trials)} trials are registered under {registry_number}, {own_count} of them this institution's"
             )
-        NUMBERS.put(state, Namesakes([*namesakes, Namesake(body.trial, owner)]), number_key(number))
-    TRIALS.put(state, msgspec.structs.replace(trial_state, numbers=numbers), body.trial)
+        NUMBERS.put(
+            state, Namesakes([*listed_trials, Namesake(body.trial, owner)]), number_key(registry_number)
+        )
+    TRIALS.put(state, msgspec.structs.replace(trial_state, numbers=registry_numbers), body.trial)
 
 
 def _amend(body: Amend, context: OperationContext) -> None:
@@ -462,14 +468,14 @@ def _require_own_trial(trial: bytes, context: OperationContext) -> Trial:
     return trial_state
 
 
-def _own_file_hash(document: bytes, paper: Paper, context: OperationContext) -> bytes:
+def _own_file_hash(document_digest: bytes, document_type: Paper, context: OperationContext) -> bytes:
     """Return the SHA-256 of the sender's document. A registration is pinned so that it cannot be withdrawn."""
-    publisher = documents.served(context.state, document).publisher
+    publisher = documents.served(context.state, document_digest).publisher
     if publisher != context.sender:
         raise NOT_YOURS(f"{publisher.hex()} published the document")
-    if paper == "registration":
-        documents.keep(context, document)
-    return sha256(documents.content_of(context, document)).digest()
+    if document_type == "registration":
+        documents.keep(context, document_digest)
+    return sha256(documents.content_of(context, document_digest)).digest()
 
 
 def _require_institution(context: OperationContext) -> None:

@@ -356,13 +356,13 @@ def this_year(membership: Membership, time_ms: int) -> Membership:
 
 def _open(body: Open, context: OperationContext) -> None:
     identity.require_institution(context.state, context.sender, "active")
-    programme = programme_of(context.sender, body.name)
-    old_rules = PROGRAMMES.get(context.state, programme)
+    programme_id = programme_of(context.sender, body.name)
+    old_rules = PROGRAMMES.get(context.state, programme_id)
     if old_rules is not None and old_rules.scheme != body.scheme:
         raise BAD_RULES(f"the identifier type cannot change from {old_rules.scheme or 'no number'}")
     if not context.time_ms < body.until_ms <= context.time_ms + LIFETIME_MS_MAX:
         raise BAD_RULES(f"until {body.until_ms} ms")
-    if len(dict.fromkeys(kind.fact for kind in body.kinds)) < len(body.kinds):
+    if len(dict.fromkeys(reward_rule.fact for reward_rule in body.kinds)) < len(body.kinds):
         raise BAD_RULES("a kind of fact is listed twice")
     rules = RewardRules(
         owner=context.sender,
@@ -375,9 +375,9 @@ def _open(body: Open, context: OperationContext) -> None:
         scheme=body.scheme,
         until_ms=body.until_ms,
     )
-    _add_to_list(Listed(programme, context.sender, body.until_ms), context)
-    PROGRAMMES.put(context.state, rules, programme)
-    OPENED.emit(context, [programme, context.sender], ProgrammeOpened(body.until_ms))
+    _add_to_list(Listed(programme_id, context.sender, body.until_ms), context)
+    PROGRAMMES.put(context.state, rules, programme_id)
+    OPENED.emit(context, [programme_id, context.sender], ProgrammeOpened(body.until_ms))
 
 
 def _admit(body: Admit, context: OperationContext) -> None:
@@ -413,8 +413,8 @@ def _confirm(body: Confirm, context: OperationContext) -> None:
 
 
 def _earn(body: Earn, context: OperationContext) -> None:
-    member = member_of(body.member_key)
-    membership = _require_membership(member, context)
+    member_id = member_of(body.member_key)
+    membership = _require_membership(member_id, context)
     rules = _require_running(membership.programme, context)
     member_signed_body = msgspec.structs.replace(body, act=None)
     carried.require(body.act, "rewards.earn", member_signed_body, body.key, context, once=False)
@@ -422,29 +422,33 @@ def _earn(body: Earn, context: OperationContext) -> None:
         raise NO_MEMBER("the claim lacks the member key's signature")
     body_without_signatures = msgspec.structs.replace(member_signed_body, word=None)
     carried.require(body.word, "rewards.earn", body_without_signatures, body.member_key, context, once=False)
-    kind = next((reward_kind for reward_kind in rules.kinds if reward_kind.fact == body.fact), None)
-    if kind is None or body.seer not in rules.seers:
+    reward_rule = next((listed_rule for listed_rule in rules.kinds if listed_rule.fact == body.fact), None)
+    if reward_rule is None or body.seer not in rules.seers:
         raise NOT_REWARDED(body.fact)
-    programme, fact_subject = membership.programme, about_key(body.key)
-    grant_subject = grant(programme, rules.currency, body.voucher, body.voucher_key, kind.amount)
-    if EARNED.stands(context.state, context.time_ms, programme, grant_subject):
+    programme_id, fact_subject = membership.programme, about_key(body.key)
+    grant_subject = grant(programme_id, rules.currency, body.voucher, body.voucher_key, reward_rule.amount)
+    if EARNED.stands(context.state, context.time_ms, programme_id, grant_subject):
         return  # the claim was already submitted without the operation that creates the voucher
-    FactKind(kind.fact).use_up(context, body.seer, fact_subject, NOT_SEEN)
-    MEMBERS.put(context.state, _count_reward(membership, kind, rules, context), member)
-    EARNED.make(context, grant_subject, context.time_ms + REDEEMABLE_MS, NOT_SEEN, maker=programme)
-    PAID.emit(context, [member, programme, fact_subject], Earned(kind.fact, kind.amount, body.voucher))
+    FactKind(reward_rule.fact).use_up(context, body.seer, fact_subject, NOT_SEEN)
+    MEMBERS.put(context.state, _count_reward(membership, reward_rule, rules, context), member_id)
+    EARNED.make(context, grant_subject, context.time_ms + REDEEMABLE_MS, NOT_SEEN, maker=programme_id)
+    PAID.emit(
+        context,
+        [member_id, programme_id, fact_subject],
+        Earned(reward_rule.fact, reward_rule.amount, body.voucher),
+    )
 
 
 def _clear(body: Clear, context: OperationContext) -> None:
-    for member in body.members:
+    for member_id in body.members:
         context.charge(CLEAR_WEIGHT)
-        membership = _require_membership(member, context)
+        membership = _require_membership(member_id, context)
         rules = PROGRAMMES.get(context.state, membership.programme)
         if rules is not None and context.time_ms < rules.until_ms:
             raise STILL_RUNS(f"the programme runs until {rules.until_ms} ms")
         if membership.mark is not None:
             context.state.delete(MARKS.key(membership.programme, membership.mark))
-        context.state.delete(MEMBERS.key(member))
+        context.state.delete(MEMBERS.key(member_id))
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
@@ -460,7 +464,7 @@ def _add_to_list(new_listing: Listed, context: OperationContext) -> None:
     ]
     counts_by_owner = Counter(listing.owner for listing in other_listings)
     if counts_by_owner[new_listing.owner] >= OWN_MAX:
-        raise TOO_MANY(f"there are {counts_by_owner[new_listing.owner]}")
+        raise TOO_MANY(f"the number of active programmes is {counts_by_owner[new_listing.owner]}")
     # Evict an entry of the largest owner, so that no owner can fill the list. An unlisted programme still runs.
     if len(other_listings) >= LISTED_MAX:
         other_listings.remove(
@@ -470,43 +474,45 @@ def _add_to_list(new_listing: Listed, context: OperationContext) -> None:
 
 
 def _count_reward(
-    old_membership: Membership, kind: Kind, rules: RewardRules, context: OperationContext
+    old_membership: Membership, reward_rule: Kind, rules: RewardRules, context: OperationContext
 ) -> Membership:
     """Return the membership with one more reward. Raises an error if that exceeds a limit or comes too soon."""
     membership = this_year(old_membership, context.time_ms)
-    kind_count = next(
-        (reward_count for reward_count in membership.times if reward_count.fact == kind.fact), None
+    previous_rewards = next(
+        (reward_count for reward_count in membership.times if reward_count.fact == reward_rule.fact), None
     )
-    count = 0 if kind_count is None else kind_count.count
-    if count >= kind.times_max:
+    count = 0 if previous_rewards is None else previous_rewards.count
+    if count >= reward_rule.times_max:
         raise ENOUGH(f"the member was rewarded {count} times this year")
-    if kind_count is not None and context.time_ms < kind_count.last_ms + kind.again_ms:
-        raise TOO_SOON(f"again from {kind_count.last_ms + kind.again_ms} ms on")
-    if membership.total + kind.amount > rules.year_max:
+    if previous_rewards is not None and context.time_ms < previous_rewards.last_ms + reward_rule.again_ms:
+        raise TOO_SOON(f"again from {previous_rewards.last_ms + reward_rule.again_ms} ms on")
+    if membership.total + reward_rule.amount > rules.year_max:
         raise ENOUGH(f"{membership.total} of {rules.year_max} minor units")
-    rewarded_facts = [reward_kind.fact for reward_kind in rules.kinds]
+    rewarded_facts = [listed_rule.fact for listed_rule in rules.kinds]
     other_counts = [
         reward_count
         for reward_count in membership.times
-        if reward_count.fact != kind.fact and reward_count.fact in rewarded_facts
+        if reward_count.fact != reward_rule.fact and reward_count.fact in rewarded_facts
     ]
-    reward_counts = [*other_counts, Times(kind.fact, count + 1, context.time_ms)]
-    return msgspec.structs.replace(membership, total=membership.total + kind.amount, times=reward_counts)
+    reward_counts = [*other_counts, Times(reward_rule.fact, count + 1, context.time_ms)]
+    return msgspec.structs.replace(
+        membership, total=membership.total + reward_rule.amount, times=reward_counts
+    )
 
 
-def _require_membership(member: bytes, context: OperationContext) -> Membership:
-    membership = MEMBERS.get(context.state, member)
+def _require_membership(member_id: bytes, context: OperationContext) -> Membership:
+    membership = MEMBERS.get(context.state, member_id)
     if membership is None:
-        raise NO_MEMBER(member.hex())
+        raise NO_MEMBER(member_id.hex())
     return membership
 
 
-def _require_running(programme: bytes, context: OperationContext) -> RewardRules:
-    rules = PROGRAMMES.get(context.state, programme)
+def _require_running(programme_id: bytes, context: OperationContext) -> RewardRules:
+    rules = PROGRAMMES.get(context.state, programme_id)
     if rules is None:
-        raise UNKNOWN(programme.hex())
+        raise UNKNOWN(programme_id.hex())
     if context.time_ms >= rules.until_ms:
-        raise OVER(f"its end time was {rules.until_ms} ms")
+        raise OVER(f"the programme ended at {rules.until_ms} ms")
     return rules
 
 

@@ -30,10 +30,10 @@ async def tell(stage: Stage) -> None:
     """Run the demo, printing each step after it has happened."""
     sessions, narrator = stage.sessions, stage.teller
     fund, clinic, pharmacy, bank = sessions
-    programme = programme_of(fund.identity, NAME)
+    programme_id = programme_of(fund.identity, NAME)
     narrator.heading("A fund reserves money that it cannot take back")
     await _fund(sessions)
-    details = await client.programme(bank, programme)  # the bank's node has already seen the payment
+    details = await client.programme(bank, programme_id)  # the bank's node has already seen the payment
     if details is None or details.budget is None:
         raise Refused("demo.failed", "the programme was not found")
     narrator.tell(
@@ -44,7 +44,7 @@ async def tell(stage: Stage) -> None:
 
     narrator.heading("A patient attends, and claims her reward from home")
     member = codes.new_member()
-    await client.admit(clinic, programme, codes.read_card(member.card))
+    await client.admit(clinic, programme_id, codes.read_card(member.card))
     attendance_code, spare_code = codes.new_attendance_code(), codes.new_attendance_code()
     await client.confirm(
         clinic, [codes.attendance_key(code).public for code in (attendance_code, spare_code)]
@@ -60,7 +60,7 @@ async def tell(stage: Stage) -> None:
     narrator.row(reward.code)
     narrator.tell("Another member tries to claim with a photo of her attendance code:")
     other_member = codes.new_member()
-    await client.admit(clinic, programme, other_member.id)
+    await client.admit(clinic, programme_id, other_member.id)
     await stage.refused(
         client.earn(home_session, other_member, codes.attendance_key(attendance_code)), *EXPECTED_ERRORS
     )
@@ -71,7 +71,7 @@ async def tell(stage: Stage) -> None:
     await stage.refused(accept_voucher(bank, reward.code), *EXPECTED_ERRORS)
     await accept_voucher(pharmacy, reward.code)
     narrator.answer(f"{INSTITUTIONS[PHARMACY]} takes it", True)
-    final_details = await client.programme(clinic, programme)
+    final_details = await client.programme(clinic, programme_id)
     if final_details is None or final_details.budget is None or final_details.budget.left != BUDGET - REWARD:
         raise Refused("demo.failed", "the programme's remaining budget is wrong")
     narrator.tell(

@@ -171,7 +171,7 @@ NO_KEY: Final = Refusal(
 )
 OTHER_LOT: Final = Refusal(
     "supply.other_lot",
-    "The code is not that of one of your packs of this lot.",
+    "This code matches none of your packs in this lot.",
     "Compare the lot number on the pack, and scan its DataMatrix.",
 )
 REPEATED_EVENT: Final = Refusal(

@@ -82,7 +82,7 @@ async def create(session: Session, pending: Annotated[Pending, Made(_pending)]) 
     json_output: dict[str, Any] = {
         "created": len(targets),
         "kept": kept_count,
-        "skipped": _names(listing.skipped),
+        "skipped": _printable_paths(listing.skipped),
     }
     lines = []
     if targets:
@@ -96,7 +96,7 @@ async def create(session: Session, pending: Annotated[Pending, Made(_pending)]) 
         )
     if kept_count:
         lines.append(f"{plural(kept_count, 'file')} already had a proof.")
-    return Answer(json_output, Whole("\n".join([*lines, *_skipped(listing)])))
+    return Answer(json_output, Whole("\n".join([*lines, *_skipped_lines(listing)])))
 
 
 @app.command("extend", epilog=example("consilium timestamps extend protocol.pdf scans --node demo/node-0"))
@@ -167,22 +167,22 @@ def verify(
     shown_results = failures + [result for result in results if result["valid"]][:LINES_SHOWN_MAX]
     summary = f"{len(results) - len(failures)} of {plural(len(results), 'file')} verified."
     return Answer(
-        {"valid": not failures, "files": results, "skipped": _names(listing.skipped)},
-        Whole("\n".join([*map(_line, shown_results), *_skipped(listing), summary])),
+        {"valid": not failures, "files": results, "skipped": _printable_paths(listing.skipped)},
+        Whole("\n".join([*map(_format_result, shown_results), *_skipped_lines(listing), summary])),
         ExitStatus.REFUSED if failures else ExitStatus.OK,
     )
 
 
 def _verify_target(verifier: Verifier, target: files.Target, *, is_orphan: bool = False) -> dict[str, Any]:
-    name = _printable(target.file)
+    file_name = _printable(target.file)
     try:
         if is_orphan:
             raise MISSING_FILE(f"the file of the proof {target.proof} is missing")
         timestamp = verifier.verify(files.digest_of(target.file), files.read_proof(target))
     except Refused as error:
-        return {"file": name, "valid": False, "code": error.code, "detail": _printable(error.words)}
+        return {"file": file_name, "valid": False, "code": error.code, "detail": _printable(error.words)}
     return {
-        "file": name,
+        "file": file_name,
         "valid": True,
         "time_ms": timestamp.time_ms,
         "witnessed_ms": timestamp.witnessed_ms,
@@ -191,7 +191,7 @@ def _verify_target(verifier: Verifier, target: files.Target, *, is_orphan: bool 
     }
 
 
-def _line(result: dict[str, Any]) -> str:
+def _format_result(result: dict[str, Any]) -> str:
     if not result["valid"]:
         return one_line(f"{result['file']}: FAILED ({result['code']}): {result['detail']}")
     is_witnessed = result["witnessed_ms"] is not None
@@ -200,11 +200,13 @@ def _line(result: dict[str, Any]) -> str:
     return one_line(f"{result['file']}: existed no later than {when(time_ms)}, according to the {source}")
 
 
-def _skipped(listing: files.Listing) -> list[str]:
-    return [one_line(f"Skipped {name}: it is not a regular file.") for name in _names(listing.skipped)]
+def _skipped_lines(listing: files.Listing) -> list[str]:
+    return [
+        one_line(f"Skipped {name}: it is not a regular file.") for name in _printable_paths(listing.skipped)
+    ]
 
 
-def _names(paths: list[str]) -> list[str]:
+def _printable_paths(paths: list[str]) -> list[str]:
     return [_printable(path) for path in paths]
 
 

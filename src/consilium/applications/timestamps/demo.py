@@ -21,27 +21,27 @@ NEXT_CHECKPOINT: Final = Retry(first_s=0.2, within_s=60)
 
 async def tell(stage: Stage) -> None:
     """Run the demo, printing each step after it has happened."""
-    hospital, teller = stage.sessions[0], stage.teller
+    hospital, narrator = stage.sessions[0], stage.teller
     reports = [f"Laboratory report {number}: potassium 4.1 mmol/L".encode() for number in range(FILES)]
     digests = [sha256(report).digest() for report in reports]
 
-    teller.heading("Many files need one transaction")
+    narrator.heading("Many files need one transaction")
     batch = Batch(digests)
     transaction, receipt = await client.create(hospital, batch)
     proof = batch.proof(42, receipt)
-    teller.tell(
+    narrator.tell(
         f"{INSTITUTIONS[0]} timestamps {FILES:,} invented reports. Block {transaction.height} receives one hash of "
         f"{len(batch.root)} bytes. The files stay at the hospital, and each gets a proof of about "
         f"{len(proof.encode()):,} bytes."
     )
 
-    teller.heading("Anyone can verify a file offline")
+    narrator.heading("Anyone can verify a file offline")
     verifier = Verifier(hospital.genesis)
-    teller.tell("A court receives one report, its proof and the network's genesis file:")
-    teller.answer(
+    narrator.tell("A court receives one report, its proof and the network's genesis file:")
+    narrator.answer(
         f"The report existed no later than {when(verifier.verify(digests[42], proof).time_ms)}.", True
     )
-    teller.tell("Someone changes the potassium value from 4.1 to 6.1:")
+    narrator.tell("Someone changes the potassium value from 4.1 to 6.1:")
     with stage.refusal("timestamps"):
         verifier.verify(sha256(reports[42].replace(b"4.1", b"6.1")).digest(), proof)
 
@@ -50,28 +50,28 @@ async def tell(stage: Stage) -> None:
 
 
 async def _tell_of_witness(stage: Stage, witness: DemoWitness, proof: Proof) -> None:
-    hospital, teller = stage.sessions[0], stage.teller
+    hospital, narrator = stage.sessions[0], stage.teller
 
-    teller.heading("An outside witness cosigns the chain")
+    narrator.heading("An outside witness cosigns the chain")
     proof = await NEXT_CHECKPOINT.call(lambda: client.extend(hospital, proof), "witness.not_published")
     policy_verifier = Verifier(policy=witness.policy)
     witnessed_ms = policy_verifier.verify(proof.sha256, proof).witnessed_ms or 0
-    teller.tell(
+    narrator.tell(
         "The hospital's node sends checkpoints to a witness, which in this demo runs on this computer. The witness "
         "sees only a number and a hash. The court now needs the witness policy, and no validator's key:"
     )
-    teller.answer(f"The witness saw it no later than {when(witnessed_ms)}.", True)
+    narrator.answer(f"The witness saw it no later than {when(witnessed_ms)}.", True)
 
-    teller.heading("A thief with all keys writes a second history")
+    narrator.heading("A thief with all keys writes a second history")
     forged_proof = msgspec.structs.replace(proof, receipt=witness.backdate(proof.receipt, YEAR_MS))
     claimed_ms = Verifier(hospital.genesis).verify(proof.sha256, forged_proof).time_ms
-    teller.tell(
+    narrator.tell(
         f"The thief backdates the block to {when(claimed_ms)}, and signs it with the validators' keys. The genesis "
         "file alone accepts this forgery. Does the witness policy accept it?"
     )
     with stage.refusal("receipt"):
         policy_verifier.verify(proof.sha256, forged_proof)
-    teller.tell(
+    narrator.tell(
         "The thief also has the key of the hospital's log. Does the witness cosign the second history?"
     )
     await stage.refused(witness.submit_history(forged_proof.receipt), "witness")

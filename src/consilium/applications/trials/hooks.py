@@ -17,12 +17,12 @@ class TrialTags:
 
     def may_find(self, state: StateReader, scope: bytes, via: bytes, institution: bytes, now_ms: int) -> bool:
         """Return whether an institution may look up the tags of trial `scope`, as an open site of trial `via`."""
-        site, course = SITES.get(state, via, institution), progress_of(state, via)
-        if site is None or site.ended_ms is not None or course.locked_ms is not None:
+        site, progress = SITES.get(state, via, institution), progress_of(state, via)
+        if site is None or site.ended_ms is not None or progress.locked_ms is not None:
             return False
         # Any institution can create a trial that excludes another, so a second one must have approved its protocol.
         is_exclusive = _excludes(state, via, scope) or _excludes(state, scope, via)
-        return via == scope or (is_exclusive and course.protocol is not None)
+        return via == scope or (is_exclusive and progress.protocol is not None)
 
     def hosts(self, state: StateReader, scope: bytes) -> Sequence[bytes]:
         """Return the ethics committee and the sponsor, which may store tags for a site that has no validator."""
@@ -53,8 +53,8 @@ def tag_policy() -> TagPolicy:
     return TrialTags()
 
 
-def _excludes(state: StateReader, trial: bytes, other_trial: bytes) -> bool:
-    ledger_trial = TRIALS.get(state, trial)
+def _excludes(state: StateReader, trial_id: bytes, other_trial_id: bytes) -> bool:
+    ledger_trial = TRIALS.get(state, trial_id)
     return ledger_trial is not None and any(
-        exclusion.trial == other_trial for exclusion in ledger_trial.apart
+        exclusion.trial == other_trial_id for exclusion in ledger_trial.apart
     )

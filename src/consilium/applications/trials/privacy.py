@@ -33,10 +33,10 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
         yield from (("entries", entry) for entry in entries if entry.participant == person.participant)
     for row in transaction.rows_of(RECIPIENTS, patient):
         query = INVITATIONS.select().where(INVITATIONS.c.log == row.log, INVITATIONS.c.number == row.number)
-        invitation, call, _ = transaction.unpack(
+        invitation_id, criteria_digest, _ = transaction.unpack(
             transaction.execute(query).one().value, tuple[bytes, bytes, bytes]
         )
-        yield "invitations", {"invitation": invitation, "call": call}
+        yield "invitations", {"invitation": invitation_id, "call": criteria_digest}
 
 
 def _participations(transaction: DatabaseTransaction, patient: bytes) -> Sequence[sa.Row[Any]]:

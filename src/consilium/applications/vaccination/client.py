@@ -208,7 +208,7 @@ async def withdraw(session: Session, key: bytes, root: bytes | None = None) -> C
         and ledger_certificate.root != root
     ):
         raise contract.CORRECTED(
-            "it is already invalid; to withdraw the vaccination, give the newer certificate"
+            "this certificate is already invalid; to withdraw the vaccination, give the newer certificate"
         )
     return await _submit(session, "vaccination.withdraw", contract.Withdraw(key))
 
@@ -249,8 +249,8 @@ def secret_of(session: Session, one: Vaccination) -> bytes:
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
-    operations = [registry.operation(name, body)]
+async def _submit(session: Session, operation_name: str, body: codec.Wire) -> Committed:
+    operations = [registry.operation(operation_name, body)]
     await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())
     return await session.submit(operations, certified=True)
 
@@ -276,7 +276,7 @@ def _is_current(ledger_certificate: contract.Certificate, root: bytes) -> bool:
 
 
 def _root(secret: bytes, vaccination: Vaccination) -> bytes:
-    root = fields.root_of(fields.salted(secret, fields.texts_of(vaccination)))
+    root = fields.root_of(fields.salted_leaves(secret, fields.texts_of(vaccination)))
     if root is None:
         raise InvariantBroken("the leaves of a complete certificate must produce a root")
     return root

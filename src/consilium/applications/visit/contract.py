@@ -218,7 +218,7 @@ class Object(codec.Wire, frozen=True):
 
 
 class Settle(codec.Wire, frozen=True):
-    """`visit.settle`: the clinic creates the facts for a visit's outcome.
+    """`visit.settle`: the clinic records a visit's outcome as facts (single-use attestations) for other contracts.
 
     This is needed after a day without objection, or if another member relayed the patient's operation.
     """
@@ -471,13 +471,13 @@ ROOM: Final = RoomKind(VISITS, sides=("key", "desk"), opens="opens_ms", until="c
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def visit_of(key: bytes) -> bytes:
+def visit_of(token_key: bytes) -> bytes:
     """Derive the 16-byte visit id from a booking token's public key, so that each token books one visit.
 
     The id differs from `about_key(key)` on purpose. The key's holder can consume any fact with that subject, so the
     facts for fees and claims need a separate one.
     """
-    return bytes(_VISIT.digest(key)[:ID_BYTES])
+    return bytes(_VISIT.digest(token_key)[:ID_BYTES])
 
 
 def day_key(time_ms: int) -> bytes:
@@ -516,10 +516,10 @@ def require_authorised(state: StateReader, offer: Offered, region: str, time_ms:
         raise NOT_PERMITTED(f"a patient in {region}")
 
 
-def require_form(state: StateReader, clinic: bytes, document: bytes) -> None:
+def require_form(state: StateReader, clinic_id: bytes, form_digest: bytes) -> None:
     """Raise `visit.form_out_of_date` unless this document is the clinic's current consent form."""
-    current_form = FORMS.get(state, clinic)
-    if current_form is None or current_form.document != document:
+    current_form = FORMS.get(state, clinic_id)
+    if current_form is None or current_form.document != form_digest:
         raise FORM_OUT_OF_DATE("there is none" if current_form is None else current_form.document.hex())
 
 
@@ -565,11 +565,11 @@ def _offer(body: Offer, context: OperationContext) -> None:
         raise NOT_THE_CLINIC("only an institution can offer appointments")
     until_ms = _checked_end_ms(body, context.time_ms)
     if OFFERS.get(state, body.offer) is not None:
-        raise TAKEN(f"the id {body.offer.hex()}")
-    practitioner = _require_practitioner(body, context, until_ms)
+        raise TAKEN(f"the id {body.offer.hex()} is already in use")
+    practitioner_id = _require_practitioner(body, context, until_ms)
     offer = Offered(
         clinic=context.sender,
-        practitioner=practitioner,
+        practitioner=practitioner_id,
         licence=body.licence,
         desk=body.desk,
         from_ms=body.from_ms,
@@ -585,7 +585,7 @@ def _offer(body: Offer, context: OperationContext) -> None:
     _reserve_time(body.offer, offer, context)
     DAYS.add(context, body.offer, pledged_until_ms(until_ms), context.sender, day_key(body.from_ms))
     OFFERS.put(state, offer, body.offer)
-    HOURS.emit(context, [context.sender, practitioner], HoursChanged(body.offer, False))
+    HOURS.emit(context, [context.sender, practitioner_id], HoursChanged(body.offer, False))
 
 
 def _checked_end_ms(body: Offer, time_ms: int) -> int:
@@ -608,28 +608,28 @@ def _require_practitioner(body: Offer, context: OperationContext, until_ms: int)
         raise NOT_LICENSED("the practitioner's signature is missing")
     unsigned_body = msgspec.structs.replace(body, witness=None)
     require_attested(body.witness, "visit.offer", unsigned_body, context)
-    practitioner = body.witness.identity
-    employers = (institution_of(context.state, practitioner), context.sender)
+    practitioner_id = body.witness.identity
+    employers = (institution_of(context.state, practitioner_id), context.sender)
     credentials.require_held(
-        context.state, body.licence, practitioner, body.witness.key, employers, until_ms - 1
+        context.state, body.licence, practitioner_id, body.witness.key, employers, until_ms - 1
     )
-    return practitioner
+    return practitioner_id
 
 
 def _reserve_time(offer_id: bytes, offer: Offered, context: OperationContext) -> None:
     """Reserve the practitioner's time. An offer lasts at most a day, so only adjacent days can overlap."""
-    state, practitioner = context.state, offer.practitioner
+    state, practitioner_id = context.state, offer.practitioner
     for day_ms in (offer.from_ms - DAY_MS, offer.from_ms, offer.from_ms + DAY_MS):
-        schedule = BUSY.get(state, practitioner, day_key(day_ms))
+        schedule = BUSY.get(state, practitioner_id, day_key(day_ms))
         for span in [] if schedule is None else schedule.spans:
             if span.from_ms < offer.until_ms and offer.from_ms < span.until_ms:
                 raise OVERLAPPING(f"from {span.from_ms} ms to {span.until_ms} ms")
-    same_day = BUSY.get(state, practitioner, day_key(offer.from_ms))
+    same_day = BUSY.get(state, practitioner_id, day_key(offer.from_ms))
     spans = [] if same_day is None else same_day.spans
     if len(spans) >= SPANS_MAX:
         raise OVERLAPPING(f"{SPANS_MAX} offers on that day")
     updated_schedule = Busy([*spans, Span(offer_id, offer.from_ms, offer.until_ms)])
-    BUSY.put(state, updated_schedule, practitioner, day_key(offer.from_ms))
+    BUSY.put(state, updated_schedule, practitioner_id, day_key(offer.from_ms))
 
 
 def _withdraw(body: Withdraw, context: OperationContext) -> None:
@@ -684,9 +684,12 @@ def _book(body: Book, context: OperationContext) -> None:
     _save_visit(visit_id, booked_visit, context)
 
 
-def _require_new(visit_id: bytes, key: bytes, context: OperationContext) -> None:
-    """Reject a booking token that was used before. Its facts outlive the visit and could not be created again."""
-    facts = ((OWED, visit_id), (KEPT, visit_id), (ATTENDED, about_key(key)))
+def _require_new(visit_id: bytes, token_key: bytes, context: OperationContext) -> None:
+    """Reject a booking token that was used before.
+
+    The earlier visit's facts (single-use attestations) outlive that visit and could not be created again.
+    """
+    facts = ((OWED, visit_id), (KEPT, visit_id), (ATTENDED, about_key(token_key)))
     is_used = VISITS.get(context.state, visit_id) is not None or any(
         fact.stands(context.state, context.time_ms, context.sender, subject) for fact, subject in facts
     )
@@ -824,7 +827,7 @@ def _cancel(body: Cancel, context: OperationContext) -> None:
 
 
 def _is_late(visit: Visit, context: OperationContext) -> bool:
-    """Return whether cancelling now makes the fee due. It never does if the patient could not have had the visit."""
+    """Return whether a patient who cancels now owes the fee. A patient who could not have joined owes nothing."""
     offer = _offer_of(visit, context)
     if not offer.fee or context.time_ms < visit.from_ms - offer.notice_ms:
         return False
@@ -891,16 +894,19 @@ def _load_own_visit(visit_id: bytes, context: OperationContext) -> Visit:
 
 
 def _require_signature(
-    body: Join | End | Confirm | Object | Cancel, operation: str, key: bytes, context: OperationContext
+    body: Join | End | Confirm | Object | Cancel,
+    operation_name: str,
+    public_key: bytes,
+    context: OperationContext,
 ) -> None:
     """Verify a relayed signature. No replay record is needed, because the visit's states allow each step only once."""
     if body.act is not None:
         unsigned_body = msgspec.structs.replace(body, act=None)
-        carried.require(body.act, operation, unsigned_body, key, context, once=False)
+        carried.require(body.act, operation_name, unsigned_body, public_key, context, once=False)
 
 
 def _finish(
-    visit_id: bytes, visit: Visit, state: Literal["kept", "missed"], context: OperationContext
+    visit_id: bytes, visit: Visit, outcome: Literal["kept", "missed"], context: OperationContext
 ) -> None:
     """Mark a visit as kept or missed.
 
@@ -911,10 +917,10 @@ def _finish(
         offer = _offer_of(visit, context)
         if offer.fee:
             OWED.make(context, visit_id, pledged_until_ms(visit.until_ms), CLOSED)
-        if state == "kept":
+        if outcome == "kept":
             for fact, subject in ((KEPT, visit_id), (ATTENDED, about_key(visit.key))):
                 fact.make(context, subject, context.time_ms + FACT_VALIDITY_MS, CLOSED)
-    _save_visit(visit_id, msgspec.structs.replace(visit, state=state, settled=is_from_clinic), context)
+    _save_visit(visit_id, msgspec.structs.replace(visit, state=outcome, settled=is_from_clinic), context)
 
 
 def _with_slot(offer: Offered, slot: int, visit_id: bytes | None) -> Offered:
@@ -924,13 +930,13 @@ def _with_slot(offer: Offered, slot: int, visit_id: bytes | None) -> Offered:
 
 def _release_time(offer_id: bytes, offer: Offered, context: OperationContext) -> None:
     """Release the practitioner's reserved time for an offer."""
-    state, day = context.state, day_key(offer.from_ms)
-    schedule = BUSY.get(state, offer.practitioner, day)
+    state, offer_day_key = context.state, day_key(offer.from_ms)
+    schedule = BUSY.get(state, offer.practitioner, offer_day_key)
     spans = [span for span in ([] if schedule is None else schedule.spans) if span.offer != offer_id]
     if spans:
-        BUSY.put(state, Busy(spans), offer.practitioner, day)
+        BUSY.put(state, Busy(spans), offer.practitioner, offer_day_key)
     else:
-        state.delete(BUSY.key(offer.practitioner, day))
+        state.delete(BUSY.key(offer.practitioner, offer_day_key))
 
 
 def _save_visit(visit_id: bytes, visit: Visit, context: OperationContext) -> None:

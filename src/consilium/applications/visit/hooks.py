@@ -64,13 +64,15 @@ async def demo_slots(clinic: Session, issuer: Session, clinician: Wallet, region
     """Offer six slots, after publishing a consent form if the clinic has none."""
     now_ms = await clinic.tip_ms()
     if await clinic.state(contract.FORMS, clinic.identity) is None:
-        text = b"I agree to be treated at this appointment."
-        form, _ = await published_documents.publish(clinic, text, "consent.to-visit", 1, "text/plain")
-        await client.form(clinic, form)
+        form_text = b"I agree to be treated at this appointment."
+        form_digest, _ = await published_documents.publish(
+            clinic, form_text, "consent.to-visit", 1, "text/plain"
+        )
+        await client.form(clinic, form_digest)
     await client.permit(issuer, clinician.identity, region, now_ms + 30 * DAY_MS)
-    licence = await credentials.licence_of(clinic, clinician.identity)
+    licence_id = await credentials.licence_of(clinic, clinician.identity)
     start_ms = (now_ms // contract.MINUTE_MS + 14) * contract.MINUTE_MS
-    await client.offer(clinic, clinician, licence, start_ms, minutes=30, places=6)
+    await client.offer(clinic, clinician, licence_id, start_ms, minutes=30, places=6)
 
 
 @hooks.DEMO_VISIT.implement

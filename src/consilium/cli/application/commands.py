@@ -45,11 +45,11 @@ def list_() -> Answer:
 
     `consilium governance rules` shows which of them a network has activated.
     """
-    values, rows = [], []
+    applications_json, rows = [], []
     for name, plugin in plugins.installed().items():
         versions = sorted(contract.version for contract in plugins.versions(name))
         stores = {store.path: store.description for store in plugin.manifest.stores}
-        values.append(
+        applications_json.append(
             {
                 "name": name,
                 "summary": plugin.manifest.summary,
@@ -60,4 +60,4 @@ def list_() -> Answer:
             }
         )
         rows.append((name, ", ".join(map(str, versions)), plugin.package, ", ".join(stores)))
-    return Answer(values, table("Applications", ("name", "versions", "package", "stores"), rows))
+    return Answer(applications_json, table("Applications", ("name", "versions", "package", "stores"), rows))

@@ -39,11 +39,11 @@ def write_package(name: str, folder: Path) -> list[str]:
             written. A failed call leaves no partial package.
     """
     _require_available(name)
-    values = {"name": name, "package": f"consilium_{name}", "version": consilium.__version__}
+    substitutions = {"name": name, "package": f"consilium_{name}", "version": consilium.__version__}
     files = {
-        Template(path).substitute(values): Template(
+        Template(path).substitute(substitutions): Template(
             (TEMPLATES / f"{Path(path).name}.tmpl").read_text("utf-8")
-        ).substitute(values)
+        ).substitute(substitutions)
         for path in FILES
     }
     try:

@@ -97,44 +97,45 @@ async def log(
     requested.
     """
     await require_known(session.rpc, subject)
-    lines = await accesses_of(session.rpc, subject)
-    await load_display_names(session, subject, {line.reader for line in lines})
+    access_entries = await accesses_of(session.rpc, subject)
+    await load_display_names(session, subject, {access_entry.reader for access_entry in access_entries})
     rows = [
         (
-            when(line.time_ms),
-            "ALLOW" if line.allow else "DENY",
-            line.reader.hex(),
-            line.purpose,
-            BASES.get(line.basis, line.basis),
-            "all" if line.records is None else line.records,
-            ", ".join(f"{release.records} by {release.custodian.hex()}" for release in line.released),
-            line.transaction.hex(),
+            when(access_entry.time_ms),
+            "ALLOW" if access_entry.allow else "DENY",
+            access_entry.reader.hex(),
+            access_entry.purpose,
+            BASES.get(access_entry.basis, access_entry.basis),
+            "all" if access_entry.records is None else access_entry.records,
+            ", ".join(f"{release.records} by {release.custodian.hex()}" for release in access_entry.released),
+            access_entry.transaction.hex(),
         )
-        for line in lines
+        for access_entry in access_entries
     ]
     columns = ("time", "verdict", "reader", "purpose", "basis", "records", "released", "transaction")
     return Answer(
-        [_line_json(line) for line in lines], table(f"{len(lines)} access decisions", columns, rows)
+        [_line_json(access_entry) for access_entry in access_entries],
+        table(f"{len(access_entries)} access decisions", columns, rows),
     )
 
 
-def _line_json(line: AccessLine) -> dict[str, Any]:
+def _line_json(access_entry: AccessLine) -> dict[str, Any]:
     return {
-        "time_ms": line.time_ms,
-        "height": line.height,
-        "transaction": line.transaction.hex(),
-        "patient": _hex(line.patient),
-        "reader": line.reader.hex(),
-        "reader_name": naming.current().called(line.reader) or None,
-        "institution": _hex(line.institution),
-        "purpose": line.purpose,
-        "allow": line.allow,
-        "basis": line.basis,
-        "consent": _hex(line.ground),
-        "compartment": _hex(line.compartment),
-        "records": line.records,
-        "application": _hex(line.application),
-        "automated": line.automated,
+        "time_ms": access_entry.time_ms,
+        "height": access_entry.height,
+        "transaction": access_entry.transaction.hex(),
+        "patient": _hex(access_entry.patient),
+        "reader": access_entry.reader.hex(),
+        "reader_name": naming.current().called(access_entry.reader) or None,
+        "institution": _hex(access_entry.institution),
+        "purpose": access_entry.purpose,
+        "allow": access_entry.allow,
+        "basis": access_entry.basis,
+        "consent": _hex(access_entry.ground),
+        "compartment": _hex(access_entry.compartment),
+        "records": access_entry.records,
+        "application": _hex(access_entry.application),
+        "automated": access_entry.automated,
         "released": [
             {
                 "custodian": release.custodian.hex(),
@@ -144,7 +145,7 @@ def _line_json(line: AccessLine) -> dict[str, Any]:
                 "height": release.height,
                 "transaction": release.transaction.hex(),
             }
-            for release in line.released
+            for release in access_entry.released
         ],
     }
 
@@ -228,35 +229,41 @@ async def show_accounting(
     extra_tables = [
         extra_table for extra_table in (readings.pop("rows", None), disclosure_table) if extra_table
     ]
-    off_chain = {**readings, **disclosure_fields}
-    off_chain_count = sum(len(off_chain.get(name) or ()) for name in OFF_CHAIN_FIELDS)
+    off_chain_fields = {**readings, **disclosure_fields}
+    off_chain_count = sum(len(off_chain_fields.get(name) or ()) for name in OFF_CHAIN_FIELDS)
     out_folder, receipts = kept
     if out_folder is not None:
         report.stands(_accounting_json(accounting, None), partial(_show, accounting))
         _write_all(out_folder, accounting)
-        _write(out_folder / OFF_CHAIN_FILE, json.dumps(off_chain, indent=1).encode())
+        _write(out_folder / OFF_CHAIN_FILE, json.dumps(off_chain_fields, indent=1).encode())
         report.stands(_accounting_json(accounting, out_folder), partial(_show, accounting))
-        for transaction in dict.fromkeys(line.transaction for line in accounting.lines) if receipts else ():
-            raw = await session.rpc.verdict_receipt(transaction)
-            _write(out_folder / accounting_export.receipt_file(transaction), raw)
+        for transaction_id in (
+            dict.fromkeys(accounting_entry.transaction for accounting_entry in accounting.lines)
+            if receipts
+            else ()
+        ):
+            raw = await session.rpc.verdict_receipt(transaction_id)
+            _write(out_folder / accounting_export.receipt_file(transaction_id), raw)
     if off_chain_count and (out_folder is not None or form is not None):
-        hint = (
+        advice = (
             "Run the command without --format to see them"
             if out_folder is None
             else f"See {out_folder / OFF_CHAIN_FILE}"
         )
         report.note(
-            f"The CSV and FHIR forms omit the entries that are not on the ledger ({off_chain_count}). {hint}."
+            f"The CSV and FHIR forms omit the entries that are not on the ledger ({off_chain_count}). {advice}."
         )
     if form is None and not report.as_json:
-        people = {str(row["person"]) for row in accounting_export.rows(accounting)}
-        people |= {reading["reader"] for reading in readings.get("own_readings") or ()}
+        person_ids = {str(row["person"]) for row in accounting_export.rows(accounting)}
+        person_ids |= {reading["reader"] for reading in readings.get("own_readings") or ()}
         await load_display_names(
-            session, patient_id, [bytes.fromhex(person_id) for person_id in people if person_id]
+            session, patient_id, [bytes.fromhex(person_id) for person_id in person_ids if person_id]
         )
     main_output = _table(accounting) if form is None else Verbatim(_rendered(accounting, form).decode())
-    value = {**_accounting_json(accounting, out_folder), **off_chain}
-    return Answer(value, Group(main_output, *extra_tables) if extra_tables and form is None else main_output)
+    json_output = {**_accounting_json(accounting, out_folder), **off_chain_fields}
+    return Answer(
+        json_output, Group(main_output, *extra_tables) if extra_tables and form is None else main_output
+    )
 
 
 async def _readings(session: Session, report: Report) -> dict[str, Any]:
@@ -280,7 +287,7 @@ def _reading_json(reading: Reading) -> dict[str, Any]:
         "institution": reading.institution.hex(),
         "reader": reading.reader.hex(),
         "purpose": reading.purpose,
-        "records": [record.hex() for record in reading.records],
+        "records": [record_id.hex() for record_id in reading.records],
         "committed_ms": reading.committed_ms,
         "proof": codec.encode(reading.proof).hex(),
     }
@@ -342,14 +349,16 @@ def check(
     missing_files = [name for name in FILES.values() if name not in compared_files]
     not_compared = {name: skipped_parts for name, skipped_parts in skipped_by_file.items() if skipped_parts}
     receipt_count = 0
-    for transaction in dict.fromkeys(line.transaction for line in accounting.lines):
-        path = folder / accounting_export.receipt_file(transaction)
+    for transaction_id in dict.fromkeys(
+        accounting_entry.transaction for accounting_entry in accounting.lines
+    ):
+        path = folder / accounting_export.receipt_file(transaction_id)
         if path.is_file():
             receipt = verify_receipt(_read(path, RECEIPT_BYTES_MAX), genesis_document)
-            if receipt.transaction_id != transaction:
+            if receipt.transaction_id != transaction_id:
                 raise Refused("accounting.broken", f"{path}: the receipt belongs to another transaction")
             receipt_count += 1
-    value: dict[str, Any] = {
+    json_output: dict[str, Any] = {
         "patient": accounting.patient.hex(),
         "lines": accounting.head.lines,
         "shown": len(accounting.lines),
@@ -361,7 +370,7 @@ def check(
     }
     report.answer(
         Answer(
-            value,
+            json_output,
             f"{accounting.head.lines} entries for patient {accounting.patient.hex()}, none missing, as of "
             f"{when(accounting.time_ms)}; {', '.join(compared_files) or 'no file'} compared, "
             f"{receipt_count} receipts verified",
@@ -394,11 +403,11 @@ def verify_export(
     with open_package(path) as files:
         manifest = audit_export.verify(files, genesis_document)
     unproved_columns = audit_export.UNPROVED_COLUMNS
-    text = (
+    summary = (
         f"All {manifest.entries} entries match their proofs. Institution {manifest.institution} signed the export. "
         f"It states that the period has {manifest.period_entries} entries."
     )
-    report.answer(Answer({**msgspec.structs.asdict(manifest), "unproved_columns": unproved_columns}, text))
+    report.answer(Answer({**msgspec.structs.asdict(manifest), "unproved_columns": unproved_columns}, summary))
     report.note(f"Only the exporter's signature covers these columns: {', '.join(unproved_columns)}.")
     if manifest.gaps:
         report.note(
@@ -417,8 +426,8 @@ def _write(path: Path, raw: bytes) -> None:
     write_over(path, raw, SECRET_MODE)
 
 
-def _rendered(accounting: Accounting, form: Format) -> bytes:
-    render = accounting_export.to_csv if form is Format.csv else audit_events.to_fhir
+def _rendered(accounting: Accounting, export_format: Format) -> bytes:
+    render = accounting_export.to_csv if export_format is Format.csv else audit_events.to_fhir
     return render(accounting)
 
 
@@ -433,7 +442,7 @@ def _read(path: Path, bytes_max: int) -> bytes:
     return raw
 
 
-def _compare_file(path: Path, accounting: Accounting, form: Format) -> list[str] | None:
+def _compare_file(path: Path, accounting: Accounting, export_format: Format) -> list[str] | None:
     """Compare an exported file with the proof, and return the version-specific parts that were skipped, or None if it
     is missing.
 
@@ -442,12 +451,12 @@ def _compare_file(path: Path, accounting: Accounting, form: Format) -> list[str]
     """
     if not path.is_file():
         return None
-    raw, expected = _read(path, PROOF_BYTES_MAX), _rendered(accounting, form)
-    if raw == expected:
+    raw, expected_bytes = _read(path, PROOF_BYTES_MAX), _rendered(accounting, export_format)
+    if raw == expected_bytes:
         return []
-    compare = accounting_files.compare_csv if form is Format.csv else accounting_files.compare_json
+    compare = accounting_files.compare_csv if export_format is Format.csv else accounting_files.compare_json
     unread_digests = {entry.digest.hex() for entry in accounting.entries if entry.unread is not None}
     try:
-        return compare(expected, raw, unread_digests)
+        return compare(expected_bytes, raw, unread_digests)
     except Refused as refusal:
         raise Refused(refusal.code, f"{path} does not match the proof: {refusal.detail}") from None

@@ -31,17 +31,20 @@ async def collect(session: Session, report: Report) -> tuple[dict[str, Any], Tab
         (disclosure for member_disclosures in responses.items.values() for disclosure in member_disclosures),
         key=lambda disclosure: disclosure.logged_ms or 0,
     )
-    value = {"disclosures": [_value(disclosure) for disclosure in disclosures], "disclosures_errors": errors}
-    return value, table(
+    json_fields = {
+        "disclosures": [_value(disclosure) for disclosure in disclosures],
+        "disclosures_errors": errors,
+    }
+    return json_fields, table(
         "Disclosures by applications", COLUMNS, [_row(disclosure) for disclosure in disclosures]
     ) if disclosures else None
 
 
 async def collect_research(
-    session: Session, report: Report, patient: bytes, consultation: bytes
+    session: Session, report: Report, patient: bytes, consultation_id: bytes
 ) -> tuple[dict[str, Any], Table | None]:
     """Fetch a patient's research uses, which are the only disclosures that an auditor or a representative may see."""
-    responses = await patient_data.research_uses_of(session, patient, consultation)
+    responses = await patient_data.research_uses_of(session, patient, consultation_id)
     report.note("Only the patient can see the disclosures of claims, prescriptions, alerts and trial data.")
     research_uses = sorted(
         (
@@ -51,7 +54,7 @@ async def collect_research(
         ),
         key=lambda pair: pair[1].logged_ms or 0,
     )
-    value = {
+    json_fields = {
         "research_uses": [
             {"institution": institution, "recipient": use.recipient, "logged_ms": use.logged_ms}
             for institution, use in research_uses
@@ -59,7 +62,7 @@ async def collect_research(
         "research_uses_errors": _report_errors(report, responses.errors),
     }
     rows = [(_time_of(use), institution, use.recipient or "hidden") for institution, use in research_uses]
-    return value, table(
+    return json_fields, table(
         "Research uses (unproven)", ("time", "reported by", "recipient"), rows
     ) if rows else None
 

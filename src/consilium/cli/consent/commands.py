@@ -167,8 +167,8 @@ async def grant(
     draft = Draft(session.identity, session.identity, (provision,), conditions, transferable=transferable)
     description = sentences(draft, class_map, limits.references)
     if deny:
-        party = await session.state(IDENTITIES, grantee)
-        is_person = party is not None and party.kind == PRACTITIONER
+        grantee_identity = await session.state(IDENTITIES, grantee)
+        is_person = grantee_identity is not None and grantee_identity.kind == PRACTITIONER
         description.append(PERSONAL_DENIAL if is_person else OTHER_DENIAL)
     category_names = [ALL] if classes is None else [NAMES[code] for code in classes]
     if check:
@@ -176,7 +176,7 @@ async def grant(
     report.note(naming.current().readable(" ".join(description)))
     missed_custodians: list[bytes] = []
     async with custodian_clients(session, custodian if conditions else None) as vaults:
-        consent, commit = await consenting.grant_provisions(
+        consent_id, commit = await consenting.grant_provisions(
             session,
             [provision],
             conditions=conditions,
@@ -188,7 +188,7 @@ async def grant(
     linked_results = await sync_linked_accounts(session, linked, report) if deny else []
     return Answer(
         {
-            "consent": consent.hex(),
+            "consent": consent_id.hex(),
             "patient": session.identity.hex(),
             "grantee": grantee.hex(),
             "purposes": purposes,
@@ -202,7 +202,7 @@ async def grant(
             "linked": linked_results,
             "undelivered": undelivered,
         },
-        f"consent {consent.hex()}: {effect} {grantee.hex()} for {', '.join(purposes)} until {_describe_end(until)}, "
+        f"consent {consent_id.hex()}: {effect} {grantee.hex()} for {', '.join(purposes)} until {_describe_end(until)}, "
         f"records: {', '.join(category_names)}",
     )
 
@@ -257,40 +257,42 @@ def _subject(
 async def list_(session: Session, subject: Annotated[bytes, Made(_subject)]) -> Answer:
     """List the consents that a patient has granted, with their current status."""
     await require_known(session.rpc, subject)
-    lines, time_ms = await consents_of(session.rpc, subject), await session.tip_ms()
+    consents, time_ms = await consents_of(session.rpc, subject), await session.tip_ms()
     rows = [
         (
-            line.consent.hex(),
-            line.effect,
-            line.grantee.hex() if line.grantee is not None else "anybody",
-            ", ".join(line.purposes),
-            when(line.not_before_ms),
-            _describe_end(line.not_after_ms),
-            line.standing(time_ms),
+            consent.consent.hex(),
+            consent.effect,
+            consent.grantee.hex() if consent.grantee is not None else "anybody",
+            ", ".join(consent.purposes),
+            when(consent.not_before_ms),
+            _describe_end(consent.not_after_ms),
+            consent.standing(time_ms),
         )
-        for line in lines
+        for consent in consents
     ]
     columns = ("consent", "effect", "grantee", "purposes", "from", "until", "standing")
-    return Answer([_value(line, time_ms) for line in lines], table(f"{len(lines)} consents", columns, rows))
+    return Answer(
+        [_value(consent, time_ms) for consent in consents], table(f"{len(consents)} consents", columns, rows)
+    )
 
 
-def _value(line: ConsentLine, time_ms: int) -> dict[str, Any]:
+def _value(consent: ConsentLine, time_ms: int) -> dict[str, Any]:
     return {
-        "consent": line.consent.hex(),
-        "patient": line.patient.hex(),
-        "grantee": line.grantee.hex() if line.grantee is not None else None,
-        "purposes": list(line.purposes),
-        "effect": line.effect,
+        "consent": consent.consent.hex(),
+        "patient": consent.patient.hex(),
+        "grantee": consent.grantee.hex() if consent.grantee is not None else None,
+        "purposes": list(consent.purposes),
+        "effect": consent.effect,
         "compartments": None
-        if line.compartments is None
-        else [compartment.hex() for compartment in line.compartments],
-        "not_before_ms": line.not_before_ms,
-        "not_after_ms": line.not_after_ms,
-        "granted_ms": line.granted_ms,
-        "revoked_ms": line.revoked_ms,
-        "standing": line.standing(time_ms),
-        "transaction": line.transaction.hex(),
-        "parent": None if line.parent is None else line.parent.hex(),
+        if consent.compartments is None
+        else [compartment.hex() for compartment in consent.compartments],
+        "not_before_ms": consent.not_before_ms,
+        "not_after_ms": consent.not_after_ms,
+        "granted_ms": consent.granted_ms,
+        "revoked_ms": consent.revoked_ms,
+        "standing": consent.standing(time_ms),
+        "transaction": consent.transaction.hex(),
+        "parent": None if consent.parent is None else consent.parent.hex(),
     }
 
 

@@ -44,7 +44,7 @@ async def _report(session: Session, patient: bytes, commit: Committed | None = N
     if commit is not None:
         await wait_until_visible(session.rpc)
     status = await death.status(session, patient)
-    value: dict[str, Any] = {
+    json_output: dict[str, Any] = {
         "patient": patient.hex(),
         "stage": status.stage,
         "attesters": [attester.hex() for attester in status.attesters],
@@ -55,19 +55,19 @@ async def _report(session: Session, patient: bytes, commit: Committed | None = N
     }
     executor_choice = status.executor
     if executor_choice is None:
-        return Answer(value, f"{_describe(status)}\nthe patient has no executor")
+        return Answer(json_output, f"{_describe(status)}\nthe patient has no executor")
     compartments = (
         None
         if executor_choice.compartments is None
         else [compartment.hex() for compartment in executor_choice.compartments]
     )
-    value["executor"] = {
+    json_output["executor"] = {
         "identity": executor_choice.executor.hex(),
         "compartments": compartments,
         "days": executor_choice.days,
     }
     return Answer(
-        value,
+        json_output,
         f"{_describe(status)}\nthe executor is {executor_choice.executor.hex()}, for {executor_choice.days} days",
     )
 

@@ -153,9 +153,9 @@ async def import_(
         draft, class_map, {reference_tag(reference): reference for reference in references_in(resource)}
     )
     notes += draft.notes
-    value: dict[str, Any] = {"patient": patient_id.hex(), "says": description, "notes": notes}
+    json_output: dict[str, Any] = {"patient": patient_id.hex(), "says": description, "notes": notes}
     if check:
-        return Answer(value, "\n".join([*description, *notes]))
+        return Answer(json_output, "\n".join([*description, *notes]))
     for sentence in (*description, *notes):
         report.note(naming.current().readable(sentence))
     existing_grant = await _granted_before(session, draft)
@@ -168,12 +168,12 @@ async def import_(
         }
         source_id = None if grant.source is None else grant.source.hex()
         return Answer(
-            {"consent": grant.consent.hex(), "source": source_id, **value, **commit_fields},
+            {"consent": grant.consent.hex(), "source": source_id, **json_output, **commit_fields},
             f"consent {grant.consent.hex()} already matches {file}: nothing was granted again",
         )
     missed_custodians: list[bytes] = []
     async with custodian_clients(session, custodian) as vaults:
-        source = None
+        source_record_id = None
         if isinstance(chosen, Target) and chosen.config is not None and _has_restricted(class_map):
             institution_session = Session(
                 session.rpc, session.genesis, chosen.institution(), clock_ms=wall_ms, certified=True
@@ -181,40 +181,42 @@ async def import_(
             import_result = await records.import_records(
                 institution_session, patient_id, [original_payload(raw)], class_map=class_map, vaults=vaults
             )
-            (source,) = import_result.records
+            (source_record_id,) = import_result.records
         else:
             report.note(
                 f"the ledger stores the rules from {file}, but not the file itself: keep your own copy"
             )
-        consent, commit = await consenting.grant_provisions(
+        consent_id, commit = await consenting.grant_provisions(
             session,
             draft.provisions,
             patient=patient_id,
             conditions=draft.conditions,
             vaults=vaults,
-            source=source,
+            source=source_record_id,
             transferable=draft.transferable,
             on_undelivered=missed_custodians.extend,
         )
     undelivered = report_undelivered(report, missed_custodians)
-    source_id = None if source is None else source.hex()
+    source_id = None if source_record_id is None else source_record_id.hex()
     return Answer(
         {
-            "consent": consent.hex(),
+            "consent": consent_id.hex(),
             "source": source_id,
             "undelivered": undelivered,
-            **value,
+            **json_output,
             **committed(commit),
         },
-        f"consent {consent.hex()} is granted from {file}",
+        f"consent {consent_id.hex()} is granted from {file}",
     )
 
 
 async def _granted_before(session: Session, draft: Draft) -> tuple[GrantConsent, EventAt] | None:
     """Return an identical active or pending consent, so that importing a file twice grants only one."""
     time_ms = await session.tip_ms()
-    lines = await consents_of(session.rpc, draft.patient)
-    active_ids = {line.consent for line in lines if line.standing(time_ms) in ("active", "pending")}
+    consents = await consents_of(session.rpc, draft.patient)
+    active_ids = {
+        consent.consent for consent in consents if consent.standing(time_ms) in ("active", "pending")
+    }
     async for grant_event in events_of(session.rpc, (GRANTED.name,), draft.patient):
         grant = codec.decode(grant_event.event.data, GrantConsent, EVENT_BYTES_MAX)
         if (
@@ -228,12 +230,12 @@ async def _granted_before(session: Session, draft: Draft) -> tuple[GrantConsent,
     return None
 
 
-async def _are_conditions(session: Session, granted: GrantConsent, conditions: Sequence[Condition]) -> bool:
+async def _are_conditions(session: Session, grant: GrantConsent, conditions: Sequence[Condition]) -> bool:
     """Return whether a consent has these conditions. Conditions that the signer cannot decrypt count as different."""
-    if granted.obligations is None or not conditions:
-        return granted.obligations is None and not conditions
+    if grant.obligations is None or not conditions:
+        return grant.obligations is None and not conditions
     try:
-        return list(await _decrypt_conditions(session, [granted.consent], granted.obligations)) == list(
+        return list(await _decrypt_conditions(session, [grant.consent], grant.obligations)) == list(
             conditions
         )
     except Refused:
@@ -301,19 +303,19 @@ async def export(
     return Answer({"consent": consent.hex(), "file": str(out), "notes": notes}, f"written to {out}")
 
 
-async def _conditions(session: Session, consent: bytes, stored_consent: Consent) -> Sequence[Condition]:
+async def _conditions(session: Session, consent_id: bytes, stored_consent: Consent) -> Sequence[Condition]:
     """Fetch a consent's conditions and decrypt them with the patient's wallet.
 
     Raises `Refused` (`vault.*`, `sealing.*`).
     """
     if stored_consent.obligations is None:
         return ()
-    consents = [consent] if stored_consent.parent is None else [consent, stored_consent.parent]
-    return await _decrypt_conditions(session, consents, stored_consent.obligations)
+    consent_ids = [consent_id] if stored_consent.parent is None else [consent_id, stored_consent.parent]
+    return await _decrypt_conditions(session, consent_ids, stored_consent.obligations)
 
 
 async def _decrypt_conditions(
-    session: Session, consents: Sequence[bytes], digest: bytes
+    session: Session, consent_ids: Sequence[bytes], digest: bytes
 ) -> Sequence[Condition]:
     raw = await session.rpc.get_envelope(digest)
-    return open_conditions(raw, digest, session.chain_id, consents, session.wallet.encryption).conditions
+    return open_conditions(raw, digest, session.chain_id, consent_ids, session.wallet.encryption).conditions

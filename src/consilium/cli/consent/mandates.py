@@ -51,8 +51,10 @@ async def issue(
     body = mandates.mandate(
         patient, reader, purposes, not_before_ms=0, not_after_ms=until, compartments=compartments
     )
-    mandate = body.mandate.hex()
-    return await second.submit(session, "mandate.issue", body, {"mandate": mandate}, f"mandate {mandate}")
+    mandate_id = body.mandate.hex()
+    return await second.submit(
+        session, "mandate.issue", body, {"mandate": mandate_id}, f"mandate {mandate_id}"
+    )
 
 
 @app.command("withdraw", epilog=example("consilium mandates withdraw 77a1… --node demo/node-3"))

@@ -68,5 +68,5 @@ def _value(patient_preferences: Preferences) -> dict[str, Any]:
     return {field: getattr(patient_preferences, field) for field in patient_preferences.__struct_fields__}
 
 
-def _answer(value: dict[str, Any]) -> Answer:
-    return Answer(value, sheet("Preferences", value.items()))
+def _answer(json_output: dict[str, Any]) -> Answer:
+    return Answer(json_output, sheet("Preferences", json_output.items()))

@@ -95,7 +95,7 @@ async def dismiss(
 async def show(session: Session, patient: options.Patient) -> Answer:
     """Show a patient's representatives and managing organisation. --node must be a node's folder."""
     account = await representation.account_of(session, patient)
-    value = {
+    json_output = {
         "patient": patient.hex(),
         "manager": None if account.manager is None else account.manager.hex(),
         "generation": account.generation,
@@ -112,8 +112,8 @@ async def show(session: Session, patient: options.Patient) -> Answer:
         (representative.identity.hex(), representative.capacity, when(representative.not_after))
         for representative in account.representatives
     ]
-    title = f"managing organisation: {value['manager'] or 'none'}; account claims: {account.generation}"
-    return Answer(value, table(title, ("identity", "capacity", "until"), rows))
+    title = f"managing organisation: {json_output['manager'] or 'none'}; account claims: {account.generation}"
+    return Answer(json_output, table(title, ("identity", "capacity", "until"), rows))
 
 
 @app.command(
@@ -144,7 +144,7 @@ def takeover(
     if out.exists():
         raise Refused("wallet.exists", f"{out} exists")
     node_target = target(node)
-    targets = custodian_targets(custodian)
+    custodian_nodes = custodian_targets(custodian)
     old_wallet = open_wallet(wallet_file, passphrase_file)
     new_passphrase = passphrase(new_passphrase_file, f"the new wallet {out}", confirm=True)
     new_wallet = Wallet.create(old_wallet.label, "patient")
@@ -152,7 +152,7 @@ def takeover(
     async def run() -> dict[str, Any]:
         async with (
             node_target.connect() as (rpc, genesis),
-            custodians(rpc, targets) as connected_custodians,
+            custodians(rpc, custodian_nodes) as connected_custodians,
         ):
             session = Session(rpc, genesis, old_wallet, sender=speaks_for)
             with remove_if_rejected(report, {"file": str(out)}) as written_files:
@@ -162,12 +162,12 @@ def takeover(
                     written_files.append(out)
 
                 takeover_result = await representation.take_over(session, new_wallet, save)
-            value = {
+            json_output = {
                 "patient": session.identity.hex(),
                 "file": str(out),
                 **committed(takeover_result.committed),
             }
-            report.stands(value)
+            report.stands(json_output)
             clients_by_institution = {holder.institution: holder.rpc for holder in connected_custodians}
             await records.deliver_begun(
                 takeover_result.session,
@@ -175,8 +175,8 @@ def takeover(
                 takeover_result.committed,
                 clients_by_institution,
             )
-        return value
+        return json_output
 
-    value = asyncio.run(run())
-    message = f"the patient now controls account {value['patient']}: use {out} with --as {value['patient']}"
-    return Answer(value, message)
+    json_output = asyncio.run(run())
+    message = f"the patient now controls account {json_output['patient']}: use {out} with --as {json_output['patient']}"
+    return Answer(json_output, message)

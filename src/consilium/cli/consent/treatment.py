@@ -44,9 +44,13 @@ async def attest(
     to records in the general category.
     """
     body = treatment.relationship(patient, until, practitioners)
-    relationship = body.relationship.hex()
+    relationship_id = body.relationship.hex()
     return await second.submit(
-        session, "treatment.attest", body, {"relationship": relationship}, f"relationship {relationship}"
+        session,
+        "treatment.attest",
+        body,
+        {"relationship": relationship_id},
+        f"relationship {relationship_id}",
     )
 
 

@@ -33,13 +33,19 @@ def custodian_targets(custodian_names: Sequence[str] | None) -> list[Target]:
 
     Raises Refused `config.*`, `cluster.*`, `rpc.unreachable`, `cli.bad_value` (too many).
     """
-    targets: list[Target] = []
-    for text in custodian_names or ():
-        folder = Path(text)
-        targets += _running_nodes(folder) if "://" not in text and _is_cluster(folder) else [target(text)]
-    if len(targets) > CUSTODIANS_MAX:
-        raise Refused("cli.bad_value", f"{len(targets)} custodians were given; the limit is {CUSTODIANS_MAX}")
-    return list({node_target.url: node_target for node_target in targets}.values())
+    custodian_nodes: list[Target] = []
+    for custodian_name in custodian_names or ():
+        folder = Path(custodian_name)
+        custodian_nodes += (
+            _running_nodes(folder)
+            if "://" not in custodian_name and _is_cluster(folder)
+            else [target(custodian_name)]
+        )
+    if len(custodian_nodes) > CUSTODIANS_MAX:
+        raise Refused(
+            "cli.bad_value", f"{len(custodian_nodes)} custodians were given; the limit is {CUSTODIANS_MAX}"
+        )
+    return list({node_target.url: node_target for node_target in custodian_nodes}.values())
 
 
 def _is_cluster(folder: Path) -> bool:
@@ -50,33 +56,33 @@ def _running_nodes(folder: Path) -> list[Target]:
     """Return the nodes of a cluster that are running."""
     from consilium.testkit.cluster.folder import open_cluster
 
-    targets = []
+    running_nodes = []
     for node in open_cluster(folder):
         try:
-            targets.append(target(str(node.path)))
+            running_nodes.append(target(str(node.path)))
         except Refused as refusal:
             if refusal.code not in ("config.missing", "rpc.unreachable"):
                 raise
-    return targets
+    return running_nodes
 
 
 @asynccontextmanager
 async def custodians(
-    rpc: RpcClient, targets: Sequence[Target], *, silent: list[Refused] | None = None
+    rpc: RpcClient, custodian_nodes: Sequence[Target], *, silent: list[Refused] | None = None
 ) -> AsyncIterator[list[Custodian]]:
     """Open clients of the named nodes. If none is named, reach all available custodians through `rpc`.
 
     If a named node does not answer, its error is appended to `silent`, or raised if that list is not given.
     """
     async with AsyncExitStack() as stack:
-        if targets:
+        if custodian_nodes:
             clients = [
                 await stack.enter_async_context(
                     RpcClient(
                         node_target.url, node_target.token, timeout_s=CALL_TIMEOUT_S, tls=node_target.tls
                     )
                 )
-                for node_target in targets
+                for node_target in custodian_nodes
             ]
             clients_by_institution, errors = await institutions.probe(clients)
             for error in errors.values():

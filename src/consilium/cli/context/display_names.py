@@ -17,9 +17,9 @@ from consilium.contracts.people import identity
 from consilium.runtime.display_names import KnownName
 
 
-async def load_display_names(session: Session, patient: bytes, people: Iterable[bytes]) -> None:
+async def load_display_names(session: Session, patient: bytes, person_ids: Iterable[bytes]) -> None:
     """Load the names of people who accessed a patient's records, as far as the session's identity may see them."""
-    name_registry, people = naming.current(), list(people)
+    name_registry, person_ids = naming.current(), list(person_ids)
     for foreign_names in hooks.FOREIGN_NAMES.providers():
         name_registry.know(
             KnownName(
@@ -29,7 +29,7 @@ async def load_display_names(session: Session, patient: bytes, people: Iterable[
                 at=foreign_name.institution,
                 network=foreign_name.network,
             )
-            for person_id, foreign_name in (await foreign_names(session, patient, people)).items()
+            for person_id, foreign_name in (await foreign_names(session, patient, person_ids)).items()
         )
     if await session.state(identity.IDENTITIES, session.identity) is None:
         return  # the caller has no registered identity
@@ -37,7 +37,7 @@ async def load_display_names(session: Session, patient: bytes, people: Iterable[
         for link in await guests.links(session):
             if link.own is not None:
                 name_registry.know([KnownName(link.guest, link.own.label, YOU, is_own=True)])
-    staff_by_id = await staff.names_of(session, people, [patient])
+    staff_by_id = await staff.names_of(session, person_ids, [patient])
     for person_id, staff_member in staff_by_id.items():
         employer = name_registry.called(staff_member.institution)
         name_registry.know(
@@ -47,5 +47,7 @@ async def load_display_names(session: Session, patient: bytes, people: Iterable[
 
 async def load_reader_names(session: Session) -> None:
     """Load the names of everyone who requested the session's own records."""
-    lines = await accesses_of(session.rpc, session.identity)
-    await load_display_names(session, session.identity, {line.reader for line in lines})
+    access_entries = await accesses_of(session.rpc, session.identity)
+    await load_display_names(
+        session, session.identity, {access_entry.reader for access_entry in access_entries}
+    )

@@ -43,12 +43,14 @@ def institution_targets(institution_names: Sequence[str] | None, own_node: Targe
 
 
 @asynccontextmanager
-async def connect_institutions(session: Session, targets: Sequence[Target]) -> AsyncIterator[_ProbeResults]:
+async def connect_institutions(
+    session: Session, institution_nodes: Sequence[Target]
+) -> AsyncIterator[_ProbeResults]:
     """Open clients of the named nodes. If none is named, reach all institutions through the session's node."""
     async with AsyncExitStack() as stack:
         clients = [
             await stack.enter_async_context(RpcClient(node_target.url, timeout_s=CALL_TIMEOUT_S))
-            for node_target in targets
+            for node_target in institution_nodes
         ]
         clients = clients or list((await institutions.discover(session.rpc)).values())
         probe_results = _ProbeResults([], [])

@@ -160,15 +160,15 @@ def wallet_passphrase(config: Config) -> str:
     )
 
 
-def target(text: str) -> Target:
+def target(folder_or_address: str) -> Target:
     """Resolve a node's folder or address, such as `127.0.0.1:7201`.
 
     Raises:
         Refused: `config.*` if the folder is not a node's, or `rpc.unreachable` if the node is not running.
     """
-    if text.startswith(("http://", "https://")):
-        return Target(text)
-    if _ADDRESS.fullmatch(text) and not Path(text).exists():
-        return Target(f"http://{text}")
-    config = node_config(Path(text))
+    if folder_or_address.startswith(("http://", "https://")):
+        return Target(folder_or_address)
+    if _ADDRESS.fullmatch(folder_or_address) and not Path(folder_or_address).exists():
+        return Target(f"http://{folder_or_address}")
+    config = node_config(Path(folder_or_address))
     return Target(rpc_url(config), files.load_token(config.token_path), config)

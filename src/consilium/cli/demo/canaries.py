@@ -104,7 +104,7 @@ def words_in(raw: bytes) -> list[str]:
 
 
 def forms_of(word: str) -> dict[str, bytes]:
-    """Return the encodings in which a word could leak, by name."""
+    """Return each encoding in which a word could leak, keyed by the encoding's name."""
     utf8 = word.encode()
     forms = {
         "utf-8": utf8,

@@ -93,23 +93,24 @@ def _run_story(report: Report, folder: Path | None) -> None:
     run_demo_network(_absolute(folder or default_demo_folder()), Teller(report.console), report.progress)
 
 
-def _run_application_demo(report: Report, name: str) -> None:
+def _run_application_demo(report: Report, requested_name: str) -> None:
     demo_names = plugins.demos()
-    if name not in demo_names:
+    if requested_name not in demo_names:
         matching_names = [
             demo_name
             for demo_name in demo_names
-            if demo_name.startswith(name.lower().removesuffix("s") or " ")
+            if demo_name.startswith(requested_name.lower().removesuffix("s") or " ")
         ]
         if len(matching_names) != 1:
             raise Refused(
-                "cli.bad_value", f"{name[:80]!r} is not a demo: choose one of {', '.join(demo_names)}"
+                "cli.bad_value",
+                f"{requested_name[:80]!r} is not a demo: choose one of {', '.join(demo_names)}",
             )
-        (name,) = matching_names
+        (requested_name,) = matching_names
     from consilium.appkit.demo_output import Teller
     from consilium.cli.demo.application import run_application_demo
 
-    run_application_demo(name, Teller(report.console))
+    run_application_demo(requested_name, Teller(report.console))
 
 
 def _stop(report: Report, folder: Path | None) -> None:

@@ -22,10 +22,10 @@ REASONS_BY_BASIS: Final = {
 """The plain-language reason for each basis of a decision. Other bases use the text in `BASES`."""
 
 
-def describe_decision(allowed: bool, bases: Iterable[str], patient: str) -> str:
+def describe_decision(allowed: bool, bases: Iterable[str], patient_name: str) -> str:
     """Summarise the decisions on one request in a sentence, such as `No: Ada has not allowed it`."""
     reasons = [
-        REASONS_BY_BASIS.get(basis, BASES.get(basis, basis)).format(patient=patient)
+        REASONS_BY_BASIS.get(basis, BASES.get(basis, basis)).format(patient=patient_name)
         for basis in sorted(bases)
     ]
     return f"{'Yes' if allowed else 'No'}: {', and '.join(reasons)}"

@@ -19,9 +19,9 @@ NODES = 4
 ISSUERS = (2, 3)
 """The institutions of a local cluster that issue credentials."""
 
-Ask = Callable[[Session, str, tuple[bytes, ...], bool], Awaitable[int]]
+RequestRecords = Callable[[Session, str, tuple[bytes, ...], bool], Awaitable[int]]
 """Requests records for a purpose, checks the expected decision, and returns how many matched the originals."""
-Say = Callable[[str], None]
+PrintLine = Callable[[str], None]
 
 
 @dataclass(frozen=True)
@@ -38,8 +38,8 @@ async def consent_to_sensitive(
     owner: Session,
     reader: Session,
     sensitive_records: tuple[bytes, ...],
-    request_records: Ask,
-    print_line: Say,
+    request_records: RequestRecords,
+    print_line: PrintLine,
 ) -> int:
     """Show that sensitive records need a consent for their own compartments. Return the number of records read."""
     patient_state = await owner.state(records.PATIENTS, owner.identity)
@@ -60,7 +60,7 @@ async def consent_to_sensitive(
     now_ms = wall_ms()
 
     async def grant_consent(compartment_ids: list[bytes]) -> bytes:
-        consent, _ = await consenting.grant(
+        consent_id, _ = await consenting.grant(
             owner,
             reader.identity,
             ["TREAT"],
@@ -68,34 +68,36 @@ async def consent_to_sensitive(
             not_after_ms=now_ms + HOUR_MS,
             compartments=compartment_ids,
         )
-        return consent
+        return consent_id
 
-    general_consent = await grant_consent(general_ids)
+    general_consent_id = await grant_consent(general_ids)
     print_line("  the patient consents to the general category only; a request for the sensitive records:")
     await request_records(reader, "TREAT", sensitive_records, False)
-    sensitive_consent = await grant_consent(list(dict.fromkeys(sensitive_ids)))
+    sensitive_consent_id = await grant_consent(list(dict.fromkeys(sensitive_ids)))
     print_line(
         "  the patient consents to these compartments too; on the next request, two custodians decrypt them "
         "together:"
     )
     identical_count = await request_records(reader, "TREAT", sensitive_records, True)
-    for consent in (general_consent, sensitive_consent):
-        await consenting.revoke(owner, consent)
+    for consent_id in (general_consent_id, sensitive_consent_id):
+        await consenting.revoke(owner, consent_id)
     return identical_count
 
 
-async def enrol_ward(cluster: LocalCluster, institution: int) -> Ward:
+async def enrol_ward(cluster: LocalCluster, institution_index: int) -> Ward:
     """Enrol two practitioners, with licences from an institution that does not employ them."""
-    issuer = cluster.session(next(index for index in ISSUERS if index != institution))
-    practitioners, licences = [], []
+    issuer = cluster.session(next(index for index in ISSUERS if index != institution_index))
+    practitioners, licence_ids = [], []
     for name in ("lee", "kim"):
         wallet = Wallet.create(name, "practitioner")
-        await recording.enrol(cluster.session(institution), "practitioner", wallet)
+        await recording.enrol(cluster.session(institution_index), "practitioner", wallet)
         not_after_ms = await issuer.tip_ms() + 24 * HOUR_MS
-        licence, _ = await credentials.issue(issuer, wallet.identity, "licence", not_after_ms, holder=wallet)
+        licence_id, _ = await credentials.issue(
+            issuer, wallet.identity, "licence", not_after_ms, holder=wallet
+        )
         practitioners.append(wallet)
-        licences.append(licence)
-    return Ward(institution, practitioners[0], practitioners[1], (licences[0], licences[1]))
+        licence_ids.append(licence_id)
+    return Ward(institution_index, practitioners[0], practitioners[1], (licence_ids[0], licence_ids[1]))
 
 
 async def break_glass(
@@ -103,8 +105,8 @@ async def break_glass(
     patient: bytes,
     ward: Ward,
     record_ids: tuple[bytes, ...],
-    request_records: Ask,
-    print_line: Say,
+    request_records: RequestRecords,
+    print_line: PrintLine,
 ) -> tuple[int, int]:
     """Show break-glass access: denial without consent, a two-person declaration, patient notification and review.
 
@@ -129,10 +131,10 @@ async def break_glass(
         "request:"
     )
     identical_count = await request_records(clinician, emergency.PURPOSE, record_ids, True)
-    reviewer = (ward.institution + 1) % NODES
-    await emergency.review(cluster.session(reviewer), emergency_id, "justified")
-    notices = await emergency.notices_of(cluster.clients[reviewer], patient)
+    reviewer_index = (ward.institution + 1) % NODES
+    await emergency.review(cluster.session(reviewer_index), emergency_id, "justified")
+    notices = await emergency.notices_of(cluster.clients[reviewer_index], patient)
     print_line(
-        f"  the patient was notified {len(notices)} times; institution {reviewer + 1} has reviewed it: justified"
+        f"  the patient was notified {len(notices)} times; institution {reviewer_index + 1} has reviewed it: justified"
     )
     return identical_count, len(notices)

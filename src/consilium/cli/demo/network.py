@@ -184,5 +184,5 @@ def stop_command(folder: Path) -> str:
 
 def quote_path(folder: Path) -> str:
     """Quote a path for the shell, leaving a leading `~` unquoted."""
-    text = display_path(folder)
-    return f"~/{shlex.quote(text[2:])}" if text.startswith("~/") else shlex.quote(text)
+    path_text = display_path(folder)
+    return f"~/{shlex.quote(path_text[2:])}" if path_text.startswith("~/") else shlex.quote(path_text)

@@ -49,13 +49,13 @@ UUID_TAIL = re.compile(r"_[0-9a-f]{8}-[0-9a-f-]{27}$")
 CATCH_UP_TIMEOUT_S = 60.0
 
 
-Say = Callable[[str], None]
+PrintLine = Callable[[str], None]
 
 
 class Demo:
     """Runs the full demo on one cluster."""
 
-    def __init__(self, cluster: LocalCluster, print_line: Say, workers: ProcessPoolExecutor) -> None:
+    def __init__(self, cluster: LocalCluster, print_line: PrintLine, workers: ProcessPoolExecutor) -> None:
         self._cluster = cluster
         self._print_line = print_line
         self._workers = workers
@@ -85,17 +85,17 @@ class Demo:
         )
         self.tally.spent("search", start_s)
 
-    async def _run_patient_steps(self, index: int, name: str, raw: bytes) -> None:
-        home_index, reader_index = index % NODES, (index + 1) % NODES
-        self._print_line(f"Patient {index + 1}: {name}")
-        patient = await self._import(index, name, raw, home_index)
+    async def _run_patient_steps(self, patient_index: int, patient_name: str, bundle_bytes: bytes) -> None:
+        home_index, reader_index = patient_index % NODES, (patient_index + 1) % NODES
+        self._print_line(f"Patient {patient_index + 1}: {patient_name}")
+        patient = await self._import(patient_index, patient_name, bundle_bytes, home_index)
         reader = self._cluster.session(reader_index, self._cluster.institution(reader_index))
         owner = self._cluster.session(home_index, patient.wallet)
         self._print_line(f"  institution {reader_index + 1} requests the records for {PURPOSE}:")
         await self._request_records(reader, patient, expect_allowed=False)
         start_s = monotonic_s()
         now_ms = wall_ms()
-        consent, _ = await consenting.grant(
+        consent_id, _ = await consenting.grant(
             owner,
             self._cluster.institution(reader_index).identity,
             [PURPOSE],
@@ -105,7 +105,7 @@ class Demo:
         )
         self.tally.spent("consent", start_s)
         self._print_line(
-            f"  the patient grants consent {consent.hex()[:8]}… for {PURPOSE}, for one day; the next request:"
+            f"  the patient grants consent {consent_id.hex()[:8]}… for {PURPOSE}, for one day; the next request:"
         )
         identical_count = await self._request_records(reader, patient, expect_allowed=True)
         self.tally.resources_identical += identical_count
@@ -114,20 +114,22 @@ class Demo:
             "originals"
         )
         start_s = monotonic_s()
-        await consenting.revoke(owner, consent)
+        await consenting.revoke(owner, consent_id)
         self.tally.spent("consent", start_s)
         self._print_line("  the patient revokes the consent; the next request:")
         await self._request_records(reader, patient, expect_allowed=False)
         self._patients.append(patient)
 
-    async def _import(self, index: int, name: str, raw: bytes, home_index: int) -> Patient:
+    async def _import(
+        self, patient_index: int, patient_name: str, bundle_bytes: bytes, home_index: int
+    ) -> Patient:
         start_s = monotonic_s()
         prepared_bundle = await asyncio.get_running_loop().run_in_executor(
-            self._workers, check_and_classify, raw
+            self._workers, check_and_classify, bundle_bytes
         )
         self.tally.spent("validate", start_s)
         start_s = monotonic_s()
-        wallet = Wallet.create(name[:64], "patient")
+        wallet = Wallet.create(patient_name[:64], "patient")
         institution = self._cluster.session(home_index, self._cluster.institution(home_index))
         await recording.enrol(institution, "patient", wallet)
         saved_wallets: list[Wallet] = []
@@ -161,9 +163,9 @@ class Demo:
         originals = tuple(payload.raw for payload in prepared_bundle.payloads)
         record_payloads = zip(import_result.records, prepared_bundle.payloads, strict=True)
         sensitive_records = tuple(
-            record for record, payload in record_payloads if payload.classes != (GENERAL,)
+            record_id for record_id, payload in record_payloads if payload.classes != (GENERAL,)
         )
-        return Patient(name, wallet, home_index, import_result.records, originals, sensitive_records)
+        return Patient(patient_name, wallet, home_index, import_result.records, originals, sensitive_records)
 
     async def _run_emergency_steps(self, patient: Patient) -> None:
         """Show that sensitive records need their own consent, and that two clinicians can override that in an
@@ -281,14 +283,14 @@ class Demo:
     async def _check_log(self) -> None:
         """Check that every node's access log contains all decisions, allowed and denied, in order."""
         start_s = monotonic_s()
-        for node in range(NODES):
+        for node_index in range(NODES):
             height = max([int((await client.status())["height"]) for client in self._cluster.clients])
-            await self._cluster.wait_height(height, nodes=[node], timeout_s=CATCH_UP_TIMEOUT_S)
+            await self._cluster.wait_height(height, nodes=[node_index], timeout_s=CATCH_UP_TIMEOUT_S)
             for patient, verdicts in self._verdicts.items():
-                logged_verdicts = await access_log(self._cluster.clients[node], patient)
+                logged_verdicts = await access_log(self._cluster.clients[node_index], patient)
                 if logged_verdicts != verdicts:
                     raise DemoFailed(
-                        f"node {node + 1} logged {len(logged_verdicts)} access decisions, but {len(verdicts)} were "
+                        f"node {node_index + 1} logged {len(logged_verdicts)} access decisions, but {len(verdicts)} were "
                         "made"
                     )
         decision_count = sum(len(verdicts) for verdicts in self._verdicts.values())
@@ -323,10 +325,10 @@ class Demo:
     async def _verify_receipts(self) -> None:
         start_s = monotonic_s()
         genesis = genesis_from_json(genesis_to_json(self._cluster.genesis))
-        for node, transaction, allowed in self._decisions:
-            receipt = await self._cluster.clients[node].verdict_receipt(transaction)
+        for node_index, transaction_id, allowed in self._decisions:
+            receipt = await self._cluster.clients[node_index].verdict_receipt(transaction_id)
             verified_receipt = await asyncio.to_thread(verify_receipt, receipt, genesis)
-            if verified_receipt.transaction_id != transaction or verified_receipt.leaf is None:
+            if verified_receipt.transaction_id != transaction_id or verified_receipt.leaf is None:
                 raise DemoFailed("a receipt does not prove the expected transaction")
             decision = access.DECISIONS.decode(verified_receipt.leaf.results[0])
             if all(verdict.allow for verdict in decision.verdicts) != allowed:
@@ -344,9 +346,9 @@ def check_and_classify(raw: bytes) -> Prepared:
     return prepare(parse_bundle(raw))
 
 
-def co_custodians(home: int) -> tuple[int, int]:
+def co_custodians(home_index: int) -> tuple[int, int]:
     """Return the two other custodians of a patient's sensitive compartments. Any two of the three can decrypt them."""
-    return (home + 1) % NODES, (home + 2) % NODES
+    return (home_index + 1) % NODES, (home_index + 2) % NODES
 
 
 def load_bundles(folder: Path | None, patient_count: int, seed: int) -> list[tuple[str, bytes]]:
@@ -364,7 +366,7 @@ def load_bundles(folder: Path | None, patient_count: int, seed: int) -> list[tup
     return [(UUID_TAIL.sub("", path.stem).replace("_", " "), read_bundle_file(path)) for path in files]
 
 
-async def demonstrate(bundles: Sequence[tuple[str, bytes]], print_line: Say) -> Tally:
+async def demonstrate(bundles: Sequence[tuple[str, bytes]], print_line: PrintLine) -> Tally:
     """Start a cluster, run the full demo, and always stop the cluster afterwards."""
     start_s = monotonic_s()
     async with AsyncExitStack() as stack:
@@ -391,7 +393,7 @@ async def demonstrate(bundles: Sequence[tuple[str, bytes]], print_line: Say) -> 
 
 
 def run_full_demo(
-    folder: Path | None, patient_count: int | None, seed: int, print_line: Say
+    folder: Path | None, patient_count: int | None, seed: int, print_line: PrintLine
 ) -> dict[str, Any]:
     """Run the full demo on a temporary cluster, with a folder's bundles or synthetic patients, and return its
     statistics.

@@ -69,8 +69,8 @@ class Story:
                 rpc.share_writes(self._hospitals[HOME].rpc)
             await self._store_records(payloads)
             await self._show_denial()
-            consent = await self._grant_consent()
-            await self._revoke_and_show_log(consent)
+            consent_id = await self._grant_consent()
+            await self._revoke_and_show_log(consent_id)
             await doctor.employ(self._hospitals[AWAY], self._hospitals[WITNESS], self._nodes[AWAY], self._ada)
         return self._ada
 
@@ -112,7 +112,7 @@ class Story:
         away_name = HOSPITALS[AWAY]
         self._teller.heading(f"{chart.GIVEN} gives her consent")
         now_ms = wall_ms()
-        consent, _ = await consenting.grant(
+        consent_id, _ = await consenting.grant(
             self._owner(),
             self._hospitals[AWAY].identity,
             [PURPOSE],
@@ -131,12 +131,12 @@ class Story:
             f"They read all {len(resources)} records, exactly as {HOSPITALS[HOME]} wrote them. One says:"
         )
         self._teller.row(f'"{allergy}"')
-        return consent
+        return consent_id
 
-    async def _revoke_and_show_log(self, consent: bytes) -> None:
+    async def _revoke_and_show_log(self, consent_id: bytes) -> None:
         away_name = HOSPITALS[AWAY]
         self._teller.heading(f"{chart.GIVEN} withdraws her consent and sees who asked")
-        await consenting.revoke(self._owner(), consent)
+        await consenting.revoke(self._owner(), consent_id)
         self._teller.tell(f"She is home again. {away_name} asks once more:")
         await self._request_records(expect_allowed=False)
         log_lines = await accesses_of(self._hospitals[WITNESS].rpc, self._ada.identity)
@@ -151,13 +151,13 @@ class Story:
         for line in lines_by_transaction.values():
             self._teller.row(self._log_line(line))
 
-    def _log_line(self, line: AccessLine) -> str:
+    def _log_line(self, access_line: AccessLine) -> str:
         names_by_id = {
             session.identity: name for session, name in zip(self._hospitals, HOSPITALS, strict=True)
         }
-        time_text = datetime.fromtimestamp(line.time_ms / 1000).strftime("%H:%M:%S")
-        verdict = "was allowed to read" if line.allow else "was refused"
-        return f"{time_text}  {names_by_id[line.reader]} {verdict}"
+        time_text = datetime.fromtimestamp(access_line.time_ms / 1000).strftime("%H:%M:%S")
+        verdict = "was allowed to read" if access_line.allow else "was refused"
+        return f"{time_text}  {names_by_id[access_line.reader]} {verdict}"
 
     async def _request_records(self, *, expect_allowed: bool) -> list[bytes]:
         """Request all records as the second hospital, and return them, or an empty list if access is denied."""
@@ -177,7 +177,7 @@ class Story:
             reader, access_request, *(session.rpc for session in self._hospitals[:WITNESS])
         )
         payloads_by_id = {fetched_record.record: fetched_record.payload for fetched_record in fetched_records}
-        if [payloads_by_id.get(record) for record in self._records] != list(self._originals):
+        if [payloads_by_id.get(record_id) for record_id in self._records] != list(self._originals):
             raise DemoFailed("the records that were read differ from those that were imported")
         return list(self._originals)
 

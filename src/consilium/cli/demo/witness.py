@@ -51,9 +51,9 @@ class WitnessedCluster:
         change_config(node.path / CONFIG_FILE, SETTINGS)
         key_path = node.path / node.config().witnesses.log_key_file
         witness.logs.append(create_log(key_path, LOG_NAME, cluster.genesis.chain_id))
-        text = policy_text(witness.logs, witness.key, witness.url)
-        (node.path / POLICY_FILE).write_text(text, encoding="utf-8")
-        self.policy = WitnessPolicy.parse(text.encode())
+        policy_content = policy_text(witness.logs, witness.key, witness.url)
+        (node.path / POLICY_FILE).write_text(policy_content, encoding="utf-8")
+        self.policy = WitnessPolicy.parse(policy_content.encode())
 
     def backdate(self, receipt: bytes, by_ms: int) -> bytes:
         """See `DemoWitness.backdate`."""

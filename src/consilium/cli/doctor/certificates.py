@@ -96,11 +96,17 @@ class ServedCertificate:
 @check(after=(configuration, secrets))
 def key_pairs(node: ExaminedNode) -> Iterator[Finding]:
     """Each certificate is readable and matches its private key."""
-    for served in _served_certificates(node):
+    for served_certificate in _served_certificates(node):
         try:
-            Certificate(str(served.chain), str(served.key), served.section)
+            Certificate(
+                str(served_certificate.chain), str(served_certificate.key), served_certificate.section
+            )
         except Refused as refusal:
-            fix_command = served.renewal() if served.chain.exists() and served.key.exists() else ""
+            fix_command = (
+                served_certificate.renewal()
+                if served_certificate.chain.exists() and served_certificate.key.exists()
+                else ""
+            )
             yield Finding(refusal.code, refusal.detail, fix_command)
 
 
@@ -174,11 +180,14 @@ def _served_certificates(node: ExaminedNode) -> Iterator[ServedCertificate]:
         yield ServedCertificate("gateway", chain, key, [host] if host else [])
 
 
-def _sibling_certificates(served: ServedCertificate) -> Iterator[tuple[Path, list[x509.Certificate]]]:
+def _sibling_certificates(
+    served_certificate: ServedCertificate,
+) -> Iterator[tuple[Path, list[x509.Certificate]]]:
     """Yield the other certificate files in the same folder, longest chain first."""
     siblings = []
     for path in sorted(
-        {*served.chain.parent.glob("*.pem"), *served.chain.parent.glob("*.crt")} - {served.chain}
+        {*served_certificate.chain.parent.glob("*.pem"), *served_certificate.chain.parent.glob("*.crt")}
+        - {served_certificate.chain}
     ):
         with suppress(ValueError, Refused):
             siblings.append((path, x509.load_pem_x509_certificates(read_bounded(path, CHAIN_BYTES_MAX))))

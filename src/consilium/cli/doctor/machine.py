@@ -104,20 +104,20 @@ def user_of(path: Path) -> int:
     return path.lstat().st_uid
 
 
-def name_of(user: int) -> str:
+def name_of(user_id: int) -> str:
     """Return a user's name, or the numeric id if the user is unknown."""
     try:
-        return pwd.getpwuid(user).pw_name
+        return pwd.getpwuid(user_id).pw_name
     except KeyError:
-        return str(user)
+        return str(user_id)
 
 
-def groups_of(user: int) -> list[int]:
+def groups_of(user_id: int) -> list[int]:
     """Return the ids of a user's groups."""
-    if user == os.geteuid():
+    if user_id == os.geteuid():
         return [os.getegid(), *os.getgroups()]
     try:
-        passwd_entry = pwd.getpwuid(user)
+        passwd_entry = pwd.getpwuid(user_id)
     except KeyError:
         return []
     return os.getgrouplist(passwd_entry.pw_name, passwd_entry.pw_gid)

@@ -60,30 +60,35 @@ def address(node: ExaminedNode) -> Iterator[Finding]:
         yield Finding(
             "address.private",
             f"peers connect to the private address {advertised_address}; "
-            f"{_name(public_peers[0])} is at {public_peers[0].address}",
+            f"{_peer_name(public_peers[0])} is at {public_peers[0].address}",
         )
 
 
 @check(after=(configuration, secrets, genesis, ed25519))
 def peers(node: ExaminedNode) -> Iterator[Finding]:
     """Each peer responds and belongs to this network."""
-    unreachable_probes = [probe for probe in node.peer_probes if probe.event and _code(probe) == "peer.away"]
+    unreachable_probes = [
+        probe for probe in node.peer_probes if probe.event and _error_code(probe) == "peer.away"
+    ]
     if len(unreachable_probes) == len(node.config.p2p.peers) > 1:
-        errors = ", ".join(sorted({_reason(probe) for probe in unreachable_probes}))
+        errors = ", ".join(sorted({_failure_reason(probe) for probe in unreachable_probes}))
         yield Finding(
             "peer.away", f"none of the {len(unreachable_probes)} other nodes is reachable: {errors}"
         )
         return
     for probe in node.peer_probes:
-        if probe.event and not (_code(probe) == "peer.shut_out" and _is_rejection_expected(node)):
-            yield Finding(_code(probe), f"{_name(probe.peer)} ({probe.peer.address}): {_reason(probe)}")
+        if probe.event and not (_error_code(probe) == "peer.shut_out" and _is_rejection_expected(node)):
+            yield Finding(
+                _error_code(probe),
+                f"{_peer_name(probe.peer)} ({probe.peer.address}): {_failure_reason(probe)}",
+            )
 
 
 @check(after=(configuration, secrets, genesis, ed25519))
 def programs(node: ExaminedNode) -> Iterator[Finding]:
     """All nodes run the same software."""
     own_contracts = contract_digests.about()
-    contracts_by_peer = {_name(probe.peer): probe.about for probe in node.peer_probes if not probe.event}
+    contracts_by_peer = {_peer_name(probe.peer): probe.about for probe in node.peer_probes if not probe.event}
     for peer in (node.status or {}).get("peers", ()):
         if peer["connected"] and peer["program"] != "same":
             contracts_by_peer[peer["name"] or peer["key"][:16]] = peer["program"]
@@ -159,7 +164,7 @@ def _describe_differences(own_contracts: str, peer_contracts: str) -> str:
     return "; ".join(differences)
 
 
-def _code(probe: PeerProbeResult) -> str:
+def _error_code(probe: PeerProbeResult) -> str:
     """Return the error code for a peer's failed handshake."""
     if probe.event == "p2p.not_welcome":
         return "peer.other_network" if probe.said["verdict"] == Verdict.WRONG_CHAIN else "peer.other_program"
@@ -168,14 +173,14 @@ def _code(probe: PeerProbeResult) -> str:
     return _CODES_BY_ERROR.get(str(probe.said.get("error")), "peer.away")
 
 
-def _reason(probe: PeerProbeResult) -> str:
+def _failure_reason(probe: PeerProbeResult) -> str:
     log_fields = probe.said
     if probe.event == "p2p.not_welcome":
         return f"chain {log_fields['chain'][:16]}, protocol {log_fields['version']}"
     return str(log_fields.get("error") or log_fields.get("reason") or probe.event).lower()
 
 
-def _name(peer: Peer) -> str:
+def _peer_name(peer: Peer) -> str:
     return peer.name or f"node {peer.key.hex()[:16]}"
 
 

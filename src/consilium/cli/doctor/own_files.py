@@ -134,14 +134,14 @@ def genesis(node: ExaminedNode) -> Iterator[Finding]:
 def contradiction(node: ExaminedNode) -> Iterator[Finding]:
     """The node's chain matches the one that the network agreed on."""
     marker_path = node.config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE
-    if marker_path.exists() and (text := marker_path.read_text("utf-8", errors="replace").strip()).startswith(
-        DIVERGED
-    ):
+    if marker_path.exists() and (
+        marker_text := marker_path.read_text("utf-8", errors="replace").strip()
+    ).startswith(DIVERGED):
         command = shell_command(["consilium", "network", "lost-changes", node.folder])
-        yield Finding(DIVERGED, text.removeprefix(f"{DIVERGED}: "), command)
+        yield Finding(DIVERGED, marker_text.removeprefix(f"{DIVERGED}: "), command)
     elif marker_path.exists():
         fix_command = shell_command(["consilium", "node", "resync", node.folder])
-        yield Finding("chain.contradicted", text, fix_command)
+        yield Finding("chain.contradicted", marker_text, fix_command)
 
 
 @check(after=(configuration, owners, secrets, genesis, contradiction))
@@ -162,9 +162,9 @@ def _sample_paths(folder: Path) -> Iterator[Path]:
     return islice((path for path in paths if path.name not in NAMES_OF_DISKS), CHECKED_FILES_MAX)
 
 
-def _is_shared(path: Path, user: int) -> bool:
+def _is_shared(path: Path, user_id: int) -> bool:
     """Return whether a user can read and write another user's file through its group or world permissions."""
     file_stat = path.lstat()
     if stat.S_ISLNK(file_stat.st_mode) or file_stat.st_mode & 0o006 == 0o006:
         return True
-    return file_stat.st_mode & 0o060 == 0o060 and file_stat.st_gid in groups_of(user)
+    return file_stat.st_mode & 0o060 == 0o060 and file_stat.st_gid in groups_of(user_id)

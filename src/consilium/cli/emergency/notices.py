@@ -65,7 +65,7 @@ async def notices(session: Session, patient: options.Patient) -> Answer:
     )
 
 
-def _notice_json(notice: Notice, record: bytes | None) -> dict[str, Any]:
+def _notice_json(notice: Notice, record_id: bytes | None) -> dict[str, Any]:
     return {
         "time_ms": notice.time_ms,
         "kind": notice.kind,
@@ -73,7 +73,7 @@ def _notice_json(notice: Notice, record: bytes | None) -> dict[str, Any]:
         "emergency": None if notice.glass is None else notice.glass.hex(),
         "institution": None if notice.author is None else notice.author.hex(),
         "bundle": None if notice.bundle is None else notice.bundle.hex(),
-        "record": None if record is None else record.hex(),
+        "record": None if record_id is None else record_id.hex(),
         "outdated": None if notice.outdated is None else notice.outdated.hex(),
         "transaction": notice.transaction.hex(),
     }

@@ -95,9 +95,9 @@ def follow(
                 sidecar_config, source, tls=tls, is_once=once, is_confirmed=confirm_gone
             )
         except connector_process.ItemsOpen as items_open:
-            text = f"changes since the last run: {items_open.changed}"
+            summary_text = f"changes since the last run: {items_open.changed}"
             json_output = {"url": source.base, "changed": items_open.changed, "review": items_open.waiting}
-            report.stands(json_output, lambda console: console.print(text))
+            report.stands(json_output, lambda console: console.print(summary_text))
             raise
         if once:
             report.answer(

@@ -49,9 +49,11 @@ def listing_of(
             raise Refused(refusal.code, f"{refusal.detail}, or start the node ({failure.code})") from None
 
 
-async def _ask_node(folder: Path, name: str) -> list[dict[str, Any]]:
+async def _ask_node(folder: Path, listing_name: str) -> list[dict[str, Any]]:
     async with target(str(folder)).client() as rpc:
-        return (await rpc.ask(f"gateway.{name}", {}, dict[str, list[dict[str, Any]]], privileged=True))[name]
+        return (
+            await rpc.ask(f"gateway.{listing_name}", {}, dict[str, list[dict[str, Any]]], privileged=True)
+        )[listing_name]
 
 
 def require_in_backup(database: Database) -> None:

@@ -111,18 +111,18 @@ async def issue(
     identity first.
     """
     holder, proof_credential_id = (None, None) if bound is None else bound
-    credential, commit_result = await credentialing.issue(
+    credential_id, commit_result = await credentialing.issue(
         session, subject, kind.value, until, holder=holder, identifier=proof_credential_id
     )
     return Answer(
         {
-            "credential": credential.hex(),
+            "credential": credential_id.hex(),
             **committed(commit_result),
             "subject": subject.hex(),
             "kind": kind.value,
             "bound": bound is not None,
         },
-        f"{kind.value} {credential.hex()} of {subject.hex()} until {when(until)}",
+        f"{kind.value} {credential_id.hex()} of {subject.hex()} until {when(until)}",
     )
 
 
@@ -141,12 +141,14 @@ async def prove(
     out: Annotated[Path, variant(options.OutFile, parser=None)],
 ) -> Answer:
     """Write a proof of key possession, which an issuer needs to bind a new credential to your key."""
-    credential, subject = new_id(), session.identity
-    holder_proof = credentialing.prove_holder(session.chain_id, issuer, credential, session.wallet, subject)
+    credential_id, subject_id = new_id(), session.identity
+    holder_proof = credentialing.prove_holder(
+        session.chain_id, issuer, credential_id, session.wallet, subject_id
+    )
     proof = {
-        "credential": credential.hex(),
+        "credential": credential_id.hex(),
         "issuer": issuer.hex(),
-        "subject": subject.hex(),
+        "subject": subject_id.hex(),
         "holder": holder_proof.key.hex(),
         "proof": holder_proof.proof.hex(),
     }

@@ -166,22 +166,26 @@ def deliver(
     If a key was re-shared and too few of its shares are left, the custodians use these to repair it within a minute.
     """
     node_target = target(node)
-    targets = custodian_targets(custodian)
+    custodian_nodes = custodian_targets(custodian)
     patient_wallet = open_wallet(wallet_file, passphrase_file)
     patient_id = speaks_for or patient_wallet.identity
-    delivered_to = asyncio.run(_deliver(report, node_target, targets, patient_wallet, patient_id))
+    delivered_to = asyncio.run(_deliver(report, node_target, custodian_nodes, patient_wallet, patient_id))
     message = f"{len(delivered_to)} custodians have their key shares"
     return Answer(_delivery_json(patient_id, delivered_to), message)
 
 
 async def _deliver(
-    report: Report, node_target: Target, targets: Sequence[Target], patient_wallet: Wallet, patient_id: bytes
+    report: Report,
+    node_target: Target,
+    custodian_nodes: Sequence[Target],
+    patient_wallet: Wallet,
+    patient_id: bytes,
 ) -> list[bytes]:
     delivered_to: list[bytes] = []
     connection_errors: list[Refused] = []
     async with (
         node_target.connect() as (rpc, genesis),
-        custodians(rpc, targets, silent=connection_errors) as connected_custodians,
+        custodians(rpc, custodian_nodes, silent=connection_errors) as connected_custodians,
     ):
         session = Session(rpc, genesis, patient_wallet, sender=patient_id)
         for institution, custodian_rpc in {
@@ -398,13 +402,13 @@ def renew(
     shares immediately; use `consilium keys deliver` for the others.
     """
     node_target, compartment_id = target(node), identifier("a compartment's id")(compartment)
-    targets = custodian_targets(custodian)
+    custodian_nodes = custodian_targets(custodian)
     patient_wallet, save_change = open_wallet_to_change(wallet_file, passphrase_file)
 
     async def run() -> dict[str, Any]:
         async with (
             node_target.connect() as (rpc, genesis),
-            custodians(rpc, targets) as connected_custodians,
+            custodians(rpc, custodian_nodes) as connected_custodians,
         ):
             session = Session(rpc, genesis, patient_wallet, sender=speaks_for)
 

@@ -233,13 +233,13 @@ def request_restoration(
     path, wallet_secret = wallet_path(config), wallet_passphrase(config)
     old_wallet = wallets.load(path, wallet_secret)
     wallet = wallets.save_change(old_wallet, rotation.with_next_keys(old_wallet), path, wallet_secret)
-    change = keys.restoration(
+    restore_keys = keys.restoration(
         ceremony.read_genesis(config.genesis_path).chain_id, rotation.on_next_keys(wallet)
     )
-    write_json(out, {name: value.hex() for name, value in msgspec.structs.asdict(change).items()})
-    json_output = {"file": str(out), "institution": wallet.identity.hex(), "key": change.key.hex()}
+    write_json(out, {name: value.hex() for name, value in msgspec.structs.asdict(restore_keys).items()})
+    json_output = {"file": str(out), "institution": wallet.identity.hex(), "key": restore_keys.key.hex()}
     return Answer(
-        json_output, f"{out}: tell the members by telephone that your new key is {change.key.hex()}"
+        json_output, f"{out}: tell the members by telephone that your new key is {restore_keys.key.hex()}"
     )
 
 
@@ -255,10 +255,10 @@ async def propose_restoration(
 ) -> Answer:
     """Propose to replace all keys of another institution. Anyone can write a request, so confirm the key first."""
     await rotation.require_supported(session)
-    proposal, tally = await keys.propose(session, change)
-    json_output = {"proposal": proposal.hex(), "key": change.key.hex(), "outcome": tally.outcome}
+    proposal_id, tally = await keys.propose(session, change)
+    json_output = {"proposal": proposal_id.hex(), "key": change.key.hex(), "outcome": tally.outcome}
     return Answer(
-        json_output, f"proposal {proposal.hex()} is {tally.outcome}: the new key is {change.key.hex()}"
+        json_output, f"proposal {proposal_id.hex()} is {tally.outcome}: the new key is {change.key.hex()}"
     )
 
 
@@ -288,5 +288,7 @@ def _outcome_json(outcome: Outcome) -> dict[str, Any]:
     }
 
 
-def _vote_needed(proposal: bytes) -> str:
-    return f"the members must run `consilium governance vote {proposal.hex()}`; then run this command again"
+def _vote_needed(proposal_id: bytes) -> str:
+    return (
+        f"the members must run `consilium governance vote {proposal_id.hex()}`; then run this command again"
+    )

@@ -37,9 +37,10 @@ async def form(
     ],
 ) -> Answer:
     """Create a team at the node's institution. Its purpose is not recorded on the chain."""
-    team, commit_result = await teams.form(session, kind.value)
+    team_id, commit_result = await teams.form(session, kind.value)
     return Answer(
-        {"team": team.hex(), "kind": kind.value, **committed(commit_result)}, f"{kind.value} {team.hex()}"
+        {"team": team_id.hex(), "kind": kind.value, **committed(commit_result)},
+        f"{kind.value} {team_id.hex()}",
     )
 
 
@@ -59,9 +60,10 @@ async def admit(session: Session, team: TeamArgument, member: MemberOption) -> A
 async def join(session: Session, team: TeamArgument) -> Answer:
     """Join another institution's team that has admitted you."""
     commit_result = await teams.join(session, team)
-    member = session.identity.hex()
+    member_hex = session.identity.hex()
     return Answer(
-        {"team": team.hex(), "member": member, **committed(commit_result)}, f"{member} is in {team.hex()}"
+        {"team": team.hex(), "member": member_hex, **committed(commit_result)},
+        f"{member_hex} is in {team.hex()}",
     )
 
 

@@ -19,15 +19,15 @@ SECRET_KEYS: Final = frozenset({"passcode", "passphrase", "secret", "seed", "tok
 _FORMAT: Final = re.compile(r"consilium-([a-z-]{1,40})(?:/([0-9]{1,9}))?")
 
 
-def read(text: bytes) -> tuple[str, int, dict[str, Any]]:
+def read(document_bytes: bytes) -> tuple[str, int, dict[str, Any]]:
     """Return a JSON document's kind, version and redacted content.
 
     Raises `Refused` (`cli.not_ours`, `cli.cut_off`).
     """
-    if FORMAT_PREFIX not in text:
+    if FORMAT_PREFIX not in document_bytes:
         raise Refused("cli.not_ours", "it looks like JSON, but is not a Consilium document")
     try:
-        document = json.loads(text)
+        document = json.loads(document_bytes)
         format_match = _FORMAT.fullmatch(str(document.get("format", "")))
         redacted_document = _decode_object(document)
     except (ValueError, RecursionError) as error:
@@ -65,13 +65,13 @@ def _decode_value(value: Any) -> Any:
     return [_decode_value(element) for element in value] if isinstance(value, list) else value
 
 
-def _body(operation: str, text: str) -> Any:
+def _body(operation_name: str, encoded_body: str) -> Any:
     """Decode an operation's body from hexadecimal or base64, or return the text unchanged if that fails."""
     for decode in (bytes.fromhex, lambda encoded_text: base64.b64decode(encoded_text, validate=True)):
         try:
-            body = decoder.decode_fields("Operation", (operation, decode(text)))["body"]
+            body = decoder.decode_fields("Operation", (operation_name, decode(encoded_body)))["body"]
         except (ShapeMismatch, ValueError):
             continue
         if isinstance(body, dict) and "base64" not in body:
             return body
-    return text
+    return encoded_body

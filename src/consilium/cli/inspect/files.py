@@ -263,7 +263,7 @@ def _inspect_backup(source: Source) -> dict[str, Any]:
             case "Head" if not head:
                 head = content
             case "Rows" if head:
-                _count(row_counts[STORES[content["store"]]], content["rows"])
+                _count_rows(row_counts[STORES[content["store"]]], content["rows"])
             case "End" if head and not source.read(1):
                 return _result(
                     "backup",
@@ -298,7 +298,7 @@ def _key(row: object) -> bytes:
     raise ShapeMismatch("a row is malformed")
 
 
-def _count(counts: dict[str, int], keys: list[bytes]) -> None:
+def _count_rows(counts: dict[str, int], keys: list[bytes]) -> None:
     for key in keys:
         label = ROW_LABELS.get(key[:1].decode("latin-1"), "others")
         counts[label] = counts.get(label, 0) + 1

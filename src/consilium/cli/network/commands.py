@@ -100,12 +100,14 @@ def _settings(file: Path | None, founder_count: int) -> Settings | None:
     return terms.settings_from({"sensitive_threshold_min": threshold_min, **terms.changes_from(file)})
 
 
-def _founder(text: str, cards: Sequence[ceremony.FoundingCard]) -> bytes:
+def _founder(name_or_id: str, cards: Sequence[ceremony.FoundingCard]) -> bytes:
     """Resolve a founder's name or id to an institution id. Raises `Refused` (`cli.bad_value`)."""
-    matching_ids = [card.institution for card in cards if card.name == text]
+    matching_ids = [card.institution for card in cards if card.name == name_or_id]
     if len(matching_ids) > 1:
-        raise Refused("cli.bad_value", f"{text}: {len(matching_ids)} founders have this name; give the id")
-    return matching_ids[0] if matching_ids else identity_id(text)
+        raise Refused(
+            "cli.bad_value", f"{name_or_id}: {len(matching_ids)} founders have this name; give the id"
+        )
+    return matching_ids[0] if matching_ids else identity_id(name_or_id)
 
 
 @app.command("show", epilog=example("consilium network show genesis.json"))

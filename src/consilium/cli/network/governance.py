@@ -312,12 +312,12 @@ async def leaving(
 ) -> Answer:
     """Announce that the node's institution leaves the network, so that its compartments move to other members."""
     commit_result = await announce_leaving(session, leaving=not withdraw)
-    text = (
+    message = (
         "The institution stays in the network."
         if withdraw
         else "Keep the node running until its compartments have moved."
     )
-    return Answer({"leaving": not withdraw, "transaction": commit_result.id.hex()}, text)
+    return Answer({"leaving": not withdraw, "transaction": commit_result.id.hex()}, message)
 
 
 @app.command("research", epilog=example("consilium governance research --opt-out --node demo/node-0"))
@@ -373,17 +373,17 @@ async def withdraw(session: Session, proposal: ProposalArgument) -> Answer:
 
 
 def _tally_answer(
-    proposal: bytes, tally: ballot.VoteCounted, effect: Mapping[str, Any] | None = None
+    proposal_id: bytes, tally: ballot.VoteCounted, effect: Mapping[str, Any] | None = None
 ) -> Answer:
     json_output = {
-        "proposal": proposal.hex(),
+        "proposal": proposal_id.hex(),
         "approving": tally.approving,
         "needed": tally.needed,
         "outcome": tally.outcome,
         **(effect or {}),
     }
     tally_text = f"{tally.approving} of {tally.needed} required validators approve"
-    return Answer(json_output, f"proposal {proposal.hex()} is {tally.outcome}: {tally_text}")
+    return Answer(json_output, f"proposal {proposal_id.hex()} is {tally.outcome}: {tally_text}")
 
 
 # --- list -----------------------------------------------------------------------------------------------------------

@@ -203,9 +203,11 @@ async def _propose_removal(session: Session, json_output: dict[str, Any]) -> Ans
         for proposal_line in proposals
         if proposal_line.value.change == change and proposal_line.standing(time_ms) == "open"
     ]
-    proposal = (open_proposals[0] if open_proposals else (await governance.propose(session, change))[0]).hex()
+    proposal_hex = (
+        open_proposals[0] if open_proposals else (await governance.propose(session, change))[0]
+    ).hex()
     return Answer(
-        {**json_output, "removal": proposal},
+        {**json_output, "removal": proposal_hex},
         f"Nothing depends on this institution. Stop the node once the members have run `consilium governance vote "
-        f"{proposal}`.",
+        f"{proposal_hex}`.",
     )

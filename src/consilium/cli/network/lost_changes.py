@@ -87,11 +87,14 @@ def lost_changes(
     )
 
 
-def _is_restriction(contracts: Registry, name: str, body: Any) -> bool:
+def _is_restriction(contracts: Registry, operation_name: str, body: Any) -> bool:
     """Return whether an operation removes a right, so that losing the operation would give that right back."""
-    if name == "consent.grant":
+    if operation_name == "consent.grant":
         return any(provision["effect"] == consent.DENY for provision in body["provisions"])
-    return name in ORDINARY_RESTRICTIONS or contracts.rank(Operation(name, b"")) == Rank.TAKES_RIGHTS
+    return (
+        operation_name in ORDINARY_RESTRICTIONS
+        or contracts.rank(Operation(operation_name, b"")) == Rank.TAKES_RIGHTS
+    )
 
 
 def _operations(chain: ChainStore, height: int) -> Iterator[dict[str, Any]]:

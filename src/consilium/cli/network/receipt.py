@@ -408,13 +408,13 @@ def _title(proved_statement: Proved) -> str:
     position = f"at height {proved_statement.height}, certified {when(proved_statement.time_ms)}"
     if proved_statement.kind == "state":
         return f"a state entry {position}"
-    identifier = (
+    transaction_hex = (
         proved_statement.transaction_id.hex() if proved_statement.transaction_id is not None else "unknown"
     )
     subject = (
         "the result of transaction" if proved_statement.kind == "verdict" else "inclusion of transaction"
     )
-    return f"{subject} {identifier} {position}"
+    return f"{subject} {transaction_hex} {position}"
 
 
 def _basis(proved_statement: Proved) -> str:

@@ -118,13 +118,13 @@ class _Node:
         return status
 
 
-async def _approve(node: _Node, without: Sequence[str], from_image: bool) -> Status:
+async def _approve(node: _Node, excluded_nodes: Sequence[str], from_image: bool) -> Status:
     def awaited_nodes(recovery: Status) -> dict[str, list[str]]:
         reasons = {"unheard": "no answer yet, or an older program"}
         if recovery["halted"]:
             reasons |= {"absent": "not connected", "ahead": "later blocks"}
         names_by_reason = {
-            reason: [name for name in recovery[kind] if name not in without]
+            reason: [name for name in recovery[kind] if name not in excluded_nodes]
             for kind, reason in reasons.items()
         }
         return {reason: names for reason, names in names_by_reason.items() if names}
@@ -143,7 +143,7 @@ async def _approve(node: _Node, without: Sequence[str], from_image: bool) -> Sta
     node_names = {
         member["name"] or member["key"][:16] for member in (*status["validators"], *status["peers"])
     }
-    if unknown_names := [name for name in without if name not in node_names]:
+    if unknown_names := [name for name in excluded_nodes if name not in node_names]:
         raise Refused(
             "cli.bad_value", f"--without {unknown_names[0]}: the nodes are {', '.join(sorted(node_names))}"
         )

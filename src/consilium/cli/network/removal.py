@@ -22,15 +22,15 @@ removal may be urgent.
 """
 
 
-async def proposed_change(session: Session, proposal: bytes) -> ballot.Votable | None:
+async def proposed_change(session: Session, proposal_id: bytes) -> ballot.Votable | None:
     """Return a proposal's change, or None if the proposal is unknown.
 
     If the proposal is not found at first, the function waits until the newest block is visible and looks again.
     """
-    proposal_state = await session.state(ballot.PROPOSALS, proposal)
+    proposal_state = await session.state(ballot.PROPOSALS, proposal_id)
     if proposal_state is None:
         await wait_until_visible(session.rpc)
-        proposal_state = await session.state(ballot.PROPOSALS, proposal)
+        proposal_state = await session.state(ballot.PROPOSALS, proposal_id)
     return None if proposal_state is None else proposal_state.change
 
 
@@ -47,17 +47,17 @@ async def preview(session: Session, report: Report, change: ballot.Votable) -> d
         return {}
     try:
         dependency_counts = await dependencies(session.rpc, institution, SCAN_S_MAX)
-        text = (
+        effect_text = (
             "the node is still scanning"
             if dependency_counts is None
             else describe_dependencies(dependency_counts)
         )
     except Refused as refusal:
-        dependency_counts, text = (
+        dependency_counts, effect_text = (
             None,
             f"the node cannot determine which records are affected ({refusal.code})",
         )
-    report.note(f"without {institution.hex()}: {text}")
+    report.note(f"without {institution.hex()}: {effect_text}")
     risks = _risks(status, institution)
     if risks:
         report.note(

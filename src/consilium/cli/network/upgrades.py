@@ -129,16 +129,16 @@ async def agree(session: Session) -> Answer:
     )
 
 
-def _version_of(name: str, version: int | None) -> int:
+def _version_of(contract_name: str, version: int | None) -> int:
     """Return the requested version, or the newest installed one.
 
     Raises:
         Refused: `rules.unknown` if it is not installed, because the voter's own node could not run it.
     """
     versions_by_name = plugins.rulebook().versions()
-    versions = versions_by_name.get(name, [])
+    versions = versions_by_name.get(contract_name, [])
     if not versions or (version is not None and version not in versions):
-        requested_text = repr(name) if version is None else f"{name!r}, version {version}"
+        requested_text = repr(contract_name) if version is None else f"{contract_name!r}, version {version}"
         installed_text = ", ".join(
             f"{installed_name} {max(versions_by_name[installed_name])}" for installed_name in versions_by_name
         )
@@ -146,7 +146,7 @@ def _version_of(name: str, version: int | None) -> int:
     return version or max(versions)
 
 
-def _deactivation_version(name: str, overview: Overview) -> int:
+def _deactivation_version(contract_name: str, overview: Overview) -> int:
     """Return version 0, which means deactivation.
 
     Raises `Refused` (`rules.not_running`) if the name is neither active nor scheduled.
@@ -154,8 +154,10 @@ def _deactivation_version(name: str, overview: Overview) -> int:
     active_names = {rule.name for rule in overview.in_force} | {
         rule.name for rule in overview.waiting if rule.version
     }
-    if name not in active_names:
-        raise Refused("rules.not_running", f"{name!r}; the network runs {', '.join(sorted(active_names))}")
+    if contract_name not in active_names:
+        raise Refused(
+            "rules.not_running", f"{contract_name!r}; the network runs {', '.join(sorted(active_names))}"
+        )
     return 0
 
 

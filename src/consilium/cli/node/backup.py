@@ -104,17 +104,19 @@ def create(
         backup_result = _create_if_stopped(node, lambda item_count: progress(item_count, 0)) or asyncio.run(
             _run_on_node(node, node_token, CREATE_PATH, lambda item_count: progress(item_count, 0))
         )
-    text = (
+    summary_text = (
         f"Backup {backup_result['backup']} is complete at height {backup_result['height']}. "
         f"It wrote {backup_result['items_written']} of "
         f"{plural(backup_result['items'], 'item')} ({plural(backup_result['bytes_written'], 'byte')})."
     )
     if not then_verify:
-        return Answer(backup_result, text)
-    report.stands(backup_result, lambda console: console.print(text))
+        return Answer(backup_result, summary_text)
+    report.stands(backup_result, lambda console: console.print(summary_text))
     verify_answer = _verify(report, node, node_token, None)
     return Answer(
-        {**backup_result, **verify_answer.value}, f"{text}\n{verify_answer.shown}", verify_answer.status
+        {**backup_result, **verify_answer.value},
+        f"{summary_text}\n{verify_answer.shown}",
+        verify_answer.status,
     )
 
 
@@ -148,13 +150,18 @@ def status(folder: FolderArgument) -> Answer:
     def describe_backup(name: str) -> str:
         return "none" if state[name] is None else f"{state[name]}, taken {when(state[f'{name}_ms'])}"
 
-    erasures = state["erasures_waiting"]
+    pending_erasure_count = state["erasures_waiting"]
     rows = [
         ("target", state["target"]),
         ("newest backup", describe_backup("newest")),
         ("newest verified backup", describe_backup("verified")),
         ("damaged objects", state["damaged_objects"]),
-        ("erasures", f"{erasures} waiting for the next backup" if erasures else "none waiting"),
+        (
+            "erasures",
+            f"{pending_erasure_count} waiting for the next backup"
+            if pending_erasure_count
+            else "none waiting",
+        ),
         (
             "journal",
             f"{plural(state['changes_waiting'], 'change')} waiting"
@@ -324,16 +331,16 @@ def _open_database(config: Config) -> Database:
     return open_database(config, open_wallet(config))
 
 
-def _create_if_stopped(node: str, progress: Callable[[int], None]) -> dict[str, Any] | None:
+def _create_if_stopped(folder_or_url: str, progress: Callable[[int], None]) -> dict[str, Any] | None:
     """Create the backup in this process if the node is stopped. Return None if the running node must create it."""
     from consilium.node.stores import disk
     from consilium.node.stores.promises import promise_owner
 
-    if not _is_folder(node):
+    if not _is_folder(folder_or_url):
         return None
-    config = node_config(Path(node))
+    config = node_config(Path(folder_or_url))
     if not config.backup.target:
-        raise Refused("backup.not_configured", f"{node}: [backup] target is empty")
+        raise Refused("backup.not_configured", f"{folder_or_url}: [backup] target is empty")
     owner = promise_owner(disk.read_genesis(config).chain_id, files.load_node_key(config.key_path).public)
     with ExitStack() as stack:
         try:
@@ -347,16 +354,16 @@ def _create_if_stopped(node: str, progress: Callable[[int], None]) -> dict[str, 
         return create_backup(config, stack.enter_context(_open_database(config)), stores, wall_ms, progress)
 
 
-def _verify(report: Report, node: str, token_file: Path | None, recovery_key: Path | None) -> Answer:
+def _verify(report: Report, folder_or_url: str, token_file: Path | None, recovery_key: Path | None) -> Answer:
     from consilium.node.backup.keys import load_recovery_key
     from consilium.node.backup.service import VERIFY_PATH
     from consilium.node.backup.verify import verify_backups
 
     with report.progress("packs") as progress:
-        if _is_folder(node):
+        if _is_folder(folder_or_url):
             recovery_keys = None if recovery_key is None else load_recovery_key(recovery_key)
             verify_result = verify_backups(
-                node_config(Path(node)), lambda pack_count: progress(pack_count, 0), recovery_keys
+                node_config(Path(folder_or_url)), lambda pack_count: progress(pack_count, 0), recovery_keys
             )
         elif recovery_key is not None:
             raise Refused(
@@ -364,7 +371,9 @@ def _verify(report: Report, node: str, token_file: Path | None, recovery_key: Pa
             )
         else:
             verify_result = asyncio.run(
-                _run_on_node(node, token_file, VERIFY_PATH, lambda pack_count: progress(pack_count, 0))
+                _run_on_node(
+                    folder_or_url, token_file, VERIFY_PATH, lambda pack_count: progress(pack_count, 0)
+                )
             )
     lines = [f"Intact backups: {', '.join(map(str, verify_result['intact'])) or 'none'}."]
     lines += (
@@ -379,15 +388,15 @@ def _verify(report: Report, node: str, token_file: Path | None, recovery_key: Pa
     return Answer(verify_result, "\n".join(lines), ExitStatus.OK if is_intact else ExitStatus.REFUSED)
 
 
-def _is_folder(node: str) -> bool:
-    return Path(node).exists() or ":" not in node
+def _is_folder(folder_or_url: str) -> bool:
+    return Path(folder_or_url).exists() or ":" not in folder_or_url
 
 
 async def _run_on_node(
-    node: str, token_file: Path | None, path: str, progress: Callable[[int], None]
+    folder_or_url: str, token_file: Path | None, path: str, progress: Callable[[int], None]
 ) -> dict[str, Any]:
     """Ask a running node to run the backup task at `path`, report its progress, and return its result."""
-    node_target = target(node)
+    node_target = target(folder_or_url)
     rpc_token = node_target.token if token_file is None else files.load_token(token_file)
     partial_line, last_message = b"", {}
     async for chunk in download(node_target.url, path, rpc_token, node_target.tls, method="POST"):

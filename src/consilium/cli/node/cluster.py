@@ -211,13 +211,13 @@ def clock(
     return Answer(json_output, f"{when(now_ms)}, {offset} {direction}")
 
 
-def _validate_only(folder: Path, only: Sequence[int] | None) -> Sequence[int] | None:
+def _validate_only(folder: Path, node_numbers: Sequence[int] | None) -> Sequence[int] | None:
     """Return the node numbers given by `--only`, or None for all nodes. Raises `Refused` if a node does not exist."""
     node_count = len(clusters.open_cluster(folder))
-    for index in only or ():
+    for index in node_numbers or ():
         if index >= node_count:
             raise Refused("cli.bad_value", f"--only {index}: the nodes are 0 to {node_count - 1}")
-    return only or None
+    return node_numbers or None
 
 
 async def _watch(folder: Path, console: Console) -> None:

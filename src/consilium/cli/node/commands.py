@@ -197,7 +197,7 @@ def join(
                     config.genesis_path.unlink()
                 raise
         chain_id = genesis.chain_id.hex()
-        without_address = [
+        validators_without_address = [
             {"key": validator.key.hex(), "institution": validator.institution.hex()}
             for validator in ceremony.without_address(config, genesis)
         ]
@@ -208,14 +208,14 @@ def join(
                     "network": genesis.network,
                     "chain_id": chain_id,
                     "peers": len(config.p2p.peers),
-                    "without_address": without_address,
+                    "without_address": validators_without_address,
                 },
                 f"{folder} belongs to {genesis.network}, chain {chain_id}",
             )
         )
         # Founders may have changed keys or left since genesis, so warn only if there are too few addresses.
         lacks_addresses = len(config.p2p.peers) < len(genesis.validator_set.validators) - 1
-        for validator in without_address if lacks_addresses else ():
+        for validator in validators_without_address if lacks_addresses else ():
             report.note(
                 f"warning: no address for validator {validator['key']} (institution {validator['institution']}): this "
                 "node can only wait for it to connect; join again with its card to add it"
@@ -296,8 +296,8 @@ def status(
         raise typer.Exit(1)
 
 
-async def _status(node: str) -> dict[str, Any]:
-    node_target = target(node)
+async def _status(folder_or_url: str) -> dict[str, Any]:
+    node_target = target(folder_or_url)
     node_status = await node_target.status()
     if node_target.config is not None and was_created(node_target.config):
         from consilium.ingest.backlog import backlog_of
@@ -385,11 +385,11 @@ def _format_scalar(value: Any) -> str:
     return str(value)
 
 
-def _parse_address(text: str) -> tuple[str, int]:
+def _parse_address(address_text: str) -> tuple[str, int]:
     try:
-        return host_and_port(text)
+        return host_and_port(address_text)
     except ValueError as error:
-        raise Refused("founding.bad_address", f"{text!r}: {error}") from None
+        raise Refused("founding.bad_address", f"{address_text!r}: {error}") from None
 
 
 keys.add_to(app)

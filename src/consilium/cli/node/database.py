@@ -158,15 +158,15 @@ def _open_database(config: Config) -> Database:
     return open_database(config, wallet_of(config))
 
 
-def _url_of(text: str) -> str:
-    if text == SQLITE:
+def _url_of(destination: str) -> str:
+    if destination == SQLITE:
         return ""
     try:
-        parts = urlsplit(text)
+        parts = urlsplit(destination)
     except ValueError:
         parts = urlsplit("")
     if not parts.scheme:
         raise Refused("cli.bad_value", "--to: expected `sqlite` or postgresql://USER@HOST:PORT/DATABASE")
     if parts.password or "password=" in parts.query:
         raise Refused("cli.bad_value", "--to: leave the password out of the URL, and use --password-file")
-    return text
+    return destination

@@ -91,10 +91,10 @@ def new_key(
     return Answer(json_output, message)
 
 
-def _replace_lost_key(config: Config, via: str, lost_key: bytes | None) -> Answer:
+def _replace_lost_key(config: Config, member_node_url: str, lost_key: bytes | None) -> Answer:
     from consilium.node.membership.keys.lost_key import replace_lost_key
 
-    node_target, wallet = target(via), wallet_of(config)
+    node_target, wallet = target(member_node_url), wallet_of(config)
 
     async def run() -> tuple[SigningKey, bytes | None]:
         async with node_target.client() as rpc:
@@ -103,16 +103,16 @@ def _replace_lost_key(config: Config, via: str, lost_key: bytes | None) -> Answe
             )
             return await replace_lost_key(session, config, lost_key)
 
-    replacement_key, proposal = asyncio.run(run())
+    replacement_key, proposal_id = asyncio.run(run())
     json_output = {
         "folder": str(config.folder),
         "key": replacement_key.public.hex(),
-        "proposal": proposal.hex() if proposal else None,
+        "proposal": proposal_id.hex() if proposal_id else None,
     }
-    if proposal is not None:
+    if proposal_id is not None:
         return Answer(
             json_output,
-            f"the members must run `consilium governance vote {proposal.hex()}`; then run this again",
+            f"the members must run `consilium governance vote {proposal_id.hex()}`; then run this again",
         )
     _renew_card(config.folder / CARD_FILE, replacement_key, wallet)
     return Answer(

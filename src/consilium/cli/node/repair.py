@@ -38,22 +38,24 @@ def wait_repaired(
     member has, and does not wait for them.
     """
     status = asyncio.run(_wait(node, timeout_s, report))
-    lost_count, text = status["repair"].get("lost_envelopes", 0), "Repair is complete."
+    lost_count, message = status["repair"].get("lost_envelopes", 0), "Repair is complete."
     if lost_count:
-        text = (
+        message = (
             f"Repair has ended, but no member has the envelope of {plural(lost_count, 'record')}. List them with "
             f"`consilium backup missing {node}`, and restore them from a backup or import them again."
         )
-    report.answer(Answer({"repaired": True, "height": status["height"], "lost_envelopes": lost_count}, text))
+    report.answer(
+        Answer({"repaired": True, "height": status["height"], "lost_envelopes": lost_count}, message)
+    )
 
 
-async def _wait(node: str, timeout_s: int, report: Report) -> dict[str, Any]:
+async def _wait(folder_or_url: str, timeout_s: int, report: Report) -> dict[str, Any]:
     attempts = Retry(first_s=POLL_S, max_s=POLL_S, within_s=timeout_s).schedule()
     height: int | None = None
     last_reported = ""
     while True:
         try:
-            status = await target(node).status()
+            status = await target(folder_or_url).status()
         except Refused as refusal:
             if refusal.code not in ("rpc.unreachable", "rpc.timeout"):
                 raise

@@ -161,7 +161,7 @@ def migrate(report: Report, folder: FolderArgument) -> Answer:
         changes.append(
             f"{plural(imported_count, 'file')} of an earlier release moved into the database and deleted"
         )
-    text = ", ".join(changes) or "the stores have the current formats"
+    changes_text = ", ".join(changes) or "the stores have the current formats"
     json_output = {
         "folder": str(folder),
         "formats": formats_by_store["chain"],
@@ -169,7 +169,7 @@ def migrate(report: Report, folder: FolderArgument) -> Answer:
         "database": database_versions,
     }
     warnings = _warn_of_wallets(report, config)
-    return Answer({**json_output, "imported_files": imported_count, **warnings}, f"{folder}: {text}")
+    return Answer({**json_output, "imported_files": imported_count, **warnings}, f"{folder}: {changes_text}")
 
 
 @reported

@@ -96,16 +96,16 @@ def render_status(node_status: Mapping[str, Any], block_rate: BlockRate) -> Rend
     )
 
 
-async def _fetch_status(node: str) -> dict[str, Any]:
-    return await target(node).status()
+async def _fetch_status(folder_or_url: str) -> dict[str, Any]:
+    return await target(folder_or_url).status()
 
 
-async def _watch(node: str, console: Console) -> None:
+async def _watch(folder_or_url: str, console: Console) -> None:
     """Refresh the view continuously.
 
     The node is resolved on every poll, because its ports may change after a restart.
     """
-    block_rate, status = BlockRate(), await _fetch_status(node)
+    block_rate, status = BlockRate(), await _fetch_status(folder_or_url)
     with Live(console=console, auto_refresh=False, screen=True) as live:
 
         def show() -> None:
@@ -115,7 +115,7 @@ async def _watch(node: str, console: Console) -> None:
         async def refresh() -> None:
             nonlocal status
             try:
-                status = await _fetch_status(node)
+                status = await _fetch_status(folder_or_url)
             except Refused as refusal:
                 status = {**status, "healthy": False, "reason": f"does not answer: {refusal.detail}"}
             show()

@@ -136,42 +136,48 @@ def find(
     the identifier, and each logs the query. No match still gives exit status 0, so check whether any institution
     failed to respond.
     """
-    text = _read_input(shown, file, "Card, one-time key, id, or national identifier (us-ssn:…)")
-    if shown is not None and _is_number(text):
+    input_text = _read_input(shown, file, "Card, one-time key, id, or national identifier (us-ssn:…)")
+    if shown is not None and _is_national_identifier(input_text):
         raise Refused(
             "cli.bad_value",
             "give a national identifier on standard input, because other users can see arguments",
         )
-    number = _parse_number(text) if _is_number(text) else None
+    national_identifier = (
+        _parse_national_identifier(input_text) if _is_national_identifier(input_text) else None
+    )
     node_target = target(node)
     signer = anybody(node_target, wallet_file, speaks_for, passphrase_file)
-    needs_institutions = number is not None or _is_key(text)
-    targets = institution_targets(institution, node_target) if needs_institutions else []
+    needs_institutions = national_identifier is not None or _is_one_time_key(input_text)
+    institution_nodes = institution_targets(institution, node_target) if needs_institutions else []
 
     async def run(session: Session) -> Answer:
-        async with connect_institutions(session, targets) as connections:
-            if number is not None:
-                search_result = await patients.find(session, number, connections.members, partial=True)
+        async with connect_institutions(session, institution_nodes) as connections:
+            if national_identifier is not None:
+                search_result = await patients.find(
+                    session, national_identifier, connections.members, partial=True
+                )
                 return _search_answer(search_result, connections.failures)
-            if _is_key(text):
-                return _identification_answer(await patients.take_card(session, text, connections.members))
-            return _identification_answer(await _identify_by_card_or_id(session, text))
+            if _is_one_time_key(input_text):
+                return _identification_answer(
+                    await patients.take_card(session, input_text, connections.members)
+                )
+            return _identification_answer(await _identify_by_card_or_id(session, input_text))
 
     return asyncio.run(_run_in_session(node_target, signer, run))
 
 
-async def _identify_by_card_or_id(session: Session, text: str) -> Shown:
-    if not (text.startswith("did:") or re.fullmatch(r"[0-9a-fA-F]{32}", text)):
-        if len(text) < cards.CARD_CHARS:
+async def _identify_by_card_or_id(session: Session, card_or_id: str) -> Shown:
+    if not (card_or_id.startswith("did:") or re.fullmatch(r"[0-9a-fA-F]{32}", card_or_id)):
+        if len(card_or_id) < cards.CARD_CHARS:
             raise Refused(
                 "patients.bad_card",
                 "too short for a card; a national identifier needs its scheme as a prefix, as in us-ssn:…",
             )
-        return await patients.read_card(session, text)
-    identity = identity_id(text)
-    if (await session.identity_of(identity)).kind != "patient":
-        raise Refused("records.not_a_patient", identity.hex())
-    return Shown(identity, False, "an id alone does not prove who is presenting it")
+        return await patients.read_card(session, card_or_id)
+    patient_id = identity_id(card_or_id)
+    if (await session.identity_of(patient_id)).kind != "patient":
+        raise Refused("records.not_a_patient", patient_id.hex())
+    return Shown(patient_id, False, "an id alone does not prove who is presenting it")
 
 
 def _identification_answer(identification: Shown) -> Answer:
@@ -240,17 +246,22 @@ def register(
     The identifier is read from standard input or --file. It is never stored: the node keeps only a keyed hash that
     several institutions must compute together.
     """
-    number = _parse_number(_read_input(None, file, "National identifier (us-ssn:…)"))
+    national_identifier = _parse_national_identifier(
+        _read_input(None, file, "National identifier (us-ssn:…)")
+    )
     node_target = target(node)
     signer = Signer(node_target.institution())
-    targets = institution_targets(institution, node_target)
+    institution_nodes = institution_targets(institution, node_target)
 
     async def run(session: Session) -> Answer:
-        async with connect_institutions(session, targets) as connections:
-            await patients.register(session, patient, number, connections.members, agreed=agreed.value)
-        json_output = {"patient": patient.hex(), "scheme": number.scheme}
+        async with connect_institutions(session, institution_nodes) as connections:
+            await patients.register(
+                session, patient, national_identifier, connections.members, agreed=agreed.value
+            )
+        json_output = {"patient": patient.hex(), "scheme": national_identifier.scheme}
         return Answer(
-            json_output, f"patient {patient.hex()} can now be found by their {number.scheme} identifier"
+            json_output,
+            f"patient {patient.hex()} can now be found by their {national_identifier.scheme} identifier",
         )
 
     return asyncio.run(_run_in_session(node_target, signer, run))
@@ -290,12 +301,17 @@ async def card(
     """Show a QR code and a one-time key that prove your presence at a reception desk."""
     card_text = patients.card(session, ttl_ms=valid, reader=for_, now_ms=await quorum_clock_time(session))
     try:
-        key, problem = await patients.leave_card(session, card_text), None
+        one_time_key, problem = await patients.leave_card(session, card_text), None
     except Refused as refusal:
-        key, problem = None, refusal
+        one_time_key, problem = None, refusal
     until_ms = cards.read_card(card_text).not_after_ms
-    json_output = {"patient": session.identity.hex(), "card": card_text, "key": key, "not_after_ms": until_ms}
-    key_line = f"one-time key: {key}" if problem is None else f"no one-time key: {problem.words}"
+    json_output = {
+        "patient": session.identity.hex(),
+        "card": card_text,
+        "key": one_time_key,
+        "not_after_ms": until_ms,
+    }
+    key_line = f"one-time key: {one_time_key}" if problem is None else f"no one-time key: {problem.words}"
     if picture is not None:
         qr.draw(card_text, picture)
     return Answer(
@@ -379,16 +395,16 @@ def _read_input(argument: str | None, file: Path | None, prompt: str) -> str:
     return text.strip()
 
 
-def _is_number(text: str) -> bool:
-    return re.match(r"[A-Za-z]{2}-[A-Za-z-]+\s*:", text) is not None
+def _is_national_identifier(input_text: str) -> bool:
+    return re.match(r"[A-Za-z]{2}-[A-Za-z-]+\s*:", input_text) is not None
 
 
-def _is_key(text: str) -> bool:
-    return len(re.sub(r"[\s-]+", "", text)) == cards.KEY_CHARS
+def _is_one_time_key(input_text: str) -> bool:
+    return len(re.sub(r"[\s-]+", "", input_text)) == cards.KEY_CHARS
 
 
-def _parse_number(text: str) -> OfficialNumber:
-    scheme, colon, number_text = text.partition(":")
+def _parse_national_identifier(input_text: str) -> OfficialNumber:
+    scheme, colon, number_text = input_text.partition(":")
     if not colon:
         raise Refused(
             "patients.unknown_scheme", "put the identifier's scheme before the number, as in us-ssn:…"
@@ -409,7 +425,7 @@ def _query_institutions(
     wallet_file: Path,
     speaks_for: bytes | None,
     passphrase_file: Path | None,
-    institution: Sequence[str] | None,
+    institution_options: Sequence[str] | None,
     query_member: Callable[[Session, Member], Awaitable[dict[str, Any]]],
     format_answers: Callable[[Sequence[dict[str, Any]]], Any],
 ) -> Answer:
@@ -419,10 +435,10 @@ def _query_institutions(
     """
     node_target = target(node)
     signer = person(node_target, wallet_file, speaks_for, passphrase_file)
-    targets = institution_targets(institution, node_target)
+    institution_nodes = institution_targets(institution_options, node_target)
 
     async def run(session: Session) -> Answer:
-        async with connect_institutions(session, targets) as connections:
+        async with connect_institutions(session, institution_nodes) as connections:
             answers = [{"node": url, **_error_fields(refusal)} for url, refusal in connections.failures]
             for member in connections.members:
                 try:

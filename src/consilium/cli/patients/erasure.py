@@ -406,10 +406,10 @@ def _verdict_answer(verdict: ErasureVerdict, commit_result: Committed) -> Answer
     )
 
 
-def _change_answer(outcome_text: str, identifier: bytes, commit_result: Committed) -> Answer:
+def _change_answer(outcome_text: str, erasure_or_hold_id: bytes, commit_result: Committed) -> Answer:
     json_output = {
-        "id": identifier.hex(),
+        "id": erasure_or_hold_id.hex(),
         "transaction": commit_result.id.hex(),
         "height": commit_result.height,
     }
-    return Answer(json_output, f"{identifier.hex()} {outcome_text}")
+    return Answer(json_output, f"{erasure_or_hold_id.hex()} {outcome_text}")

@@ -11,7 +11,7 @@ from consilium.contracts.erasure.erasure_types import Erasure, ErasureVerdict, K
 from consilium.contracts.erasure.retention_rules import rule_id
 
 
-def verdict_value(verdict: ErasureVerdict, transaction: bytes, height: int) -> dict[str, Any]:
+def verdict_value(verdict: ErasureVerdict, transaction_id: bytes, height: int) -> dict[str, Any]:
     """Return the ledger's decision on an erasure order as JSON."""
     return {
         "erasure": verdict.erasure.hex(),
@@ -19,7 +19,7 @@ def verdict_value(verdict: ErasureVerdict, transaction: bytes, height: int) -> d
         "due_ms": verdict.due_ms,
         "kept": [held_item_value(held_item) for held_item in verdict.kept],
         "holders": [holder.hex() for holder in verdict.holders],
-        "transaction": transaction.hex(),
+        "transaction": transaction_id.hex(),
         "height": height,
     }
 
@@ -55,13 +55,13 @@ def describe_unlinked(unlinked: dict[str, str]) -> list[str]:
     return ["The erasure does not cover data that is not linked to an account:", *lines] if lines else []
 
 
-def erasure_value(identifier: bytes, erasure: Erasure) -> dict[str, Any]:
+def erasure_value(erasure_id: bytes, erasure: Erasure) -> dict[str, Any]:
     """Return an erasure's current state as JSON."""
     return {
-        "erasure": identifier.hex(),
+        "erasure": erasure_id.hex(),
         "patient": erasure.patient.hex(),
         "requested_by": erasure.requested_by.hex(),
-        "records": None if erasure.records is None else [record.hex() for record in erasure.records],
+        "records": None if erasure.records is None else [record_id.hex() for record_id in erasure.records],
         "compartment": None if erasure.compartment is None else erasure.compartment.hex(),
         "epoch": erasure.epoch,
         "basis": erasure.basis,
@@ -82,7 +82,9 @@ def certified_value(certificate: Certified) -> dict[str, Any]:
         "erasure": certificate.erasure.hex(),
         "patient": certificate.patient.hex(),
         "ordered_by": certificate.ordered_by.hex(),
-        "records": None if certificate.records is None else [record.hex() for record in certificate.records],
+        "records": None
+        if certificate.records is None
+        else [record_id.hex() for record_id in certificate.records],
         "compartment": None if certificate.compartment is None else certificate.compartment.hex(),
         "epoch": certificate.epoch,
         "basis": certificate.basis,
@@ -138,8 +140,8 @@ def describe_status(status: dict[str, Any]) -> str:
         f"{len(status['attested'])} of {len(status['attested']) + len(status['missing'])} holders attested",
     ]
     for holder in status["missing"]:
-        hint = " (it has left the network, and must run `consilium erasure attest`)"
-        lines.append(f"missing: {holder}{hint if holder in status['departed'] else ''}")
+        departure_note = " (it has left the network, and must run `consilium erasure attest`)"
+        lines.append(f"missing: {holder}{departure_note if holder in status['departed'] else ''}")
     return "\n".join(lines)
 
 

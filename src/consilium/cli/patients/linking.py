@@ -423,11 +423,13 @@ def _moves_by_record(activities: Sequence[Meanwhile], moves_by_id: Mapping[bytes
 
     An answer for a single record takes precedence over the answer for its bundle.
     """
-    lines = [line for activity in activities for line in activity.written]
+    record_lines = [record_line for activity in activities for record_line in activity.written]
     return {
-        line.record: moves_by_id[line.record if line.record in moves_by_id else line.bundle]
-        for line in lines
-        if line.record in moves_by_id or line.bundle in moves_by_id
+        record_line.record: moves_by_id[
+            record_line.record if record_line.record in moves_by_id else record_line.bundle
+        ]
+        for record_line in record_lines
+        if record_line.record in moves_by_id or record_line.bundle in moves_by_id
     }
 
 
@@ -436,20 +438,20 @@ def _prompt_for_moves(activities: Sequence[Meanwhile]) -> dict[bytes, bool]:
     moves_by_id: dict[bytes, bool] = {}
     for activity in activities:
         records_by_bundle: dict[bytes, list[bytes]] = {}
-        for line in activity.written:
-            records_by_bundle.setdefault(line.bundle, []).append(line.record)
-        for bundle, record_ids in records_by_bundle.items():
+        for record_line in activity.written:
+            records_by_bundle.setdefault(record_line.bundle, []).append(record_line.record)
+        for bundle_id, record_ids in records_by_bundle.items():
             question = (
-                f"{len(record_ids)} records of bundle {bundle.hex()}: do they stay, "
+                f"{len(record_ids)} records of bundle {bundle_id.hex()}: do they stay, "
                 "or move to the other account?"
             )
             choice = _prompt_choice(question, STAYS, MOVES, EACH)
             if choice != EACH:
-                moves_by_id[bundle] = choice == MOVES
+                moves_by_id[bundle_id] = choice == MOVES
                 continue
-            for record in record_ids:
-                choice = _prompt_choice(f"Record {record.hex()}", STAYS, MOVES)
-                moves_by_id[record] = choice == MOVES
+            for record_id in record_ids:
+                choice = _prompt_choice(f"Record {record_id.hex()}", STAYS, MOVES)
+                moves_by_id[record_id] = choice == MOVES
     return moves_by_id
 
 
@@ -465,40 +467,47 @@ def _activity_json(activity: Meanwhile, headers: Mapping[bytes, HeaderFields]) -
         "account": activity.account.hex(),
         "read": [
             {
-                "reader": line.reader.hex(),
-                "purpose": line.purpose,
-                "basis": line.basis,
-                "time_ms": line.time_ms,
-                "transaction": line.transaction.hex(),
+                "reader": access_line.reader.hex(),
+                "purpose": access_line.purpose,
+                "basis": access_line.basis,
+                "time_ms": access_line.time_ms,
+                "transaction": access_line.transaction.hex(),
             }
-            for line in activity.read
+            for access_line in activity.read
         ],
         "written": [
             {
-                "record": line.record.hex(),
-                "bundle": line.bundle.hex(),
-                "author": line.author.hex(),
-                "anchored_ms": line.anchored_ms,
-                "resource_type": headers[line.record].resource_type if line.record in headers else None,
-                "resource_id": headers[line.record].resource_id if line.record in headers else None,
+                "record": record_line.record.hex(),
+                "bundle": record_line.bundle.hex(),
+                "author": record_line.author.hex(),
+                "anchored_ms": record_line.anchored_ms,
+                "resource_type": headers[record_line.record].resource_type
+                if record_line.record in headers
+                else None,
+                "resource_id": headers[record_line.record].resource_id
+                if record_line.record in headers
+                else None,
             }
-            for line in activity.written
+            for record_line in activity.written
         ],
     }
 
 
 def _activity_tables(activity: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> list[Any]:
     account = activity.account.hex()
-    read_rows = [(when(line.time_ms), line.reader.hex(), line.purpose, line.basis) for line in activity.read]
+    read_rows = [
+        (when(access_line.time_ms), access_line.reader.hex(), access_line.purpose, access_line.basis)
+        for access_line in activity.read
+    ]
     write_rows = [
         (
-            when(line.anchored_ms),
-            line.record.hex(),
-            headers[line.record].resource_type if line.record in headers else "not opened",
-            line.bundle.hex(),
-            line.author.hex(),
+            when(record_line.anchored_ms),
+            record_line.record.hex(),
+            headers[record_line.record].resource_type if record_line.record in headers else "not opened",
+            record_line.bundle.hex(),
+            record_line.author.hex(),
         )
-        for line in activity.written
+        for record_line in activity.written
     ]
     return [
         table(f"{account}: who was allowed to read", ("when", "reader", "purpose", "basis"), read_rows)
@@ -528,7 +537,7 @@ def _open_wallets(
 def _run_with_custodians(
     report: Report,
     node: str,
-    custodian: Sequence[str] | None,
+    custodian_options: Sequence[str] | None,
     run: Callable[[Session, Sequence[Custodian]], Awaitable[Answer]],
     signer: Wallet | None = None,
 ) -> None:
@@ -538,10 +547,14 @@ def _run_with_custodians(
     """
     node_target = target(node)
     wallet = signer or node_target.institution()
-    targets = custodian_targets(custodian)
+    custodian_nodes = custodian_targets(custodian_options)
 
     async def connect_and_run() -> Answer:
-        async with connect_with_custodians(node_target, targets) as (rpc, genesis, connected_custodians):
+        async with connect_with_custodians(node_target, custodian_nodes) as (
+            rpc,
+            genesis,
+            connected_custodians,
+        ):
             return await run(
                 Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True), connected_custodians
             )

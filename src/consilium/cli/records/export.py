@@ -107,5 +107,5 @@ def _answer(index: Index, folder: Path, last_line: str) -> Answer:
         json_output["error"] = error_value(
             "export.incomplete", f"{missing_count} items are missing from {folder}"
         )
-    text = "\n".join([*summary(index, folder), last_line])
-    return Answer(json_output, text, ExitStatus.REFUSED if missing_count else ExitStatus.OK)
+    message = "\n".join([*summary(index, folder), last_line])
+    return Answer(json_output, message, ExitStatus.REFUSED if missing_count else ExitStatus.OK)

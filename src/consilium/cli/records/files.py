@@ -37,14 +37,14 @@ app = group()
 """The commands that this module adds to `consilium records`."""
 
 
-def class_code(text: str) -> int:
+def class_code(category_name: str) -> int:
     """Parse a sensitivity category's name into its code. Raises `Refused` (`cli.bad_value`) if it is unknown."""
     for code, name in NAMES.items():
-        if name == text:
+        if name == category_name:
             return code
     raise Refused(
         "cli.bad_value",
-        f"{text[:100]!r} is not a sensitivity category: use one of {', '.join(NAMES.values())}",
+        f"{category_name[:100]!r} is not a sensitivity category: use one of {', '.join(NAMES.values())}",
     )
 
 
@@ -127,9 +127,9 @@ async def contribute(
 ) -> Answer:
     """Add a file to a chart as the patient, a guardian or a delegate. Readers see it as patient-supplied."""
     raw = await asyncio.to_thread(read_given, file, UPLOAD_BYTES_MAX)
-    record = await contributions.contribute(session, patient, Payload(raw, files.header_of(file), (kind,)))
+    record_id = await contributions.contribute(session, patient, Payload(raw, files.header_of(file), (kind,)))
     return Answer(
-        {"record": record.hex(), "bytes": len(raw)}, f"record {record.hex()}: {file}, {len(raw)} bytes"
+        {"record": record_id.hex(), "bytes": len(raw)}, f"record {record_id.hex()}: {file}, {len(raw)} bytes"
     )
 
 
@@ -137,7 +137,7 @@ async def read_file(
     session: Session,
     custodians: Sequence[RpcClient],
     purpose: str,
-    record: bytes,
+    record_id: bytes,
     out_folder: Path,
     access_request: Asked,
     decisions: KeptDecisions,
@@ -145,12 +145,12 @@ async def read_file(
     progress: Progress,
 ) -> ReadFile:
     """Stream a record that is too large for memory to a file in the output folder."""
-    output_path = out_folder / f"{record.hex()}{FILE_SUFFIX}"
+    output_path = out_folder / f"{record_id.hex()}{FILE_SUFFIX}"
     downloaded_file = await files.read(
         session,
         custodians,
         purpose,
-        record,
+        record_id,
         output_path,
         progress,
         application=requester.application,

@@ -170,7 +170,7 @@ def import_(
             "import a patient's export alone, with --genesis and either --patient-wallet or --patient ID"
         )
     node_target = target(node)
-    targets = custodian_targets(custodian)
+    custodian_nodes = custodian_targets(custodian)
     with ExitStack() as stack:
         workers = stack.enter_context(worker_processes())
         input_files = stack.enter_context(
@@ -179,7 +179,12 @@ def import_(
             else import_report.read_export(report, files[0], genesis)
         )
         parts = import_report.accepted_parts(
-            report, input_files, files, partial=partial, is_named=is_patient_specified, is_check=check
+            report,
+            input_files,
+            files,
+            partial=partial,
+            is_patient_specified=is_patient_specified,
+            is_check=check,
         )
         if needs_single_patient and len({id(part.chart) for part in parts}) > 1:
             raise _single_patient_error()
@@ -215,7 +220,7 @@ def import_(
             None if recorder is None else (recorder.wallet, recorder.speaks_for or recorder.wallet.identity)
         )
         importer = Importer(
-            node_target, institution, journal, accounts, targets, table_of(node_target.config), signer
+            node_target, institution, journal, accounts, custodian_nodes, table_of(node_target.config), signer
         )
         import_results = ImportResults()
         run = import_run.ImportRun(

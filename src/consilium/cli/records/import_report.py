@@ -92,17 +92,17 @@ def accepted_parts(
     paths: Sequence[Path],
     *,
     partial: bool,
-    is_named: bool,
+    is_patient_specified: bool,
     is_check: bool,
 ) -> list[Part]:
-    """Return the parts to import, and report the rest. `is_named` is true if the user specified the patient.
+    """Return the parts to import, and report the rest. `is_patient_specified` is true if the user specified the patient.
 
     Raises:
         Refused: `bundle.*` if there are errors and `partial` is false, or if nothing is left to import.
     """
-    if is_named and not is_check:
+    if is_patient_specified and not is_check:
         _require_one_patient(input_files)
-    parts = _parts_with_patient(input_files, is_named=is_named or is_check)
+    parts = _parts_with_patient(input_files, is_patient_specified=is_patient_specified or is_check)
     explicit_paths = frozenset(paths)
     faulty_outcomes = [outcome for outcome in input_files.outcomes if is_faulty(outcome, explicit_paths)]
     if (faulty_outcomes and not partial) or not parts:
@@ -193,11 +193,11 @@ def _require_one_patient(input_files: InputFiles) -> None:
             raise Refused("bundle.several_patients", f"{path} is about {len(chart_ids)} patients: {advice}")
 
 
-def _parts_with_patient(input_files: InputFiles, *, is_named: bool) -> list[Part]:
+def _parts_with_patient(input_files: InputFiles, *, is_patient_specified: bool) -> list[Part]:
     """Return the parts whose patient is specified or can be identified from their content."""
     parts = []
     for part in input_files.parts:
-        if is_named or part.chart.says_who:
+        if is_patient_specified or part.chart.says_who:
             parts.append(part)
             continue
         outcome = input_files.outcome_of(part.path)

@@ -107,10 +107,10 @@ def account_at(path: Path, passphrase_file: Path | None) -> tuple[Accounts, byte
         single_account = SingleAccount(path, inputs.passphrase(passphrase_file, str(path)))
         return single_account, single_account.identity
     store = open_managed_wallets(config, inputs.passphrase)
-    identity = find_managed_wallet(store, path).identity
+    account_id = find_managed_wallet(store, path).identity
     return ManagedAccounts(
-        store, path.parent, inputs.optional_passphrase(passphrase_file), identity
-    ), identity
+        store, path.parent, inputs.optional_passphrase(passphrase_file), account_id
+    ), account_id
 
 
 class ImportRun:
@@ -138,7 +138,7 @@ class ImportRun:
         workers: tuple[Workers, WorkerSetup] | None = None,
     ) -> None:
         self._report, self._importer, self._results = report, importer, results
-        self._again, self._operator_choice, self._agreed = again, operator_choice, agreed
+        self._allow_reimport, self._operator_choice, self._agreed = again, operator_choice, agreed
         self._on_skip, self._review, self._workers = on_skip, review, workers
         self._parts: Sequence[Part] = ()
         self._failed: dict[int, Refused] = {}
@@ -200,7 +200,7 @@ class ImportRun:
         with progress(self._report, "matching", "files", len(self._parts)) as advance:
             for position, file in enumerate(self._parts):
                 try:
-                    await intake.require_importable(file, include_duplicates=self._again)
+                    await intake.require_importable(file, include_duplicates=self._allow_reimport)
                     owner, bundle = intake.matcher.owner(file), file.bundle
                     planned_files.append(
                         bulk.PlannedFile(position, file, owner, len(bundle.entries), bundle.raw_bytes)
@@ -257,7 +257,7 @@ class ImportRun:
                     lockstep,
                     group,
                     group_result,
-                    include_duplicates=self._again,
+                    include_duplicates=self._allow_reimport,
                     advance=advance,
                 )
             finally:
@@ -278,7 +278,7 @@ class ImportRun:
                 group = pending_groups.popleft()
                 try:
                     group_result = await loop.run_in_executor(
-                        workers.executor, import_in_worker, setup, detached(group), self._again
+                        workers.executor, import_in_worker, setup, detached(group), self._allow_reimport
                     )
                 except BrokenExecutor:
                     message = "a worker process has died, perhaps for lack of memory"
@@ -357,7 +357,7 @@ class ImportRun:
         failures.sort(key=lambda refusal: refusal.code.startswith(bulk.PATIENT_ERRORS))
         advice = (
             "Repeat the command only for the other files, because --again would record these twice."
-            if self._again and self._results
+            if self._allow_reimport and self._results
             else "Run the command again to import the rest."
         )
         summary = f"Files imported: {len(self._results)} of {planned_count}. {advice}"
@@ -476,7 +476,7 @@ def imported_file_value(file_result: FileImportResult) -> dict[str, Any]:
         "notes": list(file_result.notes),
         "wallet": None if file_result.wallet is None else str(file_result.wallet),
         "unserved": [custodian.hex() for custodian in file_result.unserved],
-        "records": [record.hex() for record in imported.records],
-        "transactions": [transaction.hex() for transaction in imported.transactions],
+        "records": [record_id.hex() for record_id in imported.records],
+        "transactions": [transaction_id.hex() for transaction_id in imported.transactions],
         "height": imported.height,
     }

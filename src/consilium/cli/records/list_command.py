@@ -55,30 +55,30 @@ async def list_(
     return Answer([_record_value(record_line) for record_line in listed_records], table(title, columns, rows))
 
 
-def _describe_position(line: RecordLine) -> str:
-    position = f"{line.position + 1} of {line.count}"
-    if line.erased:
+def _describe_position(record_line: RecordLine) -> str:
+    position = f"{record_line.position + 1} of {record_line.count}"
+    if record_line.erased:
         return f"{position}, erased"
-    if line.later is not None:
-        return f"{position}, corrected by {line.later.hex()}"
-    if line.kept:
+    if record_line.later is not None:
+        return f"{position}, corrected by {record_line.later.hex()}"
+    if record_line.kept:
         return f"{position}, kept by a hold"
-    return position if line.visible else f"{position}, bundle incomplete"
+    return position if record_line.visible else f"{position}, bundle incomplete"
 
 
-def _record_value(line: RecordLine) -> dict[str, Any]:
+def _record_value(record_line: RecordLine) -> dict[str, Any]:
     return {
-        "record": line.record.hex(),
-        "compartment": line.compartment.hex(),
-        "bundle": line.bundle.hex(),
-        "position": line.position,
-        "count": line.count,
-        "author": line.author.hex(),
-        "anchored_ms": line.anchored_ms,
-        "transaction": line.transaction.hex(),
-        "visible": line.visible,
-        "erased": line.erased,
-        "kept": line.kept,
-        "later": None if line.later is None else line.later.hex(),
-        **reason_value(line.written),
+        "record": record_line.record.hex(),
+        "compartment": record_line.compartment.hex(),
+        "bundle": record_line.bundle.hex(),
+        "position": record_line.position,
+        "count": record_line.count,
+        "author": record_line.author.hex(),
+        "anchored_ms": record_line.anchored_ms,
+        "transaction": record_line.transaction.hex(),
+        "visible": record_line.visible,
+        "erased": record_line.erased,
+        "kept": record_line.kept,
+        "later": None if record_line.later is None else record_line.later.hex(),
+        **reason_value(record_line.written),
     }

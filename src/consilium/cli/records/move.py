@@ -92,10 +92,14 @@ def move(
     destination = (
         account if account_wallet is None else open_managed_wallet(node, account_wallet, passphrase_file)
     )
-    targets = custodian_targets(custodian)
+    custodian_nodes = custodian_targets(custodian)
 
     async def run() -> Moved:
-        async with connect_with_custodians(node_target, targets) as (rpc, genesis, connected_custodians):
+        async with connect_with_custodians(node_target, custodian_nodes) as (
+            rpc,
+            genesis,
+            connected_custodians,
+        ):
             session = Session(rpc, genesis, institution, clock_ms=wall_ms, certified=True)
             return await moving.move(
                 session,
@@ -117,7 +121,7 @@ def move(
 
 @asynccontextmanager
 async def connect_with_custodians(
-    node: Target, targets: Sequence[Target]
+    node: Target, custodian_nodes: Sequence[Target]
 ) -> AsyncIterator[tuple[RpcClient, Any, list[Custodian]]]:
     """Yield a client of the node, the genesis, and the custodians that respond.
 
@@ -126,9 +130,11 @@ async def connect_with_custodians(
     """
     async with AsyncExitStack() as stack:
         rpc, genesis = await stack.enter_async_context(node.connect())
-        connected_custodians = await stack.enter_async_context(custodians(rpc, targets, silent=[]))
-        if targets and not connected_custodians:
-            raise Refused("rpc.unreachable", ", ".join(custodian_target.url for custodian_target in targets))
+        connected_custodians = await stack.enter_async_context(custodians(rpc, custodian_nodes, silent=[]))
+        if custodian_nodes and not connected_custodians:
+            raise Refused(
+                "rpc.unreachable", ", ".join(custodian_target.url for custodian_target in custodian_nodes)
+            )
         yield rpc, genesis, connected_custodians
 
 

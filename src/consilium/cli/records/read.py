@@ -145,7 +145,13 @@ def read(
         private_folder(out)
         results = complete(
             _read_own(
-                node_target, signer, purpose, identity_id(patient), record_ids or None, out, older=older
+                node_target,
+                signer,
+                purpose,
+                identity_id(patient),
+                record_ids or None,
+                out,
+                include_older=older,
             )
         )
         _report_results(report, results, out)
@@ -155,7 +161,7 @@ def read(
     record_ids = [hexadecimal(id_text, 16, "a record's id") for id_text in record or []]
     patient_id = identity_id(patient) if patient is not None else None
     node_target = target(node)
-    targets = custodian_targets(custodian)
+    custodian_nodes = custodian_targets(custodian)
     purpose_code(purpose)
     application_id = None if application is None else identity_id(application)
     requester = charts.Asker(application_id, automated)
@@ -165,7 +171,7 @@ def read(
         _read(
             report,
             node_target,
-            targets,
+            custodian_nodes,
             signer,
             purpose,
             record_ids,
@@ -212,9 +218,9 @@ def save_shared_records(
         shared_chart.patient,
         out_folder,
         charts.BY_HAND,
-        hidden=False,
-        older=False,
-        linked=False,
+        include_hidden=False,
+        include_older=False,
+        include_linked=False,
         compartment_ids=compartment_ids,
     )
     _report_results(report, complete(read_coroutine), out_folder)
@@ -240,15 +246,15 @@ async def _read_own(
     record_ids: Sequence[bytes] | None,
     out_folder: Path,
     *,
-    older: bool,
+    include_older: bool,
 ) -> _ReadResults:
     results = _ReadResults()
     async with node.connect() as (rpc, genesis):
         session = Session(rpc, genesis, reader.wallet, clock_ms=wall_ms, sender=reader.speaks_for)
-        if record_ids is not None and not older:
+        if record_ids is not None and not include_older:
             record_ids = await _newest(session, record_ids, results)
         fetch_result = await own_records.read_own(
-            session, purpose, patient, record_ids, older=older, partial=True
+            session, purpose, patient, record_ids, older=include_older, partial=True
         )
         for opened_record in fetch_result:
             results.files.append(await asyncio.to_thread(_write_record, opened_record, out_folder))
@@ -264,26 +270,27 @@ async def _read_own(
 async def _read(
     report: Report,
     node: Target,
-    targets: Sequence[Target],
+    custodian_nodes: Sequence[Target],
     reader: Signer,
     purpose: str,
     record_ids: Sequence[bytes],
     patient: bytes | None,
     out_folder: Path,
     requester: charts.Asker,
-    hidden: bool,
-    older: bool,
-    linked: bool,
+    include_hidden: bool,
+    include_older: bool,
+    include_linked: bool,
     compartment_ids: Collection[bytes] | None = None,
 ) -> _ReadResults:
     results = _ReadResults()
     decisions, is_complete = _saved_decisions(report, out_folder), True
     async with node.connect() as (rpc, genesis), AsyncExitStack() as stack:
         custodian_clients = [
-            await stack.enter_async_context(RpcClient(custodian_target.url)) for custodian_target in targets
+            await stack.enter_async_context(RpcClient(custodian_target.url))
+            for custodian_target in custodian_nodes
         ]
         session = Session(rpc, genesis, reader.wallet, sender=reader.speaks_for)
-        if record_ids and not older:
+        if record_ids and not include_older:
             record_ids = await _newest(session, record_ids, results)
         slices = (
             charts.read_records(
@@ -302,9 +309,9 @@ async def _read(
                 purpose,
                 patient,
                 requester,
-                hidden=hidden,
-                older=older,
-                linked=linked,
+                hidden=include_hidden,
+                older=include_older,
+                linked=include_linked,
                 places=compartment_ids,
                 decisions=decisions,
                 with_files=True,
@@ -345,7 +352,8 @@ async def _read(
         finally:
             if results.requests:
                 report.stands(
-                    results.value(), lambda console: _show_reading(console, results, out_folder, denials=True)
+                    results.value(),
+                    lambda console: _show_reading(console, results, out_folder, show_denials=True),
                 )
             if results.files:
                 await asyncio.to_thread(_write_index, results, out_folder)
@@ -439,15 +447,15 @@ def _write_record(opened_record: Opened, out_folder: Path) -> dict[str, Any]:
 
 
 def _show_reading(
-    console: Console, results: _ReadResults, out_folder: Path, *, denials: bool = False
+    console: Console, results: _ReadResults, out_folder: Path, *, show_denials: bool = False
 ) -> None:
     """Print the allowed requests and the files that were written.
 
-    Denials are printed only if `denials` is true. Otherwise the caller reports them as an error.
+    Denials are printed only if `show_denials` is true. Otherwise the caller reports them as an error.
     """
     for request in results.requests:
         for verdict in request["verdicts"]:
-            if verdict["allow"] or denials:
+            if verdict["allow"] or show_denials:
                 say(console, verdict["words"])
     if results.files:
         total_bytes = sum(file_json["bytes"] for file_json in results.files)

@@ -268,14 +268,14 @@ def discard(
 
 
 async def _decide_each(
-    report: Report, numbers: Sequence[int], decide: Callable[[int], Awaitable[Item]]
+    report: Report, item_numbers: Sequence[int], decide: Callable[[int], Awaitable[Item]]
 ) -> list[dict[str, Any]]:
     """Apply a decision to each item in order. If one fails, the command still reports the items that succeeded."""
     from consilium.gateway.review.views import summary
 
     summaries: list[dict[str, Any]] = []
-    for number in dict.fromkeys(numbers):
-        item = await decide(number)
+    for item_number in dict.fromkeys(item_numbers):
+        item = await decide(item_number)
         summaries.append(summary(item) | {"outcome": item.decisions[-1].outcome})
         report.stands(
             {"items": summaries}, lambda console: console.print(Text("\n".join(map(_result_line, summaries))))

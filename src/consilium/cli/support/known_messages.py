@@ -89,10 +89,10 @@ def source_allowlist() -> SourceAllowlist:
     names: set[str] = set()
     modules: set[str] = set()
     for path in _sources(root):
-        text = _DOCSTRING.sub("", path.read_text("utf-8"))
+        source_code = _DOCSTRING.sub("", path.read_text("utf-8"))
         modules.add(path.relative_to(root).as_posix())
-        names.update(_FIELD.findall(text))
-        for literal in _LITERALS.findall(text):
+        names.update(_FIELD.findall(source_code))
+        for literal in _LITERALS.findall(source_code):
             literal_text = "".join(_PIECE.findall(literal))
             if _NAME.fullmatch(literal_text):
                 names.add(literal_text)

@@ -232,9 +232,9 @@ PARTS: Final[Mapping[str, Callable[[Node], Any]]] = {
 """The collectors, in order. `status` must run early because it assigns the institutions' aliases."""
 
 
-def _version(name: str) -> str | None:
+def _version(package_name: str) -> str | None:
     try:
-        return _numeric_version(metadata.version(name))
+        return _numeric_version(metadata.version(package_name))
     except metadata.PackageNotFoundError:
         return None  # a dependency for another platform
 

@@ -86,31 +86,35 @@ def seal_to(public: bytes, message: bytes) -> bytes:
         raise Refused("sealing.bad_recipient", "the X25519 public key is invalid for key exchange") from None
 
 
-def seal_to_custodian(public: bytes, message: bytes) -> bytes:
+def seal_to_custodian(public_key: bytes, message: bytes) -> bytes:
     """Encrypt like `seal_to`, to a key that receives many messages. The extension does this with a table for the key.
 
     Raises Refused `sealing.bad_recipient` for a key of small order.
     """
-    point = None if compiled.loops is None else _custodian_point(bytes(public))
-    keys = None if point is None else point.box_keys(secrets.token_bytes(bindings.crypto_box_SECRETKEYBYTES))
+    key_table = None if compiled.loops is None else _custodian_point(bytes(public_key))
+    keys = (
+        None
+        if key_table is None
+        else key_table.box_keys(secrets.token_bytes(bindings.crypto_box_SECRETKEYBYTES))
+    )
     if keys is None:
-        return seal_to(public, message)
+        return seal_to(public_key, message)
     sender_public, shared_key = (
         keys[: bindings.crypto_box_PUBLICKEYBYTES],
         keys[bindings.crypto_box_PUBLICKEYBYTES :],
     )
     return sender_public + bindings.crypto_box_afternm(
-        message, _sealed_nonce(sender_public, public), shared_key
+        message, _sealed_nonce(sender_public, public_key), shared_key
     )
 
 
 @lru_cache(maxsize=CUSTODIANS_CACHED_MAX)
-def _custodian_point(public: bytes) -> compiled.Point | None:
-    return None if compiled.loops is None else compiled.loops.box_point(public)
+def _custodian_point(public_key: bytes) -> compiled.Point | None:
+    return None if compiled.loops is None else compiled.loops.box_point(public_key)
 
 
-def _sealed_nonce(sender: bytes, recipient: bytes) -> bytes:
-    return hashlib.blake2b(sender + recipient, digest_size=bindings.crypto_box_NONCEBYTES).digest()
+def _sealed_nonce(sender_key: bytes, recipient_key: bytes) -> bytes:
+    return hashlib.blake2b(sender_key + recipient_key, digest_size=bindings.crypto_box_NONCEBYTES).digest()
 
 
 def seal_from(once: BoxKey, public: bytes, message: bytes) -> bytes:
@@ -130,33 +134,33 @@ def open_sealed(key: BoxKey, sealed: bytes) -> bytes:
     return open_sealed_with_pair(key, sealed)[0]
 
 
-def open_sealed_with_pair(key: BoxKey, sealed: bytes) -> tuple[bytes, BoxKey]:
+def open_sealed_with_pair(key: BoxKey, ciphertext: bytes) -> tuple[bytes, BoxKey]:
     """Decrypt a sealed box as `open_sealed` does, and also return the key pair that opened it."""
-    if len(sealed) < BOX_OVERHEAD_BYTES:
+    if len(ciphertext) < BOX_OVERHEAD_BYTES:
         raise Refused("sealing.wrong_key", "the ciphertext is too short to be a sealed box")
     for pair in key_pairs(key):
         with suppress(nacl_errors.CryptoError):
-            return bindings.crypto_box_seal_open(sealed, pair.public, pair.secret), pair
+            return bindings.crypto_box_seal_open(ciphertext, pair.public, pair.secret), pair
     raise Refused("sealing.wrong_key", "the data is encrypted to another key, or is corrupt")
 
 
-def seal_between(own_key: BoxKey, public: bytes, message: bytes) -> bytes:
+def seal_between(own_key: BoxKey, peer_public_key: bytes, message: bytes) -> bytes:
     """Encrypt and authenticate a message between two key pairs, prefixed with a random nonce.
 
     Raises Refused `sealing.bad_recipient`.
     """
     nonce = secrets.token_bytes(CIPHER_NONCE_BYTES)
     try:
-        return nonce + bindings.crypto_box(message, nonce, public, own_key.secret)
+        return nonce + bindings.crypto_box(message, nonce, peer_public_key, own_key.secret)
     except (nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError):
         raise Refused("sealing.bad_recipient", "the X25519 public key is invalid for key exchange") from None
 
 
-def open_between(own_key: BoxKey, public: bytes, ciphertext: bytes) -> bytes:
+def open_between(own_key: BoxKey, peer_public_key: bytes, ciphertext: bytes) -> bytes:
     """Decrypt the output of `seal_between`. Raises Refused `sealing.wrong_key` if the keys differ or it is corrupt."""
     nonce, box = ciphertext[:CIPHER_NONCE_BYTES], ciphertext[CIPHER_NONCE_BYTES:]
     try:
-        return bindings.crypto_box_open(box, nonce, public, own_key.secret)
+        return bindings.crypto_box_open(box, nonce, peer_public_key, own_key.secret)
     except (nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError):
         raise Refused("sealing.wrong_key", "the data is encrypted with other keys, or is corrupt") from None
 

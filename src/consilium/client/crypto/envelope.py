@@ -234,7 +234,7 @@ def anchor_of(parsed: ParsedEnvelope, context: Context) -> bytes:
     return anchor_from(parsed.head, _CIPHERTEXT.digest(bytes(parsed.stream)), context)
 
 
-def anchor_from(head: EnvelopeHead, ciphertext: bytes, context: Context) -> bytes:
+def anchor_from(head: EnvelopeHead, ciphertext_digest: bytes, context: Context) -> bytes:
     """Compute an envelope's anchor from its head and the `ciphertext_hasher` digest of its stream."""
     parts = (head.header, head.wrap, head.author_wrap)
     return _ANCHOR.digest(
@@ -242,7 +242,7 @@ def anchor_from(head: EnvelopeHead, ciphertext: bytes, context: Context) -> byte
         head.version.to_bytes(8, "big"),
         *(_PART.digest(codec.encode(part)) for part in parts),
         head.key_commitment,
-        ciphertext,
+        ciphertext_digest,
     )
 
 
@@ -288,12 +288,12 @@ def seal_header(
     payload_bytes: int,
     context: Context,
     signing_key: SigningKey,
-    custodians: tuple[bytes, ...],
+    custodian_keys: tuple[bytes, ...],
     data_key: bytes,
 ) -> SealedHeader:
     """Sign the fields for this context, and encrypt them to the custodians (X25519 keys, at most CUSTODIANS_MAX)."""
-    if len(custodians) > CUSTODIANS_MAX:
-        raise ValueError(f"a record has at most {CUSTODIANS_MAX} custodians, not {len(custodians)}")
+    if len(custodian_keys) > CUSTODIANS_MAX:
+        raise ValueError(f"a record has at most {CUSTODIANS_MAX} custodians, not {len(custodian_keys)}")
     signature = signing_key.sign(
         _HEADER.digest(*_header_parts(fields, payload_bytes, signing_key.public, context))
     )
@@ -302,43 +302,43 @@ def seal_header(
     codec.decode(encoded_header, SignedHeader, HEADER_BYTES_MAX - 2)
     plaintext = len(encoded_header).to_bytes(2, "big") + encoded_header
     plaintext += bytes(-len(plaintext) % HEADER_GRAIN_BYTES)
-    key = _header_key(data_key, context)
+    header_key = _header_key(data_key, context)
     slots = tuple(
-        HeaderSlot(_hint(public_key, context), boxes.seal_to_custodian(public_key, key))
-        for public_key in custodians
+        HeaderSlot(_slot_hint(public_key, context), boxes.seal_to_custodian(public_key, header_key))
+        for public_key in custodian_keys
     )
-    body = boxes.encrypt(key, boxes.SINGLE_USE, plaintext, context.digest())
-    return SealedHeader(slots, key_commitment(key, context), body)
+    body = boxes.encrypt(header_key, boxes.SINGLE_USE, plaintext, context.digest())
+    return SealedHeader(slots, key_commitment(header_key, context), body)
 
 
 def open_header_as_custodian(
-    head: EnvelopeHead, context: Context, custodian: boxes.BoxKey, forwarded_slot: bytes | None = None
+    head: EnvelopeHead, context: Context, custodian_key: boxes.BoxKey, forwarded_slot: bytes | None = None
 ) -> SignedHeader:
     """Decrypt and verify a record header with a custodian's key. `forwarded_slot` is as in `header_key_of`.
 
     Raises Refused `sealing.wrong_key` if the custodian has no slot, or the errors of `open_header_with_key`.
     """
-    return _open_header(head.header, context, header_key_of(head, context, custodian, forwarded_slot))
+    return _open_header(head.header, context, header_key_of(head, context, custodian_key, forwarded_slot))
 
 
 def header_key_of(
-    head: EnvelopeHead, context: Context, custodian: boxes.BoxKey, forwarded_slot: bytes | None = None
+    head: EnvelopeHead, context: Context, custodian_key: boxes.BoxKey, forwarded_slot: bytes | None = None
 ) -> bytes:
     """Return the verified header key from the custodian's own slot, or from another custodian's `forwarded_slot`.
 
     Raises Refused `sealing.wrong_key` if the custodian has no slot, or `sealing.damaged`.
     """
-    hints = {_hint(pair.public, context) for pair in boxes.key_pairs(custodian)}
+    slot_hints = {_slot_hint(pair.public, context) for pair in boxes.key_pairs(custodian_key)}
     sealed_key = forwarded_slot or next(
-        (slot.sealed_key for slot in head.header.slots if slot.hint in hints), None
+        (slot.sealed_key for slot in head.header.slots if slot.hint in slot_hints), None
     )
     if sealed_key is None:
         raise Refused(
             "sealing.wrong_key", "the record header is not encrypted to this custodian in this context"
         )
-    key = boxes.open_sealed(custodian, sealed_key)
-    _require_header_key(head.header, context, key)
-    return key
+    header_key = boxes.open_sealed(custodian_key, sealed_key)
+    _require_header_key(head.header, context, header_key)
+    return header_key
 
 
 def open_header_with_key(head: EnvelopeHead, context: Context, data_key: bytes) -> SignedHeader:
@@ -350,14 +350,17 @@ def open_header_with_key(head: EnvelopeHead, context: Context, data_key: bytes) 
     return _open_header(head.header, context, _header_key(data_key, context))
 
 
-def _require_header_key(header: SealedHeader, context: Context, key: bytes) -> None:
-    if len(key) != boxes.CIPHER_KEY_BYTES or key_commitment(key, context) != header.key_commitment:
+def _require_header_key(header: SealedHeader, context: Context, header_key: bytes) -> None:
+    if (
+        len(header_key) != boxes.CIPHER_KEY_BYTES
+        or key_commitment(header_key, context) != header.key_commitment
+    ):
         raise Refused("sealing.damaged", "the header key does not match the envelope's key commitment")
 
 
-def _open_header(header: SealedHeader, context: Context, key: bytes) -> SignedHeader:
-    _require_header_key(header, context, key)
-    plaintext = boxes.decrypt(key, boxes.SINGLE_USE, header.body, context.digest())
+def _open_header(header: SealedHeader, context: Context, header_key: bytes) -> SignedHeader:
+    _require_header_key(header, context, header_key)
+    plaintext = boxes.decrypt(header_key, boxes.SINGLE_USE, header.body, context.digest())
     end = 2 + int.from_bytes(plaintext[:2], "big")
     if (
         len(plaintext) % HEADER_GRAIN_BYTES
@@ -377,9 +380,9 @@ def _open_header(header: SealedHeader, context: Context, key: bytes) -> SignedHe
 
 
 def _header_parts(
-    fields: HeaderFields, payload_bytes: int, key: bytes, context: Context
+    fields: HeaderFields, payload_bytes: int, signer_key: bytes, context: Context
 ) -> tuple[bytes, ...]:
-    return (context.digest(), key, payload_bytes.to_bytes(8, "big"), codec.encode(fields))
+    return (context.digest(), signer_key, payload_bytes.to_bytes(8, "big"), codec.encode(fields))
 
 
 def _header_key(data_key: bytes, context: Context) -> bytes:
@@ -387,6 +390,6 @@ def _header_key(data_key: bytes, context: Context) -> bytes:
     return _HEADER_KEY.digest(data_key, context.digest())
 
 
-def _hint(public_key: bytes, context: Context) -> bytes:
+def _slot_hint(public_key: bytes, context: Context) -> bytes:
     """Return a custodian's slot hint, salted with the context so that envelopes do not reveal a shared custodian."""
     return _HINT.digest(context.digest(), public_key)[:HINT_BYTES]

@@ -66,16 +66,16 @@ def digest_of_sealed(raw: bytes) -> bytes:
 
 
 def seal_conditions(
-    chain_id: bytes, consent: bytes, conditions: Sequence[Condition], custodians: Iterable[bytes]
+    chain_id: bytes, consent_id: bytes, conditions: Sequence[Condition], custodian_keys: Iterable[bytes]
 ) -> tuple[bytes, bytes]:
     """Encrypt consent conditions to the custodians' X25519 keys. Return the encrypted document and its digest."""
-    document = codec.encode(Conditions(CONDITIONS_VERSION, chain_id, consent, list(conditions)))
+    document = codec.encode(Conditions(CONDITIONS_VERSION, chain_id, consent_id, list(conditions)))
     codec.decode(document, Conditions, CONDITIONS_BYTES_MAX)
     plaintext = len(document).to_bytes(4, "big") + document
     plaintext += bytes(-len(plaintext) % GRAIN_BYTES)
     key = random(boxes.CIPHER_KEY_BYTES)
     sealed_conditions = SealedConditions(
-        tuple(boxes.seal_to(public_key, key) for public_key in dict.fromkeys(custodians)),
+        tuple(boxes.seal_to(public_key, key) for public_key in dict.fromkeys(custodian_keys)),
         _COMMITMENT.digest(key),
         boxes.encrypt(key, boxes.SINGLE_USE, plaintext, _BINDING.digest(chain_id)),
     )
@@ -95,11 +95,11 @@ def open_conditions(
     raw: bytes,
     digest: bytes,
     chain_id: bytes,
-    consents: Sequence[bytes],
-    custodian: boxes.BoxKey,
+    consent_ids: Sequence[bytes],
+    custodian_key: boxes.BoxKey,
     forwarded_slot: bytes | None = None,
 ) -> Conditions:
-    """Decrypt and verify a consent's conditions. `consents` lists the consent and those it was delegated from.
+    """Decrypt and verify a consent's conditions. `consent_ids` lists the consent and those it was delegated from.
 
     `forwarded_slot` is as in `conditions_key`.
 
@@ -110,23 +110,23 @@ def open_conditions(
     if envelope_digest(raw) != digest:
         raise Refused("sealing.damaged", "the conditions do not match the digest in the consent")
     sealed_conditions = parse_sealed(raw)
-    key = _decrypt_key(sealed_conditions, custodian, forwarded_slot)
+    key = _decrypt_key(sealed_conditions, custodian_key, forwarded_slot)
     plaintext = boxes.decrypt(key, boxes.SINGLE_USE, sealed_conditions.body, _BINDING.digest(chain_id))
     end = 4 + int.from_bytes(plaintext[:4], "big")
     document = codec.decode(plaintext[4:end], Conditions, CONDITIONS_BYTES_MAX)
     if (document.version, document.chain_id) != (CONDITIONS_VERSION, chain_id):
         raise Refused("sealing.damaged", "the consent conditions belong to another format version or network")
-    if document.consent not in consents:
+    if document.consent not in consent_ids:
         raise Refused("sealing.damaged", "the conditions belong to another consent")
     return document
 
 
-def conditions_key(raw: bytes, custodian: boxes.BoxKey, forwarded_slot: bytes | None = None) -> bytes:
+def conditions_key(raw: bytes, custodian_key: boxes.BoxKey, forwarded_slot: bytes | None = None) -> bytes:
     """Return the verified key of encrypted conditions, from the custodian's own slot or from a `forwarded_slot`.
 
     Raises Refused `sealing.wrong_key`, `sealing.damaged` or `codec.*`.
     """
-    return _decrypt_key(parse_sealed(raw), custodian, forwarded_slot)
+    return _decrypt_key(parse_sealed(raw), custodian_key, forwarded_slot)
 
 
 def facts_of(institution: bytes, fields: HeaderFields) -> RecordFacts:
@@ -148,11 +148,11 @@ def facts_of(institution: bytes, fields: HeaderFields) -> RecordFacts:
 
 
 def _decrypt_key(
-    sealed_conditions: SealedConditions, custodian: boxes.BoxKey, forwarded_slot: bytes | None
+    sealed_conditions: SealedConditions, custodian_key: boxes.BoxKey, forwarded_slot: bytes | None
 ) -> bytes:
     for slot in (forwarded_slot,) if forwarded_slot else sealed_conditions.slots:
         try:
-            key = boxes.open_sealed(custodian, slot)
+            key = boxes.open_sealed(custodian_key, slot)
         except Refused:
             continue
         if _COMMITMENT.digest(key) != sealed_conditions.key_commitment:

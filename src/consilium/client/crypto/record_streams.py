@@ -57,14 +57,14 @@ class DecryptedStream(NamedTuple):
     liars: tuple[int, ...] = ()
 
 
-def head_length(beginning: bytes) -> int | None:
+def head_length(first_bytes: bytes) -> int | None:
     """Return the size of an envelope's head with its length field, or None if too few bytes have arrived.
 
     Raises Refused `sealing.damaged`.
     """
-    if len(beginning) < HEAD_LENGTH_BYTES:
+    if len(first_bytes) < HEAD_LENGTH_BYTES:
         return None
-    length = int.from_bytes(beginning[:HEAD_LENGTH_BYTES], "big")
+    length = int.from_bytes(first_bytes[:HEAD_LENGTH_BYTES], "big")
     if not 0 < length <= HEAD_BYTES_MAX:
         raise Refused("sealing.damaged", f"the envelope declares an invalid head length of {length} bytes")
     return HEAD_LENGTH_BYTES + length
@@ -73,14 +73,14 @@ def head_length(beginning: bytes) -> int | None:
 def split_head(pieces: Iterable[bytes]) -> HeadAndRest:
     """Read the head of a streamed envelope. Raises Refused `sealing.damaged`, `sealing.wrong_version` or `codec.*`."""
     source = iter(pieces)
-    beginning = bytearray()
+    first_bytes = bytearray()
     for piece in source:
-        beginning += piece
-        end = head_length(bytes(beginning[:HEAD_LENGTH_BYTES]))
-        if end is not None and len(beginning) >= end:
-            head_bytes = bytes(beginning[HEAD_LENGTH_BYTES:end])
+        first_bytes += piece
+        end = head_length(bytes(first_bytes[:HEAD_LENGTH_BYTES]))
+        if end is not None and len(first_bytes) >= end:
+            head_bytes = bytes(first_bytes[HEAD_LENGTH_BYTES:end])
             return HeadAndRest(
-                layout.parse_head(head_bytes), head_bytes, _chained(bytes(beginning[end:]), source)
+                layout.parse_head(head_bytes), head_bytes, _chained(bytes(first_bytes[end:]), source)
             )
     raise Refused("sealing.damaged", "the envelope is truncated within its head")
 
@@ -91,7 +91,7 @@ def seal_pieces(
     context: Context,
     compartment_point: bytes,
     author: AuthorKeys,
-    custodians: Iterable[bytes],
+    custodian_keys: Iterable[bytes],
     header: HeaderFields,
 ) -> tuple[Iterator[bytes], Callable[[], Seals]]:
     """Encrypt a streamed payload. Return the envelope's pieces and a function that returns its digest and anchor.
@@ -100,9 +100,9 @@ def seal_pieces(
     read.
     """
     sealed_stream = records.seal_stream(
-        pieces, payload_bytes, context, compartment_point, author, custodians, header
+        pieces, payload_bytes, context, compartment_point, author, custodian_keys, header
     )
-    computed_seals: list[Seals] = []
+    computed_digests: list[Seals] = []
 
     def read() -> Iterator[bytes]:
         envelope_hash, ciphertext_hash = layout.envelope_hasher(), layout.ciphertext_hasher()
@@ -111,7 +111,7 @@ def seal_pieces(
             if index:  # the first piece is the head
                 ciphertext_hash.update(piece)
             yield piece
-        computed_seals.append(
+        computed_digests.append(
             Seals(
                 envelope_hash.digest(),
                 layout.anchor_from(sealed_stream.head, ciphertext_hash.digest(), context),
@@ -119,9 +119,9 @@ def seal_pieces(
         )
 
     def seals() -> Seals:
-        if not computed_seals:
+        if not computed_digests:
             raise ValueError("the envelope has not been read to its end")
-        return computed_seals[0]
+        return computed_digests[0]
 
     return read(), seals
 

@@ -61,7 +61,7 @@ def seal(
     context: Context,
     compartment_point: bytes,
     author: AuthorKeys,
-    custodians: Iterable[bytes],
+    custodian_keys: Iterable[bytes],
     header: HeaderFields,
 ) -> SealedRecord:
     """Encrypt a record to a compartment and to its author, and its header to the custodians' X25519 keys.
@@ -78,7 +78,7 @@ def seal(
             f"the payload of {len(payload)} bytes is too large for memory; encrypt it as a stream",
         )
     sealed_stream = seal_stream(
-        (payload,), len(payload), context, compartment_point, author, custodians, header
+        (payload,), len(payload), context, compartment_point, author, custodian_keys, header
     )
     parts, ciphertext_hash = list(sealed_stream.pieces), layout.ciphertext_hasher()
     for piece in parts[1:]:
@@ -94,13 +94,13 @@ def seal_stream(
     context: Context,
     compartment_point: bytes,
     author: AuthorKeys,
-    custodians: Iterable[bytes],
+    custodian_keys: Iterable[bytes],
     header: HeaderFields,
 ) -> SealedStream:
     """Encrypt a streamed payload of `payload_bytes` bytes like `seal`. The input is read lazily."""
     data_key = random(DATA_KEY_BYTES)
     sealed_header = layout.seal_header(
-        header, payload_bytes, context, author.signing, tuple(custodians), data_key
+        header, payload_bytes, context, author.signing, tuple(custodian_keys), data_key
     )
     head = EnvelopeHead(
         layout.ENVELOPE_VERSION,

@@ -19,11 +19,11 @@ from consilium.client.crypto.sharing import CompartmentSecret, Share
 from consilium.ledger.errors import Refused
 
 
-def split_share(share: Share, threshold: int, holders: int) -> CompartmentSecret:
-    """Return a random `threshold`-of-`holders` sharing whose secret is an existing share."""
+def split_share(share: Share, threshold: int, holder_count: int) -> CompartmentSecret:
+    """Return a random `threshold`-of-`holder_count` sharing whose secret is an existing share."""
     while True:
-        random_sharing = sharing.make_compartment(threshold, holders)
-        secret = CompartmentSecret((share.scalar, *random_sharing.coefficients[1:]), holders)
+        random_sharing = sharing.make_compartment(threshold, holder_count)
+        secret = CompartmentSecret((share.scalar, *random_sharing.coefficients[1:]), holder_count)
         if all(group.is_scalar(sub_share.scalar) for sub_share in secret.shares):
             return secret
 

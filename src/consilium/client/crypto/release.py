@@ -62,7 +62,7 @@ class CheckedPartials(NamedTuple):
 
 
 def make_partial(
-    parcel: ShareParcel, head: EnvelopeHead, context: Context, *, with_proof: bool = True
+    key_share: ShareParcel, head: EnvelopeHead, context: Context, *, with_proof: bool = True
 ) -> Partial:
     """Compute this custodian's partial decryption for the record of `context`.
 
@@ -70,16 +70,18 @@ def make_partial(
         Refused: `sealing.wrong_compartment` if the share is for another compartment, `sealing.bad_proof` if the
             wrap is for another context, `sealing.bad_point` for a point outside the group.
     """
-    require_same_compartment(parcel.key, context)
-    wrapping.verify_wrap(head, wrapping.Recipient.COMPARTMENT, parcel.key.point, context)
-    ephemeral_point, scalar = head.wrap.point, parcel.share.scalar
-    power = group.multiply(scalar, ephemeral_point, is_public=True)
+    require_same_compartment(key_share.key, context)
+    wrapping.verify_wrap(head, wrapping.Recipient.COMPARTMENT, key_share.key.point, context)
+    ephemeral_point, scalar = head.wrap.point, key_share.share.scalar
+    partial_point = group.multiply(scalar, ephemeral_point, is_public=True)
     if not with_proof:
-        return Partial(parcel.share.index, power, NO_PROOF)
-    public_share = sharing.verification_key(parcel.key.commitments, parcel.share.index)
-    binding = _binding(context, parcel.share.index)
-    proof = group.prove_equality(scalar, public_share, ephemeral_point, power, binding, is_public=True)
-    return Partial(parcel.share.index, power, proof)
+        return Partial(key_share.share.index, partial_point, NO_PROOF)
+    public_share = sharing.verification_key(key_share.key.commitments, key_share.share.index)
+    binding = _binding(context, key_share.share.index)
+    proof = group.prove_equality(
+        scalar, public_share, ephemeral_point, partial_point, binding, is_public=True
+    )
+    return Partial(key_share.share.index, partial_point, proof)
 
 
 def partial_is_valid(partial: Partial, head: EnvelopeHead, context: Context, key: CompartmentKey) -> bool:
@@ -118,8 +120,8 @@ def seal_release(release: Release, ephemeral_key: bytes) -> bytes:
     return boxes.seal_to(ephemeral_key, codec.encode(release))
 
 
-def open_release(ciphertext: bytes, ephemeral_key: boxes.BoxKey, request: bytes) -> Release:
-    """Decrypt a custodian's response to the access request `request`.
+def open_release(ciphertext: bytes, ephemeral_key: boxes.BoxKey, request_id: bytes) -> Release:
+    """Decrypt a custodian's response to the access request `request_id`.
 
     Raises:
         Refused: `sealing.wrong_key` if it is encrypted to another key, `sealing.wrong_request` if it is for another
@@ -133,7 +135,7 @@ def open_release(ciphertext: bytes, ephemeral_key: boxes.BoxKey, request: bytes)
             "sealing.wrong_version",
             f"the custodian's response has format version {release.version}; this client supports version 1",
         )
-    if release.request != request:
+    if release.request != request_id:
         raise Refused("sealing.wrong_request", "the custodian's response is for another access request")
     return release
 

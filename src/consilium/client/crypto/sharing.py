@@ -119,17 +119,17 @@ class ShareParcel(codec.Wire, frozen=True):
     share: Share
 
 
-def make_compartment(threshold: int, custodians: int) -> CompartmentSecret:
-    """Generate a `threshold`-of-`custodians` compartment secret.
+def make_compartment(threshold: int, custodian_count: int) -> CompartmentSecret:
+    """Generate a `threshold`-of-`custodian_count` compartment secret.
 
     Raises ValueError unless both are in 1 to CUSTODIANS_MAX.
     """
-    if not 1 <= threshold <= custodians <= CUSTODIANS_MAX:
+    if not 1 <= threshold <= custodian_count <= CUSTODIANS_MAX:
         raise ValueError(
-            f"a threshold of {threshold} of {custodians} custodians (at most {CUSTODIANS_MAX}) is impossible"
+            f"a threshold of {threshold} of {custodian_count} custodians (at most {CUSTODIANS_MAX}) is impossible"
         )
     while True:
-        secret = CompartmentSecret(tuple(group.random_scalar() for _ in range(threshold)), custodians)
+        secret = CompartmentSecret(tuple(group.random_scalar() for _ in range(threshold)), custodian_count)
         # A zero share (probability n / 2^252) has no public point, and the group functions reject it.
         if all(group.is_scalar(share.scalar) for share in secret.shares):
             return secret
@@ -189,18 +189,18 @@ def lagrange_at_zero(indexes: tuple[int, ...]) -> tuple[bytes, ...]:
     return tuple(weights)
 
 
-def combine(powers: Mapping[int, bytes], *, test_points: bool = True) -> bytes:
+def combine(points_by_index: Mapping[int, bytes], *, test_points: bool = True) -> bytes:
     """Interpolate the shared secret `c · E` from the partial decryptions `s_i · E`, keyed by custodian index.
 
     The caller must check that there are k partials, and must verify either each proof or the key that the result
     unwraps. `test_points` is as in `group.weighted_sum`. Raises Refused `sealing.bad_point`.
     """
-    indexes = tuple(sorted(powers))
+    indexes = tuple(sorted(points_by_index))
     if not indexes:
         raise ValueError("there are no partial decryptions to combine")
     if len(indexes) == 1:
-        return powers[indexes[0]]
-    terms = list(zip(lagrange_at_zero(indexes), (powers[index] for index in indexes), strict=True))
+        return points_by_index[indexes[0]]
+    terms = list(zip(lagrange_at_zero(indexes), (points_by_index[index] for index in indexes), strict=True))
     total = group.weighted_sum(terms, test_points=test_points)
     if total == NEUTRAL_POINT:
         raise Refused("sealing.bad_point", "the partial decryptions combine to an invalid group point")
@@ -208,23 +208,23 @@ def combine(powers: Mapping[int, bytes], *, test_points: bool = True) -> bytes:
 
 
 def encrypt_key_shares(
-    secret: CompartmentSecret, key: CompartmentKey, recipients: tuple[bytes, ...]
+    secret: CompartmentSecret, key: CompartmentKey, recipient_keys: tuple[bytes, ...]
 ) -> tuple[bytes, ...]:
     """Encrypt each custodian's key share to its X25519 public key, in index order.
 
     Raises ValueError if the key or the number of recipients does not match the secret, and Refused
     `sealing.bad_recipient` for an invalid recipient key.
     """
-    if key.commitments != secret.commitments or len(recipients) != secret.custodians:
+    if key.commitments != secret.commitments or len(recipient_keys) != secret.custodians:
         raise ValueError("key and recipients must belong to the secret")
     return tuple(
-        boxes.seal_to_custodian(recipient, codec.encode(ShareParcel(PARCEL_VERSION, key, share)))
-        for recipient, share in zip(recipients, secret.shares, strict=True)
+        boxes.seal_to_custodian(recipient_key, codec.encode(ShareParcel(PARCEL_VERSION, key, share)))
+        for recipient_key, share in zip(recipient_keys, secret.shares, strict=True)
     )
 
 
 def decrypt_key_share(
-    ciphertext: bytes, recipient: boxes.BoxKey, key: CompartmentKey, index: int
+    ciphertext: bytes, recipient_key: boxes.BoxKey, key: CompartmentKey, index: int
 ) -> ShareParcel:
     """Decrypt and verify a custodian's key share. `key` and `index` must come from committed state, never from the
     sender.
@@ -235,25 +235,25 @@ def decrypt_key_share(
     """
     if len(ciphertext) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
         raise Refused("codec.oversized", f"an encrypted key share may have at most {PARCEL_BYTES_MAX} bytes")
-    parcel = codec.decode(boxes.open_sealed(recipient, ciphertext), ShareParcel, PARCEL_BYTES_MAX)
-    return verify_key_share(parcel, key, index)
+    key_share = codec.decode(boxes.open_sealed(recipient_key, ciphertext), ShareParcel, PARCEL_BYTES_MAX)
+    return verify_key_share(key_share, key, index)
 
 
 def verify_key_share(
-    parcel: ShareParcel, key: CompartmentKey, index: int, *, test_points: bool = True
+    key_share: ShareParcel, key: CompartmentKey, index: int, *, test_points: bool = True
 ) -> ShareParcel:
     """Verify and return a decrypted key share, as `decrypt_key_share` does.
 
     `test_points` is as in `share_matches`. Raises Refused `sealing.bad_share`.
     """
-    if parcel.version != PARCEL_VERSION or parcel.key != key:
+    if key_share.version != PARCEL_VERSION or key_share.key != key:
         raise Refused(
             "sealing.bad_share", "the key share belongs to another compartment, epoch, network or version"
         )
-    if parcel.share.index != index or not share_matches(
-        parcel.share, key.commitments, test_points=test_points
+    if key_share.share.index != index or not share_matches(
+        key_share.share, key.commitments, test_points=test_points
     ):
         raise Refused(
             "sealing.bad_share", f"the key share for custodian {index} does not match the commitments"
         )
-    return parcel
+    return key_share

@@ -114,27 +114,28 @@ def plan(chain_id: bytes, members: Sequence[bytes], threshold: int, previous: Ta
 
 def make_deal(
     key_plan: Plan,
-    dealer: bytes,
+    dealer_id: bytes,
     signing_key: SigningKey,
-    recipients: Sequence[bytes],
+    recipient_keys: Sequence[bytes],
     share: Share | None = None,
 ) -> Deal:
-    """Create a signed deal that shares a new secret or, when resharing, the dealer's `share` of the previous key.
+    """Create a signed deal, which is one institution's contribution to key generation. The deal shares a new secret or,
+    when resharing, the dealer's `share` of the previous key.
 
-    `recipients` are the members' X25519 keys in member order. Raises Refused `patients.not_a_dealer` or
+    `recipient_keys` are the members' X25519 keys in member order. Raises Refused `patients.not_a_dealer` or
     `sealing.bad_recipient`.
     """
-    if dealer not in dealers(key_plan) or (share is None) != (key_plan.previous is None):
-        raise Refused("patients.not_a_dealer", dealer.hex())
+    if dealer_id not in dealers(key_plan) or (share is None) != (key_plan.previous is None):
+        raise Refused("patients.not_a_dealer", dealer_id.hex())
     if share is None:
         secret = sharing.make_compartment(key_plan.threshold, len(key_plan.members))
     else:
         secret = redistribution.split_share(share, key_plan.threshold, len(key_plan.members))
-    parcels = sharing.encrypt_key_shares(
-        secret, _deal_key(key_plan, dealer, secret.commitments), tuple(recipients)
+    encrypted_shares = sharing.encrypt_key_shares(
+        secret, _deal_key(key_plan, dealer_id, secret.commitments), tuple(recipient_keys)
     )
     unsigned_deal = Deal(
-        DEAL_VERSION, key_plan, dealer, secret.commitments, parcels, signing_key.public, bytes(64)
+        DEAL_VERSION, key_plan, dealer_id, secret.commitments, encrypted_shares, signing_key.public, bytes(64)
     )
     return msgspec.structs.replace(unsigned_deal, signature=signing_key.sign(_signing_digest(unsigned_deal)))
 
@@ -177,20 +178,22 @@ def combine(deals: Sequence[Deal], is_authorised_signer: Callable[[bytes, bytes]
     return TagKey(key_plan.chain_id, key_plan.members, commitments)
 
 
-def share_of(deals: Sequence[Deal], key: TagKey, member: bytes, recipient: boxes.BoxKey) -> Share | None:
+def share_of(
+    deals: Sequence[Deal], key: TagKey, member_id: bytes, recipient_key: boxes.BoxKey
+) -> Share | None:
     """Decrypt and sum a member's share of the key from `combine`. Return None for a non-member.
 
     Raises Refused `patients.bad_deal`, naming the institution that sent an invalid share.
     """
-    if member not in key.members:
+    if member_id not in key.members:
         return None
-    index = key.members.index(member) + 1
+    index = key.members.index(member_id) + 1
     sub_shares: list[Share] = []
     for deal in deals:
         deal_key = _deal_key(deal.plan, deal.dealer, deal.commitments)
         try:
             sub_shares.append(
-                sharing.decrypt_key_share(deal.parcels[index - 1], recipient, deal_key, index).share
+                sharing.decrypt_key_share(deal.parcels[index - 1], recipient_key, deal_key, index).share
             )
         except Refused as refusal:
             raise Refused("patients.bad_deal", f"{deal.dealer.hex()}: {refusal.words}") from None
@@ -229,9 +232,11 @@ def _verify_deal(deal: Deal, is_authorised_signer: Callable[[bytes, bytes], bool
             )
 
 
-def _deal_key(key_plan: Plan, dealer: bytes, commitments: tuple[bytes, ...]) -> CompartmentKey:
+def _deal_key(key_plan: Plan, dealer_id: bytes, commitments: tuple[bytes, ...]) -> CompartmentKey:
     """Describe a deal as a compartment key: the plan id is the compartment and the dealer's index is the epoch."""
-    return CompartmentKey(key_plan.chain_id, key_plan.place, dealers(key_plan).index(dealer) + 1, commitments)
+    return CompartmentKey(
+        key_plan.chain_id, key_plan.place, dealers(key_plan).index(dealer_id) + 1, commitments
+    )
 
 
 def _weights(deals: Sequence[Deal]) -> tuple[bytes, ...]:

@@ -39,42 +39,54 @@ class BlindedRequest:
     factor: bytes = field(repr=False)
 
 
-def blind(number: bytes) -> BlindedRequest:
+def blind(encoded_identifier: bytes) -> BlindedRequest:
     """Blind an identifier with a fresh random factor, so that the request reveals nothing about it."""
-    factor = group.random_scalar()
-    return BlindedRequest(group.multiply(factor, group.hash_to_point(_POINT, number)), number, factor)
+    blinding_factor = group.random_scalar()
+    return BlindedRequest(
+        group.multiply(blinding_factor, group.hash_to_point(_POINT, encoded_identifier)),
+        encoded_identifier,
+        blinding_factor,
+    )
 
 
-def make_part(share: Share, key: TagKey, point: bytes) -> Partial:
+def make_part(share: Share, key: TagKey, blinded_point: bytes) -> Partial:
     """Compute a member's partial OPRF evaluation and its proof.
 
     Raises Refused `sealing.bad_point` for an invalid point.
     """
-    public_share, power = group.multiply_base(share.scalar), group.multiply(share.scalar, point)
-    proof = group.prove_equality(share.scalar, public_share, point, power, _binding(key, share.index))
-    return Partial(share.index, power, proof)
+    public_share, partial_point = (
+        group.multiply_base(share.scalar),
+        group.multiply(share.scalar, blinded_point),
+    )
+    proof = group.prove_equality(
+        share.scalar, public_share, blinded_point, partial_point, _binding(key, share.index)
+    )
+    return Partial(share.index, partial_point, proof)
 
 
-def part_is_valid(part: Partial, key: TagKey, point: bytes) -> bool:
-    """Verify that member `part.index` computed this partial OPRF evaluation correctly."""
-    if part.index > len(key.members):
+def part_is_valid(partial: Partial, key: TagKey, blinded_point: bytes) -> bool:
+    """Verify that member `partial.index` computed this partial OPRF evaluation correctly."""
+    if partial.index > len(key.members):
         return False
-    public_share = sharing.verification_key(key.commitments, part.index)
-    return group.verify_equality(public_share, point, part.point, _binding(key, part.index), part.proof)
+    public_share = sharing.verification_key(key.commitments, partial.index)
+    return group.verify_equality(
+        public_share, blinded_point, partial.point, _binding(key, partial.index), partial.proof
+    )
 
 
-def finish(request: BlindedRequest, key: TagKey, parts: Iterable[Partial], use: str) -> bytes:
+def finish(request: BlindedRequest, key: TagKey, partials: Iterable[Partial], use: str) -> bytes:
     """Combine verified partial evaluations into the 32-byte tag for one use.
 
     Raises Refused `patients.too_few_parts`.
     """
-    powers = {part.index: part.point for part in parts}
-    if len(powers) < key.threshold:
+    points_by_index = {partial.index: partial.point for partial in partials}
+    if len(points_by_index) < key.threshold:
         raise Refused(
-            "patients.too_few_parts", f"{len(powers)} of the {key.threshold} required institutions responded"
+            "patients.too_few_parts",
+            f"{len(points_by_index)} of the {key.threshold} required institutions responded",
         )
-    threshold_powers = {index: powers[index] for index in sorted(powers)[: key.threshold]}
-    unblinded_point = group.multiply(group.invert(request.factor), sharing.combine(threshold_powers))
+    threshold_points = {index: points_by_index[index] for index in sorted(points_by_index)[: key.threshold]}
+    unblinded_point = group.multiply(group.invert(request.factor), sharing.combine(threshold_points))
     return _TAG.digest(codec.encode((key.chain_id, key.point, use, request.number, unblinded_point)))
 
 

@@ -32,7 +32,7 @@ class WalletShare(codec.Wire, frozen=True):
 
 
 def encrypt_wallet_shares(
-    secret: CompartmentSecret, current_key: CompartmentKey, recipients: Sequence[bytes]
+    secret: CompartmentSecret, current_key: CompartmentKey, recipient_keys: Sequence[bytes]
 ) -> tuple[bytes, ...]:
     """Return an encrypted `WalletShare` for each custodian's X25519 key, with the threshold of the `current_key`
     sharing.
@@ -45,13 +45,13 @@ def encrypt_wallet_shares(
         group.hash_to_scalar(_COEFFICIENT, scalar, bytes([degree]), seed)
         for degree in range(1, current_key.threshold)
     )
-    new_secret = CompartmentSecret((scalar, *derived_coefficients), len(recipients))
+    new_secret = CompartmentSecret((scalar, *derived_coefficients), len(recipient_keys))
     key = msgspec.structs.replace(current_key, commitments=new_secret.commitments)
     encrypted_shares = []
-    for recipient, share in zip(recipients, new_secret.shares, strict=True):
-        parcel = ShareParcel(PARCEL_VERSION, key, share)
-        proof = group.prove_knowledge(scalar, key.point, _BINDING.digest(codec.encode(parcel)))
-        encrypted_shares.append(boxes.seal_to(recipient, codec.encode(WalletShare(parcel, proof))))
+    for recipient_key, share in zip(recipient_keys, new_secret.shares, strict=True):
+        key_share = ShareParcel(PARCEL_VERSION, key, share)
+        proof = group.prove_knowledge(scalar, key.point, _BINDING.digest(codec.encode(key_share)))
+        encrypted_shares.append(boxes.seal_to(recipient_key, codec.encode(WalletShare(key_share, proof))))
     return tuple(encrypted_shares)
 
 
@@ -65,11 +65,12 @@ def decode_deposit(raw: bytes) -> ShareParcel | WalletShare:
 
 def verify_wallet_share(share: WalletShare, current_key: CompartmentKey) -> None:
     """Check that the holder of `current_key`'s secret made a valid share. Raises Refused `sealing.bad_share`."""
-    parcel = share.parcel
-    expected_key = msgspec.structs.replace(current_key, commitments=parcel.key.commitments)
+    key_share = share.parcel
+    expected_key = msgspec.structs.replace(current_key, commitments=key_share.key.commitments)
     if not (
-        (parcel.version, parcel.key, parcel.key.point) == (PARCEL_VERSION, expected_key, current_key.point)
-        and group.verify_knowledge(current_key.point, _BINDING.digest(codec.encode(parcel)), share.proof)
-        and sharing.share_matches(parcel.share, parcel.key.commitments)
+        (key_share.version, key_share.key, key_share.key.point)
+        == (PARCEL_VERSION, expected_key, current_key.point)
+        and group.verify_knowledge(current_key.point, _BINDING.digest(codec.encode(key_share)), share.proof)
+        and sharing.share_matches(key_share.share, key_share.key.commitments)
     ):
         raise Refused("sealing.bad_share", "the key share was not made with the compartment's secret")

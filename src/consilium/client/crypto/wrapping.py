@@ -82,24 +82,34 @@ def unwrap_as_author(head: EnvelopeHead, context: Context, secret: bytes) -> byt
 
 
 def wrap_key(
-    data_key: bytes, recipient: Recipient, point: bytes, context: Context, header: SealedHeader
+    data_key: bytes, recipient: Recipient, recipient_point: bytes, context: Context, header: SealedHeader
 ) -> Wrap:
-    """Wrap a data key (32 bytes) to `point`. Raises Refused `sealing.bad_point` for a point outside the group."""
+    """Wrap a data key (32 bytes) to `recipient_point`. Raises Refused `sealing.bad_point` for a point outside the group."""
     secret = group.random_scalar()
     ephemeral_point = group.multiply_base(secret)
-    mask = _mask(recipient, group.multiply(secret, point, is_public=True), ephemeral_point, point, context)
-    sealed_key = boxes.encrypt(mask, boxes.SINGLE_USE, data_key, context.digest())
-    statement = _statement(recipient, point, sealed_key, key_commitment(data_key, context), header, context)
+    wrapping_key = _derive_wrapping_key(
+        recipient,
+        group.multiply(secret, recipient_point, is_public=True),
+        ephemeral_point,
+        recipient_point,
+        context,
+    )
+    sealed_key = boxes.encrypt(wrapping_key, boxes.SINGLE_USE, data_key, context.digest())
+    statement = _statement(
+        recipient, recipient_point, sealed_key, key_commitment(data_key, context), header, context
+    )
     return Wrap(ephemeral_point, sealed_key, group.prove_knowledge(secret, ephemeral_point, statement))
 
 
-def verify_wrap(head: EnvelopeHead, recipient: Recipient, point: bytes, context: Context) -> None:
+def verify_wrap(head: EnvelopeHead, recipient: Recipient, recipient_point: bytes, context: Context) -> None:
     """Verify the proof that binds a wrapped key to its head, recipient point and context.
 
     Raises Refused `sealing.bad_proof`.
     """
     wrap = _wrap_of(head, recipient)
-    statement = _statement(recipient, point, wrap.sealed_key, head.key_commitment, head.header, context)
+    statement = _statement(
+        recipient, recipient_point, wrap.sealed_key, head.key_commitment, head.header, context
+    )
     if not group.verify_knowledge(wrap.point, statement, wrap.proof):
         raise Refused(
             "sealing.bad_proof", "the wrapped key was not made for this record, compartment and author"
@@ -107,15 +117,15 @@ def verify_wrap(head: EnvelopeHead, recipient: Recipient, point: bytes, context:
 
 
 def unwrap_key(
-    head: EnvelopeHead, recipient: Recipient, point: bytes, shared_secret: bytes, context: Context
+    head: EnvelopeHead, recipient: Recipient, recipient_point: bytes, shared_secret: bytes, context: Context
 ) -> bytes:
     """Unwrap the data key with `shared_secret`, which is `p · E`.
 
     Raises Refused `sealing.damaged` if decryption fails or the key does not match the envelope's commitment.
     """
     wrap = _wrap_of(head, recipient)
-    mask = _mask(recipient, shared_secret, wrap.point, point, context)
-    data_key = boxes.decrypt(mask, boxes.SINGLE_USE, wrap.sealed_key, context.digest())
+    wrapping_key = _derive_wrapping_key(recipient, shared_secret, wrap.point, recipient_point, context)
+    data_key = boxes.decrypt(wrapping_key, boxes.SINGLE_USE, wrap.sealed_key, context.digest())
     if key_commitment(data_key, context) != head.key_commitment:
         raise Refused("sealing.damaged", "the wrapped key does not match the envelope's key commitment")
     return data_key
@@ -125,19 +135,25 @@ def _wrap_of(head: EnvelopeHead, recipient: Recipient) -> Wrap:
     return head.wrap if recipient is Recipient.COMPARTMENT else head.author_wrap
 
 
-def _mask(
-    recipient: Recipient, shared_secret: bytes, ephemeral_point: bytes, point: bytes, context: Context
+def _derive_wrapping_key(
+    recipient: Recipient,
+    shared_secret: bytes,
+    ephemeral_point: bytes,
+    recipient_point: bytes,
+    context: Context,
 ) -> bytes:
-    return recipient.value.digest(shared_secret, ephemeral_point, point, context.digest())
+    return recipient.value.digest(shared_secret, ephemeral_point, recipient_point, context.digest())
 
 
 def _statement(
     recipient: Recipient,
-    point: bytes,
+    recipient_point: bytes,
     sealed_key: bytes,
     commitment: bytes,
     header: SealedHeader,
     context: Context,
 ) -> bytes:
-    kind = b"\x01" if recipient is Recipient.COMPARTMENT else b"\x02"
-    return _STATEMENT.digest(context.digest(), kind, point, sealed_key, commitment, header_digest(header))
+    recipient_tag = b"\x01" if recipient is Recipient.COMPARTMENT else b"\x02"
+    return _STATEMENT.digest(
+        context.digest(), recipient_tag, recipient_point, sealed_key, commitment, header_digest(header)
+    )

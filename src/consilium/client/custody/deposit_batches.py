@@ -37,14 +37,16 @@ async def deposit_together(local_node: RpcClient, institution: bytes, share_depo
 
 
 async def _send(deposits: Sequence[Deposit]) -> list[Refused | None]:
-    """Send deposits in one call. If the custodian rejects it, split it, so that each deposit gets its own result."""
+    """Send deposits in one call. If the custodian rejects the call, split the batch, so that each deposit gets its own
+    result.
+    """
     try:
         if len(deposits) == 1:
             await deposit(*deposits[0])
         else:
             await deposit(
                 deposits[0].custodian,
-                [parcel for share_deposit in deposits for parcel in share_deposit.parcels],
+                [encrypted_share for share_deposit in deposits for encrypted_share in share_deposit.parcels],
             )
     except Refused as refusal:
         if len(deposits) == 1 or refusal.code in UNAVAILABLE:

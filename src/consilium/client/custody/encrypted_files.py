@@ -64,21 +64,21 @@ def fingerprint(source: Path, encryption_targets: bytes) -> bytes:
 class StagedFile:
     """The staged, encrypted copy of a file to upload. This is a context manager whose methods block on disk I/O."""
 
-    def __init__(self, source: Path, scratch: Path) -> None:
+    def __init__(self, source: Path, scratch_folder: Path) -> None:
         """Open and lock the staged copy.
 
         Raises Refused `cli.unwritable`, also if another process is sending the file.
         """
         self._source = source
-        self.path = scratch / f".{source.name}.sealed"
-        self._note_path = scratch / f".{source.name}.sending"
+        self.path = scratch_folder / f".{source.name}.sealed"
+        self._note_path = scratch_folder / f".{source.name}.sending"
         self._file = open_exclusive(self.path)
 
     def __enter__(self) -> StagedFile:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, error_type: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._file.close()
 
@@ -92,12 +92,18 @@ class StagedFile:
         finish.
         """
         try:
-            note = codec.decode(files.read_bounded(self._note_path, NOTE_BYTES_MAX), Note, NOTE_BYTES_MAX)
+            resume_state = codec.decode(
+                files.read_bounded(self._note_path, NOTE_BYTES_MAX), Note, NOTE_BYTES_MAX
+            )
         except Refused:
             return None
-        return note if (note.version, note.source) == (NOTE_VERSION, source_fingerprint) else None
+        return (
+            resume_state
+            if (resume_state.version, resume_state.source) == (NOTE_VERSION, source_fingerprint)
+            else None
+        )
 
-    def seal(self, source_fingerprint: bytes, record: bytes, bundle: bytes, sealer: Sealer) -> Note:
+    def seal(self, source_fingerprint: bytes, record_id: bytes, bundle_id: bytes, sealer: Sealer) -> Note:
         """Encrypt the file. Raises Refused `cli.no_room` before starting, `cli.unreadable` or `cli.unwritable`."""
         self._note_path.unlink(missing_ok=True)
         self._file.seek(0)
@@ -105,7 +111,7 @@ class StagedFile:
         with self._open() as source_file:
             length = os.fstat(source_file.fileno()).st_size
             require_disk_space(self.path.parent, envelope_bytes(length))
-            pieces, seals = sealer(_pieces(source_file), length)
+            pieces, get_digests = sealer(_pieces(source_file), length)
             try:
                 self._file.writelines(pieces)
                 self._file.flush()
@@ -117,17 +123,17 @@ class StagedFile:
                 ) from None
             except OSError as error:
                 raise Refused("cli.unwritable", f"{self.path}: {error.strerror}") from None
-        note = Note(NOTE_VERSION, source_fingerprint, record, bundle, *seals())
-        self.save_note(note)
-        return note
+        resume_state = Note(NOTE_VERSION, source_fingerprint, record_id, bundle_id, *get_digests())
+        self.save_note(resume_state)
+        return resume_state
 
-    def save_note(self, note: Note) -> None:
+    def save_note(self, resume_state: Note) -> None:
         """Durably save the resume state for the next attempt."""
-        files.write_atomically(self._note_path, codec.encode(note), files.SECRET_MODE)
+        files.write_atomically(self._note_path, codec.encode(resume_state), files.SECRET_MODE)
 
-    def save_transaction(self, note: Note, transaction: bytes) -> None:
+    def save_transaction(self, resume_state: Note, transaction_id: bytes) -> None:
         """Save the id of the transaction that is about to anchor the record."""
-        self.save_note(msgspec.structs.replace(note, transaction=transaction))
+        self.save_note(msgspec.structs.replace(resume_state, transaction=transaction_id))
 
     async def read_from(self, start: int) -> AsyncIterator[bytes]:
         """Yield the envelope's bytes from offset `start`."""

@@ -43,10 +43,10 @@ async def send_to_all(
         for node_id, node in nodes_by_id.items():
             requests.start(node_id, send(node_id, node))
         while requests.pending_ids:
-            answer = await requests.next(LATE_S if is_enough(served_ids) else None)
-            if answer is None:
+            response = await requests.next(LATE_S if is_enough(served_ids) else None)
+            if response is None:
                 return (*errors_by_node, *requests.pending_ids)
-            node_id, refusal = answer
+            node_id, refusal = response
             if refusal is None:
                 served_ids.add(node_id)
             elif can_spare(refusal):
@@ -58,25 +58,27 @@ async def send_to_all(
     return tuple(errors_by_node)
 
 
-async def deposit(custodian: RpcClient, parcels: Sequence[bytes], after: bytes | None = None) -> None:
+async def deposit(
+    custodian: RpcClient, encrypted_shares: Sequence[bytes], after: bytes | None = None
+) -> None:
     """Deposit encrypted key shares with a custodian, and raise its errors.
 
     A custodian accepts shares only for certified compartments. If it rejects them, this waits until its node has
     certified the transaction `after`, and tries again.
     """
     try:
-        await _deposit_all(custodian, parcels)
+        await _deposit_all(custodian, encrypted_shares)
     except Refused as refusal:
         if after is None or refusal.code not in UNCERTIFIED:
             raise
         await custodian.wait(after, COMMIT_TIMEOUT_S, certified=True)
-        await _deposit_all(custodian, parcels)
+        await _deposit_all(custodian, encrypted_shares)
 
 
-async def _deposit_all(custodian: RpcClient, parcels: Sequence[bytes]) -> None:
+async def _deposit_all(custodian: RpcClient, encrypted_shares: Sequence[bytes]) -> None:
     """Deposit the shares, retrying while a newly started node catches up on erasures."""
-    for start in range(0, len(parcels), PARCELS_PER_CALL_MAX):
-        batch = parcels[start : start + PARCELS_PER_CALL_MAX]
+    for start in range(0, len(encrypted_shares), PARCELS_PER_CALL_MAX):
+        batch = encrypted_shares[start : start + PARCELS_PER_CALL_MAX]
         await DEPOSIT_RETRY.call(partial(custodian.deposit_share, *batch), "vault.behind")
 
 

@@ -57,17 +57,17 @@ async def probe(clients: Sequence[RpcClient], within_s: float | None = None) -> 
 
     `within_s` limits the wait for each answer, including the first.
     """
-    answers: dict[RpcClient, dict[str, Any] | Refused] = {}
+    statuses: dict[RpcClient, dict[str, Any] | Refused] = {}
     async with ConcurrentRequests[RpcClient, dict[str, Any]]() as requests:
         for client in clients:
             requests.start(client, client.status())
         while (
-            answer := await requests.next(within_s or (STATUS_TIMEOUT_S if answers else None))
+            response := await requests.next(within_s or (STATUS_TIMEOUT_S if statuses else None))
         ) is not None:
-            answers[answer[0]] = answer[1]
+            statuses[response[0]] = response[1]
     probe_result = ProbeResult({}, {})
     for client in clients:
-        status = answers.get(client) or Refused("rpc.unreachable", f"{client.urls[0]} does not answer")
+        status = statuses.get(client) or Refused("rpc.unreachable", f"{client.urls[0]} does not answer")
         if isinstance(status, Refused):
             probe_result.errors[client] = status
         elif isinstance(status.get("institution"), str):

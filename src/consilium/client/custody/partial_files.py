@@ -50,8 +50,8 @@ def open_exclusive(path: Path, buffering: int = -1) -> BinaryIO:
 
 def part_bytes(target: Path) -> int:
     """Return the size of the partial download for `target`, or 0 if there is none."""
-    part = target.with_name(target.name + PART_SUFFIX)
-    return part.stat().st_size if part.is_file() else 0
+    part_path = target.with_name(target.name + PART_SUFFIX)
+    return part_path.stat().st_size if part_path.is_file() else 0
 
 
 class PartFile:
@@ -70,7 +70,7 @@ class PartFile:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, error_type: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._file.close()
 
@@ -92,7 +92,7 @@ class PartFile:
         require_disk_space(self._path.parent, decryptor.header.payload_bytes - self.size)
 
     def clear(self) -> None:
-        """Discard the partial content, because it belongs to another file."""
+        """Discard the partial content, because that content belongs to another file."""
         self._rewind()
         self._truncate()
 

@@ -55,7 +55,10 @@ class ConcurrentRequests(Generic[_RequestId, _T]):
         return self
 
     async def __aexit__(
-        self, _kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None
+        self,
+        _error_type: type[BaseException] | None,
+        _error: BaseException | None,
+        _trace: TracebackType | None,
     ) -> None:
         for task in self._ids_by_task:
             task.cancel()

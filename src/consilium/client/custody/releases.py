@@ -44,7 +44,7 @@ class Answer:
 
 
 async def fetch_release(
-    transaction: bytes,
+    transaction_id: bytes,
     signature: bytes,
     ephemeral_key: BoxKey,
     custodian: RpcClient,
@@ -62,90 +62,92 @@ async def fetch_release(
         options["proofs"] = False
     try:
         async with asyncio.timeout(FETCH_TIMEOUT_S):
-            answer = await _fetch_pages(transaction, signature, ephemeral_key, custodian, options)
-            while options and isinstance(answer, Refused) and answer.code == "rpc.invalid_params":
+            response = await _fetch_pages(transaction_id, signature, ephemeral_key, custodian, options)
+            while options and isinstance(response, Refused) and response.code == "rpc.invalid_params":
                 # A node of an older release rejects the options that it does not know, so drop the newest one.
                 options.popitem()
-                answer = await _fetch_pages(transaction, signature, ephemeral_key, custodian, options)
-            if isinstance(answer, Answer) and isinstance(custodian, ProxyClient):
+                response = await _fetch_pages(transaction_id, signature, ephemeral_key, custodian, options)
+            if isinstance(response, Answer) and isinstance(custodian, ProxyClient):
                 limit = ENVELOPE_BYTES_MAX if envelope_bytes_max is None else envelope_bytes_max
-                await _add_large(answer, transaction, signature, ephemeral_key, custodian, limit)
-            return answer
+                await _add_large_envelopes(
+                    response, transaction_id, signature, ephemeral_key, custodian, limit
+                )
+            return response
     except Refused as refusal:
         return refusal
     except TimeoutError:
         return Refused("rpc.timeout", f"a custodian did not finish responding within {FETCH_TIMEOUT_S:g} s")
 
 
-async def _add_large(
-    answer: Answer,
-    transaction: bytes,
+async def _add_large_envelopes(
+    response: Answer,
+    transaction_id: bytes,
     signature: bytes,
     ephemeral_key: BoxKey,
     custodian: RpcClient,
-    limit: int,
+    bytes_max: int,
 ) -> None:
-    """Stream the envelopes of up to `limit` bytes that were too large for an encrypted, relayed response."""
-    if limit <= PIECE_BYTES_MAX:
+    """Stream the envelopes of up to `bytes_max` bytes that were too large for an encrypted, relayed response."""
+    if bytes_max <= PIECE_BYTES_MAX:
         return
-    total_bytes = sum(map(len, answer.envelopes.values()))
-    for record in {
+    total_bytes = sum(map(len, response.envelopes.values()))
+    for record_id in {
         withheld_record.record
-        for withheld_record in answer.withheld
+        for withheld_record in response.withheld
         if withheld_record.record and withheld_record.code == "vault.oversized"
     }:
-        async with open_record(custodian, transaction, record, signature) as record_stream:
-            if record_stream.size > limit:
+        async with open_record(custodian, transaction_id, record_id, signature) as record_stream:
+            if record_stream.size > bytes_max:
                 continue
             total_bytes += record_stream.size
             if total_bytes > FETCH_BYTES_MAX:
                 raise Refused(
                     "custodian.release_too_large", f"the custodian's response exceeds {FETCH_BYTES_MAX} bytes"
                 )
-            partials = open_release(record_stream.sealed_partials, ephemeral_key, transaction).partials
-            if [record_partial.record for record_partial in partials] != [record]:
+            partials = open_release(record_stream.sealed_partials, ephemeral_key, transaction_id).partials
+            if [record_partial.record for record_partial in partials] != [record_id]:
                 raise Refused(
                     "sealing.wrong_request", "a custodian responded with a different record than requested"
                 )
             envelope = b"".join([piece async for piece in record_stream.pieces])
-        answer.partials[record] = partials[0].partial
-        answer.envelopes[await asyncio.to_thread(envelope_digest, envelope)] = envelope
-        answer.withheld = [
-            withheld_record for withheld_record in answer.withheld if withheld_record.record != record
+        response.partials[record_id] = partials[0].partial
+        response.envelopes[await asyncio.to_thread(envelope_digest, envelope)] = envelope
+        response.withheld = [
+            withheld_record for withheld_record in response.withheld if withheld_record.record != record_id
         ]
 
 
 async def _fetch_pages(
-    transaction: bytes,
+    transaction_id: bytes,
     signature: bytes,
     ephemeral_key: BoxKey,
     custodian: RpcClient,
     options: dict[str, Any],
 ) -> Answer | Refused:
     """Fetch and combine all pages of one custodian's response."""
-    answer = Answer(waived_proofs="proofs" in options)
-    start, size = 0, 0
+    response = Answer(waived_proofs="proofs" in options)
+    start, total_bytes = 0, 0
     for _ in range(PAGES_MAX):
         try:
-            page = await _fetch_page(custodian, transaction, signature, start, options)
-            release = open_release(page.sealed_partials, ephemeral_key, transaction)
+            page = await _fetch_page(custodian, transaction_id, signature, start, options)
+            release = open_release(page.sealed_partials, ephemeral_key, transaction_id)
         except Refused as refusal:
             return refusal
         for record_partial in release.partials:
-            if record_partial.record in answer.partials:
+            if record_partial.record in response.partials:
                 return Refused(
                     "sealing.wrong_request", "a custodian's response contains the same record twice"
                 )
-            answer.partials[record_partial.record] = record_partial.partial
-        answer.envelopes.update((envelope_digest(envelope), envelope) for envelope in page.envelopes)
-        answer.withheld += page.withheld
-        size += len(page.sealed_partials) + sum(map(len, page.envelopes))
-        size += WITHHELD_BYTES * len(page.withheld)
+            response.partials[record_partial.record] = record_partial.partial
+        response.envelopes.update((envelope_digest(envelope), envelope) for envelope in page.envelopes)
+        response.withheld += page.withheld
+        total_bytes += len(page.sealed_partials) + sum(map(len, page.envelopes))
+        total_bytes += WITHHELD_BYTES * len(page.withheld)
         if page.next is None:
-            return answer
+            return response
         if page.next <= start:
             return Refused("sealing.wrong_request", "a custodian's response pages do not advance")
-        if size > FETCH_BYTES_MAX:
+        if total_bytes > FETCH_BYTES_MAX:
             return Refused(
                 "custodian.release_too_large", f"the custodian's response exceeds {FETCH_BYTES_MAX} bytes"
             )
@@ -154,13 +156,13 @@ async def _fetch_pages(
 
 
 async def _fetch_page(
-    custodian: RpcClient, transaction: bytes, signature: bytes, start: int, options: dict[str, Any]
+    custodian: RpcClient, transaction_id: bytes, signature: bytes, start: int, options: dict[str, Any]
 ) -> Released:
     """Fetch one page, waiting as long as the custodian passes a liveness check.
 
     Raises Refused `rpc.timeout` otherwise.
     """
-    page_task = asyncio.ensure_future(custodian.release(transaction, 0, signature, start, **options))
+    page_task = asyncio.ensure_future(custodian.release(transaction_id, 0, signature, start, **options))
     try:
         finished_tasks, _ = await asyncio.wait({page_task}, timeout=SILENCE_S)
         if not finished_tasks:

@@ -98,7 +98,7 @@ def _compare_fields(expected: Any, actual: Any, path: str) -> Iterator[tuple[str
     for name in {**expected, **actual}:
         child_path = f"{path}.{name}" if path else f":{name}"
         if path == ":entry":
-            child_path = f"{_kind(expected[name])}:entry"
+            child_path = f"{_event_kind(expected[name])}:entry"
         if name not in actual:
             yield child_path, "missing"
         elif name not in expected:
@@ -113,7 +113,7 @@ def _id_of(entry: Any) -> object:
     return resource.get("id") if isinstance(resource, dict) else None
 
 
-def _kind(entry: dict[str, Any]) -> str:
+def _event_kind(entry: dict[str, Any]) -> str:
     return str(entry["resource"]["type"]["code"])
 
 

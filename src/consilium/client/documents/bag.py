@@ -52,18 +52,18 @@ def manifest_of(digests: Mapping[str, str]) -> bytes:
     return _lines({name: digest for name, digest in digests.items() if name.startswith(PAYLOAD)})
 
 
-def finish(folder: Path, digests: Mapping[str, str], tags: Mapping[str, bytes]) -> None:
+def finish(folder: Path, digests: Mapping[str, str], tag_files: Mapping[str, bytes]) -> None:
     """Write the declaration, the manifests and further tag files for the payload with these digests."""
     size = sum((folder / name).stat().st_size for name in digests)
-    tags = {
+    tag_files = {
         DECLARATION_FILE: DECLARATION,
         INFO_FILE: f"Bag-Software-Agent: Consilium\nPayload-Oxum: {size}.{len(digests)}\n".encode(),
         MANIFEST_FILE: manifest_of(digests),
-        **tags,
+        **tag_files,
     }
-    for name, raw in tags.items():
+    for name, raw in tag_files.items():
         write(folder, name, (raw,))
-    write(folder, TAG_MANIFEST_FILE, (_lines({name: sha256_of((raw,)) for name, raw in tags.items()}),))
+    write(folder, TAG_MANIFEST_FILE, (_lines({name: sha256_of((raw,)) for name, raw in tag_files.items()}),))
 
 
 def faults_of(files: PackageFiles, digests: Mapping[str, str]) -> Iterator[str]:

@@ -190,15 +190,19 @@ def account_of(state: StateReader, patient: bytes) -> dict[str, object]:
 
 def death_of(state: StateReader, patient: bytes) -> dict[str, object]:
     """Return the content of DEATH_FILE: the patient's executor, and the institutions that attest their death."""
-    choice, status = death.executor_of(state, patient), vital_status.status_of(state, patient)
+    executor_choice, status = death.executor_of(state, patient), vital_status.status_of(state, patient)
     executor = None
-    if choice is not None:
+    if executor_choice is not None:
         compartments = (
             None
-            if choice.compartments is None
-            else [compartment.hex() for compartment in choice.compartments]
+            if executor_choice.compartments is None
+            else [compartment.hex() for compartment in executor_choice.compartments]
         )
-        executor = {"identity": choice.executor.hex(), "compartments": compartments, "days": choice.days}
+        executor = {
+            "identity": executor_choice.executor.hex(),
+            "compartments": compartments,
+            "days": executor_choice.days,
+        }
     return {
         "executor": executor,
         "attestations": [{"institution": attester.hex()} for attester in status.attesters],
@@ -214,27 +218,27 @@ def is_guardian(state: StateReader, identity_id: bytes, patient: bytes, time_ms:
     return any(guardian.identity == identity_id for guardian in guardians)
 
 
-def file_of(identifier: bytes, header: SignedHeader) -> str:
+def file_of(record_id: bytes, header: SignedHeader) -> str:
     """Return the path of a record's file within the export."""
-    return f"{RECORDS_FOLDER}{identifier.hex()}.{_SUFFIXES.get(header.fields.media_type, 'bin')}"
+    return f"{RECORDS_FOLDER}{record_id.hex()}.{_SUFFIXES.get(header.fields.media_type, 'bin')}"
 
 
 def entry_of(
     files: PackageFiles,
-    identifier: bytes,
+    record_id: bytes,
     header: SignedHeader,
-    facts: Facts,
+    ledger_facts: Facts,
     status: Status,
     categories: tuple[str, ...],
 ) -> Entry:
     """Describe a record whose file is in the export."""
-    fields, file = header.fields, file_of(identifier, header)
-    resource = resource_in(files, file) if file.endswith(".json") else None
+    fields, file_name = header.fields, file_of(record_id, header)
+    resource = resource_in(files, file_name) if file_name.endswith(".json") else None
     return Entry(
-        record=identifier.hex(),
-        file=file,
-        author=facts.record.author.hex(),
-        recorded_ms=facts.record.anchored_ms,
+        record=record_id.hex(),
+        file=file_name,
+        author=ledger_facts.record.author.hex(),
+        recorded_ms=ledger_facts.record.anchored_ms,
         status=status,
         categories=categories,
         media_type=fields.media_type,

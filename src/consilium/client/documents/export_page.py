@@ -57,12 +57,12 @@ def _page(files: PackageFiles, index: Index, sections: Mapping[str, object], nam
     sorted_entries = sorted(index.records, key=lambda entry: (entry.resource_type, entry.recorded_ms))
     for resource_type, entries in groupby(sorted_entries, key=lambda entry: entry.resource_type):
         yield f"<h2>Records: {escape(resource_type or 'files')}</h2>\n"
-        yield from (_record(files, entry, index.patient, name_of) for entry in entries)
+        yield from (_render_record(files, entry, index.patient, name_of) for entry in entries)
     for heading, section in sections.items():
         yield f"<h2>{heading}</h2>{_html(section, name_of) if section else '<p>None in this export.</p>'}\n"
 
 
-def _record(files: PackageFiles, entry: Entry, patient: str, name_of: Names) -> str:
+def _render_record(files: PackageFiles, entry: Entry, patient_hex: str, name_of: Names) -> str:
     resource = (resource_in(files, entry.file) if entry.resource_type else None) or {}
     concepts = (
         display.concept_text(resource[element_name])
@@ -71,9 +71,7 @@ def _record(files: PackageFiles, entry: Entry, patient: str, name_of: Names) -> 
     )
     title = next(concepts, "") or entry.resource_type or entry.media_type
     author = f"recorded by {name_of(bytes.fromhex(entry.author)) or entry.author}"
-    origin = (
-        f"{'patient-supplied' if entry.author == patient else author} at {display.date_at(entry.recorded_ms)}"
-    )
+    origin = f"{'patient-supplied' if entry.author == patient_hex else author} at {display.date_at(entry.recorded_ms)}"
     summary = display.qualified(f"Entry about {title}", _STATUSES[entry.status], origin)
     link = f'<p><a href="{entry.file.partition("/")[2]}">Open the original file</a></p>'
     notice = "" if entry.notice is None else f"<p>{escape(entry.notice)}</p>"

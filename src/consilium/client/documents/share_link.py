@@ -134,10 +134,10 @@ def answer_of(secret: bytes, passcode: str) -> Digest:
     return _ANSWER.digest(secret, normalised_passcode.encode())
 
 
-def seal(owner_part: Own, guest_part: Shared, patient: bytes) -> bytes:
+def seal(owner_part: Own, guest_part: Shared, patient_key: bytes) -> bytes:
     """Build a share link's encrypted private data.
 
-    `patient` is the patient's X25519 key. Raises Refused `guest.bad_text`.
+    `patient_key` is the patient's X25519 key. Raises Refused `guest.bad_text`.
     """
     if (
         max(map(len, (owner_part.passcode, owner_part.label, guest_part.label, guest_part.name)))
@@ -146,11 +146,13 @@ def seal(owner_part: Own, guest_part: Shared, patient: bytes) -> bytes:
         raise Refused(
             "guest.bad_text", f"a passcode, label or name can have at most {TEXT_CHARS_MAX} characters"
         )
-    answer = answer_of(owner_part.secret, owner_part.passcode)
-    key = _KEY.digest(owner_part.secret, answer)
+    passcode_proof = answer_of(owner_part.secret, owner_part.passcode)
+    key = _KEY.digest(owner_part.secret, passcode_proof)
     encrypted_guest_part = boxes.encrypt(key, boxes.SINGLE_USE, codec.encode(guest_part), b"")
-    encrypted_owner_part = boxes.seal_to(patient, codec.encode(owner_part))
-    return check_of(answer) + codec.encode(GuestLetter(VERSION, encrypted_owner_part, encrypted_guest_part))
+    encrypted_owner_part = boxes.seal_to(patient_key, codec.encode(owner_part))
+    return check_of(passcode_proof) + codec.encode(
+        GuestLetter(VERSION, encrypted_owner_part, encrypted_guest_part)
+    )
 
 
 def open_own(private_data: bytes, key: BoxKey) -> Own:
@@ -158,9 +160,9 @@ def open_own(private_data: bytes, key: BoxKey) -> Own:
     return codec.decode(boxes.open_sealed(key, _decode_parts(private_data).owner), Own, LETTER_BYTES_MAX)
 
 
-def open_shared(private_data: bytes, secret: bytes, answer: bytes) -> Shared:
+def open_shared(private_data: bytes, secret: bytes, passcode_proof: bytes) -> Shared:
     """Decrypt the guest's part of a share link. Raises Refused `codec.*` or `sealing.damaged`."""
-    key = _KEY.digest(secret, answer)
+    key = _KEY.digest(secret, passcode_proof)
     raw = boxes.decrypt(key, boxes.SINGLE_USE, _decode_parts(private_data).guest, b"")
     return codec.decode(raw, Shared, LETTER_BYTES_MAX)
 

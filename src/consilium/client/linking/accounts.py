@@ -37,32 +37,32 @@ async def links_of(session: Session, wallet: Wallet) -> list[LinkedAccount]:
     This does not detect that the other account withdrew its half; only the link document (`linking.found`) shows that.
     """
     linked_accounts = []
-    async for identifier, link_record in halves_of(session, wallet):
-        erasure_id = document.end_of(wallet, identifier)
+    async for record_id, link_record in halves_of(session, wallet):
+        erasure_id = document.end_of(wallet, record_id)
         is_active = await CertifiedState(session.rpc).judge(
-            partial(_is_half_active, account=wallet.identity, record=identifier, erasure_id=erasure_id)
+            partial(_is_half_active, account=wallet.identity, record=record_id, erasure_id=erasure_id)
         )
         if is_active:
-            other_account = bundle_of(wallet, identifier, link_record.bundle)
+            other_account = bundle_of(wallet, record_id, link_record.bundle)
             linked_accounts.append(
-                LinkedAccount(other_account, identifier, erasure_id, link_record.anchored_ms)
+                LinkedAccount(other_account, record_id, erasure_id, link_record.anchored_ms)
             )
     return linked_accounts
 
 
-def bundle_of(wallet: Wallet, record: bytes, id_to_convert: bytes) -> bytes:
+def bundle_of(wallet: Wallet, record_id: bytes, id_to_convert: bytes) -> bytes:
     """Convert the other account's id to the bundle id that conceals it, or back. The function is its own inverse."""
-    return hidden_id(wallet, id_to_convert, "linked account", record)
+    return hidden_id(wallet, id_to_convert, "linked account", record_id)
 
 
 async def halves_of(session: Session, wallet: Wallet) -> AsyncIterator[tuple[bytes, records.Record]]:
     """Yield the id and state entry of every link record that the wallet's account ever had, oldest first."""
     for number in range(LINKS_MAX):
-        identifier = _half_id(wallet, number)
-        link_record = await session.state(records.RECORDS, identifier)
+        record_id = _half_id(wallet, number)
+        link_record = await session.state(records.RECORDS, record_id)
         if link_record is None:
             return
-        yield identifier, link_record
+        yield record_id, link_record
 
 
 def _half_id(wallet: Wallet, number: int) -> bytes:

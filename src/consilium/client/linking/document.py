@@ -154,14 +154,16 @@ def read_link(raw: bytes) -> Link:
     return link
 
 
-def signed_by_account(link: Link, wallet: Wallet, record: bytes, wallet_manager: bytes | None) -> Link:
+def signed_by_account(link: Link, wallet: Wallet, record_id: bytes, wallet_manager: bytes | None) -> Link:
     """Return the link with the wallet's account's half signed, replacing any earlier one."""
     link.other(wallet.identity)
-    erasure_id = end_of(wallet, record)
-    signature = wallet.signing.sign(_half_digest(link, wallet.identity, record, erasure_id, wallet_manager))
+    erasure_id = end_of(wallet, record_id)
+    signature = wallet.signing.sign(
+        _half_digest(link, wallet.identity, record_id, erasure_id, wallet_manager)
+    )
     half = Half(
         Hex16(wallet.identity),
-        Hex16(record),
+        Hex16(record_id),
         Hex16(erasure_id),
         None if wallet_manager is None else Hex16(wallet_manager),
         Hex32(wallet.signing.public),
@@ -173,9 +175,9 @@ def signed_by_account(link: Link, wallet: Wallet, record: bytes, wallet_manager:
     return msgspec.structs.replace(link, halves=(*other_halves, half))
 
 
-def end_of(wallet: Wallet, record: bytes) -> bytes:
+def end_of(wallet: Wallet, record_id: bytes) -> bytes:
     """Derive the id of the erasure with which the wallet's account withdraws its half of a link."""
-    return own_id(wallet, "end of an account link", record)
+    return own_id(wallet, "end of an account link", record_id)
 
 
 def vouched_for(link: Link, institution: Session) -> Link:
@@ -199,11 +201,11 @@ def _core_digest(link: Link) -> Digest:
 
 
 def _half_digest(
-    link: Link, account: bytes, record: bytes, erasure_id: bytes, wallet_manager: bytes | None
+    link: Link, account: bytes, record_id: bytes, erasure_id: bytes, wallet_manager: bytes | None
 ) -> Digest:
     manager_id = None if wallet_manager is None else bytes(wallet_manager)
     return _HALF.digest(
-        codec.encode((_core_digest(link), bytes(account), bytes(record), bytes(erasure_id), manager_id))
+        codec.encode((_core_digest(link), bytes(account), bytes(record_id), bytes(erasure_id), manager_id))
     )
 
 
@@ -232,11 +234,19 @@ def require_signed(state: StateReader, link: Link, chain_id: bytes, at_ms: int) 
 
 
 def _require_signature(
-    state: StateReader, signer_id: bytes, key: bytes, signature: bytes, digest: Digest, kind: str, at_ms: int
+    state: StateReader,
+    signer_id: bytes,
+    key: bytes,
+    signature: bytes,
+    digest: Digest,
+    signer_kind: str,
+    at_ms: int,
 ) -> None:
     signer, key_entry = identity.IDENTITIES.get(state, signer_id), identity.KEYS.get(state, key)
-    if signer is None or signer.kind != kind or key_entry is None or key_entry.identity != signer_id:
-        raise Refused("links.bad_document", f"{key.hex()[:16]}… is not a key of {kind} {signer_id.hex()}")
+    if signer is None or signer.kind != signer_kind or key_entry is None or key_entry.identity != signer_id:
+        raise Refused(
+            "links.bad_document", f"{key.hex()[:16]}… is not a key of {signer_kind} {signer_id.hex()}"
+        )
     if (
         key_entry.revoked_ms is not None and key_entry.revoked_ms <= at_ms
     ) or key_entry.not_after is not None:
@@ -277,19 +287,22 @@ class VerifiedLink:
 
 
 async def verified_link_in(
-    session: Session, record: bytes, header: HeaderFields, payload: bytes
+    session: Session, record_id: bytes, header: HeaderFields, payload: bytes
 ) -> VerifiedLink | None:
     """Return the verified link in a record, or None if it holds none.
 
     Any author can add a forged document to a chart.
     """
-    kind = (header.resource_type, header.media_type)
-    if kind != (HEADER.resource_type, HEADER.media_type) or FORMAT.encode() not in payload[:100]:
+    resource_and_media_type = (header.resource_type, header.media_type)
+    if (
+        resource_and_media_type != (HEADER.resource_type, HEADER.media_type)
+        or FORMAT.encode() not in payload[:100]
+    ):
         return None
     try:
         link = read_link(payload)
         return await CertifiedState(session.rpc).judge(
-            lambda state: _verify_link(state, link, session.chain_id, record)
+            lambda state: _verify_link(state, link, session.chain_id, record_id)
         )
     except Refused as refusal:
         if refusal.code != "links.bad_document":
@@ -297,9 +310,9 @@ async def verified_link_in(
         return None
 
 
-def _verify_link(state: StateReader, link: Link, chain_id: bytes, record: bytes) -> VerifiedLink:
-    own_half = next((half for half in link.halves if half.record == record), None)
-    link_record = records.visible_record(state, record)
+def _verify_link(state: StateReader, link: Link, chain_id: bytes, record_id: bytes) -> VerifiedLink:
+    own_half = next((half for half in link.halves if half.record == record_id), None)
+    link_record = records.visible_record(state, record_id)
     if own_half is None or link_record is None or records.patient_of(state, link_record) != own_half.account:
         raise Refused("links.bad_document", "the link document belongs to another record")
     if link.lacks is not None:

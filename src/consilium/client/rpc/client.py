@@ -597,11 +597,11 @@ class RpcClient:
                     lag_errors.append(refusal)
                 raise Unanswered(refusal) from None
 
-        first_index, count = (0, 1) if privileged else (self._current_index, len(self.urls))
+        first_index, node_count = (0, 1) if privileged else (self._current_index, len(self.urls))
         silence_s = math.inf if method in ONCE else SILENCE_S + len(body) / UPLOAD_BYTES_PER_S
         try:
             async with asyncio.timeout(limit_s):
-                node_index, response = await Failover(call_node, first_index, count, silence_s).answer()
+                node_index, response = await Failover(call_node, first_index, node_count, silence_s).answer()
         except Refused as refusal:
             # If one node is down and the other lags, the error must not depend on which was tried last.
             if lag_errors and refusal.code == "rpc.unreachable":

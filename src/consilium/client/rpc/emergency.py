@@ -93,7 +93,7 @@ async def deposit_summary(rpc: RpcClient, patient: bytes, envelope: bytes) -> No
 
 
 async def open_summary(
-    rpc: RpcClient, patient: bytes, reason: Reason, opened_ms: int, persons: Sequence[SummarySignature]
+    rpc: RpcClient, patient: bytes, reason: Reason, opened_ms: int, signatures: Sequence[SummarySignature]
 ) -> OpenedValue:
     """Ask the node to log offline emergency access and return the encrypted summary. Privileged."""
     signers = [
@@ -103,7 +103,7 @@ async def open_summary(
             "key": signature.key.hex(),
             "signature": signature.signature.hex(),
         }
-        for signature in persons
+        for signature in signatures
     ]
     params = {"patient": patient.hex(), "reason": reason, "opened_ms": opened_ms, "persons": signers}
     return await rpc.ask("summary.open", params, OpenedValue, privileged=True)

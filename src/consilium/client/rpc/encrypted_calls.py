@@ -35,17 +35,21 @@ def seal_call(institution_key: bytes, call: bytes) -> SealedCall:
     return SealedCall(boxes.seal_to(institution_key, reply_key.public + call), reply_key)
 
 
-def open_call(own_key: BoxKey, sealed: bytes) -> tuple[bytes, bytes]:
+def open_call(own_key: BoxKey, encrypted_call: bytes) -> tuple[bytes, bytes]:
     """Decrypt a relayed call and return the reply key and the request. Raises Refused `sealing.wrong_key`."""
-    plaintext = boxes.open_sealed(own_key, sealed)
+    plaintext = boxes.open_sealed(own_key, encrypted_call)
     if len(plaintext) < REPLY_KEY_BYTES:
         raise Refused("sealing.wrong_key", "the relayed call contains no reply key")
     return plaintext[:REPLY_KEY_BYTES], plaintext[REPLY_KEY_BYTES:]
 
 
-def addressed_key(own_key: BoxKey, sealed: bytes) -> BoxKey:
+def addressed_key(own_key: BoxKey, encrypted_call: bytes) -> BoxKey:
     """Return the key pair of a key ring to which a call is encrypted. Raises Refused `sealing.wrong_key`."""
-    return boxes.open_sealed_with_pair(own_key, sealed)[1] if isinstance(own_key, boxes.KeyRing) else own_key
+    return (
+        boxes.open_sealed_with_pair(own_key, encrypted_call)[1]
+        if isinstance(own_key, boxes.KeyRing)
+        else own_key
+    )
 
 
 def seal_answer(own_key: BoxKey, reply_key: bytes, response: bytes) -> bytes:
@@ -53,6 +57,6 @@ def seal_answer(own_key: BoxKey, reply_key: bytes, response: bytes) -> bytes:
     return boxes.seal_between(own_key, reply_key, response)
 
 
-def open_answer(reply_key: BoxKey, institution_key: bytes, sealed: bytes) -> bytes:
+def open_answer(reply_key: BoxKey, institution_key: bytes, encrypted_response: bytes) -> bytes:
     """Decrypt and authenticate an institution's response. Raises Refused `sealing.wrong_key`."""
-    return boxes.open_between(reply_key, institution_key, sealed)
+    return boxes.open_between(reply_key, institution_key, encrypted_response)

@@ -52,13 +52,20 @@ async def find(
     requester: Asker,
     institution: bytes,
     scope: ScopeValue,
-    via: bytes,
+    enrolling_scope_id: bytes,
     locator: bytes,
     time_ms: int,
 ) -> TagValue:
-    """Ask an institution for the tag that it stores under a locator, in order to enrol a person in `via`."""
-    signed_request = requester.question(institution, FIND, scope.payload(via, locator), time_ms)
-    params = {"question": signed_request, "scope": _json(scope), "via": via.hex(), "locator": locator.hex()}
+    """Ask an institution for the tag that it stores under a locator, in order to enrol a person in `enrolling_scope_id`."""
+    signed_request = requester.question(
+        institution, FIND, scope.payload(enrolling_scope_id, locator), time_ms
+    )
+    params = {
+        "question": signed_request,
+        "scope": _json(scope),
+        "via": enrolling_scope_id.hex(),
+        "locator": locator.hex(),
+    }
     return await rpc.ask(FIND, params, TagValue)
 
 

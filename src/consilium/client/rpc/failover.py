@@ -32,7 +32,7 @@ class Unanswered(Exception):
 
 
 class Failover(Generic[_T]):
-    """One call that any of `count` nodes may answer.
+    """One call that any of `node_count` nodes may answer.
 
     `call_node` takes a node's index and a callback to invoke whenever data arrives. It raises Unanswered if the node
     did not execute the call, or Refused if the node rejected it.
@@ -41,13 +41,13 @@ class Failover(Generic[_T]):
     def __init__(
         self,
         call_node: Callable[[int, Callable[[], None]], Awaitable[_T]],
-        first: int,
-        count: int,
+        first_index: int,
+        node_count: int,
         silence_s: float = SILENCE_S,
     ) -> None:
         self._call_node = call_node
-        self._next_index = first
-        self._count = count
+        self._next_index = first_index
+        self._node_count = node_count
         self._silence_s = silence_s
         self._node_by_task: dict[asyncio.Task[_T], int] = {}
         self._attempts = 0
@@ -91,17 +91,19 @@ class Failover(Generic[_T]):
     def _may_ask(self) -> bool:
         """Return whether another node can be tried."""
         return (
-            self._refusal is None and self._attempts < ATTEMPTS_MAX and len(self._node_by_task) < self._count
+            self._refusal is None
+            and self._attempts < ATTEMPTS_MAX
+            and len(self._node_by_task) < self._node_count
         )
 
     def _ask_next(self) -> None:
         if not self._may_ask() or self._remaining_s():
             return
         while self._next_index in self._node_by_task.values():
-            self._next_index = (self._next_index + 1) % self._count
+            self._next_index = (self._next_index + 1) % self._node_count
         task = asyncio.ensure_future(self._call_node(self._next_index, self._restart_silence_timer))
         self._node_by_task[task] = self._next_index
-        self._next_index = (self._next_index + 1) % self._count
+        self._next_index = (self._next_index + 1) % self._node_count
         self._attempts += 1
         self._restart_silence_timer()
 
@@ -131,7 +133,7 @@ class Failover(Generic[_T]):
         Backoff starts only after all addresses failed, so one dead node adds little delay.
         """
         now_s = asyncio.get_running_loop().time()
-        if self._attempts % self._count:
+        if self._attempts % self._node_count:
             self._due_s = now_s
             return
         self._failed_rounds += 1

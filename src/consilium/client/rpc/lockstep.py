@@ -51,7 +51,7 @@ class LockstepClient:
 
     def __init__(self, rpc: RpcClient) -> None:
         self._rpc = rpc
-        self._members = 0
+        self._member_count = 0
         self._reads, self._submissions = _Gate(), _Gate()
 
     def __getattr__(self, name: str) -> Any:
@@ -62,24 +62,24 @@ class LockstepClient:
     @contextlib.contextmanager
     def member(self) -> Iterator[None]:
         """Register the calling task as a member. Held calls are released once every member is waiting."""
-        self._members += 1
+        self._member_count += 1
         try:
             yield
         finally:
-            self._members -= 1
+            self._member_count -= 1
             self._open_if_complete()
 
-    async def _call(self, gate: _Gate, name: str, *arguments: Any, **options: Any) -> Any:
-        if self._members > 1:
+    async def _call(self, gate: _Gate, method_name: str, *arguments: Any, **options: Any) -> Any:
+        if self._member_count > 1:
             open_event = gate.hold()
             if self._is_complete():
                 # The gate opens after this task has begun to wait, so that all held calls are made together.
                 asyncio.get_running_loop().call_soon(self._open_if_complete)
             await open_event.wait()
-        return await getattr(self._rpc, name)(*arguments, **options)
+        return await getattr(self._rpc, method_name)(*arguments, **options)
 
     def _is_complete(self) -> bool:
-        return self._reads.held_count + self._submissions.held_count >= self._members
+        return self._reads.held_count + self._submissions.held_count >= self._member_count
 
     def _open_if_complete(self) -> None:
         if self._is_complete():

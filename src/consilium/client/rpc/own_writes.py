@@ -59,21 +59,21 @@ class OwnWrites:
     def __init__(self) -> None:
         self.height = 0
         """Reads must include every block up to this height."""
-        self._transaction: bytes | None = None
+        self._transaction_id: bytes | None = None
         """A transaction of that block, if one is known. A node can wait for it, which is faster than polling."""
-        self._tips: dict[str, int] = {}
+        self._tip_height_by_url: dict[str, int] = {}
         """The height that each node is known to have committed, by URL."""
 
-    def require(self, height: int, transaction: bytes | None = None) -> None:
+    def require(self, height: int, transaction_id: bytes | None = None) -> None:
         """Raise the minimum height to that of a committed block."""
         if height > self.height:
-            self.height, self._transaction = height, transaction
+            self.height, self._transaction_id = height, transaction_id
 
     def has_reached(self, url: str, method: str, height: int) -> bool:
         """Return whether the node is known to include `height` in its response to `method`."""
         if height <= 0 or method in NEVER_WAIT:
             return True
-        return self._tips.get(url, 0) >= (height if method in COMMITTED_READS else height + 1)
+        return self._tip_height_by_url.get(url, 0) >= (height if method in COMMITTED_READS else height + 1)
 
     def observe(self, url: str, response: object, height: int) -> None:
         """Record what a response shows about transactions and about the node's height.
@@ -92,7 +92,7 @@ class OwnWrites:
                 self.require(response.height, bytes(response.id))
                 self._advance(url, response.height + response.certified)
             case values.StateValue() if response.height < height:
-                self._tips.pop(url, None)
+                self._tip_height_by_url.pop(url, None)
                 raise _behind_error(url, response.height, height)
             case values.StateValue() if response.height > 0:
                 self._advance(url, response.height + 1)
@@ -107,10 +107,10 @@ class OwnWrites:
         if self.has_reached(url, method, height):
             return
         attempts = Retry(first_s=POLL_INTERVAL_S, within_s=CATCH_UP_MS / 1_000).schedule()
-        if self._transaction is not None and height == self.height:
+        if self._transaction_id is not None and height == self.height:
             needs_certification = method not in COMMITTED_READS
             params = {
-                "id": self._transaction.hex(),
+                "id": self._transaction_id.hex(),
                 "timeout_ms": CATCH_UP_MS,
                 "certified": needs_certification,
             }
@@ -130,7 +130,7 @@ class OwnWrites:
                 raise _behind_error(url, max(0, tip_height - 1), height)
 
     def _advance(self, url: str, tip_height: int) -> None:
-        self._tips[url] = max(tip_height, self._tips.get(url, 0))
+        self._tip_height_by_url[url] = max(tip_height, self._tip_height_by_url.get(url, 0))
 
 
 def _behind_error(url: str, certified_height: int, required_height: int) -> RemoteRefusal:

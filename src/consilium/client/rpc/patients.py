@@ -138,11 +138,16 @@ async def install_key(rpc: RpcClient, deals: Sequence[Deal], *, replace: bool = 
 
 
 async def part(
-    rpc: RpcClient, requester: Asker, institution: bytes, key: bytes, point: bytes, time_ms: int
+    rpc: RpcClient,
+    requester: Asker,
+    institution: bytes,
+    key_digest: bytes,
+    blinded_point: bytes,
+    time_ms: int,
 ) -> Partial:
-    """Request a member's partial OPRF evaluation of a blinded point. `key` is the OPRF key's digest."""
-    signed_request = requester.question(institution, "patients.part", key + point, time_ms)
-    params = {"question": signed_request, "key": key.hex(), "point": point.hex()}
+    """Request a member's partial OPRF evaluation of a blinded point. `key_digest` is the OPRF key's digest."""
+    signed_request = requester.question(institution, "patients.part", key_digest + blinded_point, time_ms)
+    params = {"question": signed_request, "key": key_digest.hex(), "point": blinded_point.hex()}
     response = await rpc.ask("patients.part", params, PartValue)
     return Partial(response.index, bytes(response.point), bytes(response.proof))
 
@@ -156,9 +161,16 @@ async def look(
     return (await rpc.ask("patients.look", params, FoundValue)).sealed
 
 
-async def register(rpc: RpcClient, patient: bytes, locator: bytes, sealed: bytes, agreed: Agreed) -> None:
+async def register(
+    rpc: RpcClient, patient: bytes, locator: bytes, encrypted_patient_id: bytes, agreed: Agreed
+) -> None:
     """Add a patient to the directory on the institution's own node. Privileged."""
-    params = {"patient": patient.hex(), "locator": locator.hex(), "sealed": sealed, "agreed": agreed}
+    params = {
+        "patient": patient.hex(),
+        "locator": locator.hex(),
+        "sealed": encrypted_patient_id,
+        "agreed": agreed,
+    }
     await rpc.ask("patients.register", params, dict[str, Any], privileged=True)
 
 

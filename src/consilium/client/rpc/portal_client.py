@@ -42,10 +42,10 @@ class PortalClient(RpcClient):
             method, lambda token: call(method, params | token, result_type, **options)
         )
 
-    async def _batch(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
+    async def _batch(self, method: str, params: Sequence[dict[str, Any]], result_type: type[_T]) -> list[_T]:
         batch = super()._batch
         return await self._call_authorised(
-            method, lambda token: batch(method, [call_params | token for call_params in params], kind)
+            method, lambda token: batch(method, [call_params | token for call_params in params], result_type)
         )
 
     async def _call_authorised(self, method: str, call: Callable[[dict[str, Any]], Awaitable[_T]]) -> _T:

@@ -103,12 +103,12 @@ def check_of(answer: bytes) -> Digest:
     return _CHECK.digest(answer)
 
 
-def in_vault(sealed: bytes) -> tuple[bytes, bytes]:
+def in_vault(ciphertext: bytes) -> tuple[bytes, bytes]:
     """Return the vault key and stored form of private data.
 
     The vault key cannot be derived from the chain, so an attacker cannot anchor or erase it as a record.
     """
-    stored_bytes = _VAULT_PREFIX + sealed
+    stored_bytes = _VAULT_PREFIX + ciphertext
     return envelope_digest(stored_bytes), stored_bytes
 
 
@@ -138,11 +138,11 @@ def request_digest(
 
 
 async def leave(
-    rpc: RpcClient, signer: PrivateDataSigner, state_key: bytes, sealed: bytes, time_ms: int
+    rpc: RpcClient, signer: PrivateDataSigner, state_key: bytes, ciphertext: bytes, time_ms: int
 ) -> None:
     """Store private data on a node for the state object with the key `state_key`."""
-    request = signer.request("letters.leave", state_key, letter_digest(sealed), time_ms)
-    await rpc.ask("letters.leave", {"request": request, "letter": sealed}, dict[str, Any])
+    request = signer.request("letters.leave", state_key, letter_digest(ciphertext), time_ms)
+    await rpc.ask("letters.leave", {"request": request, "letter": ciphertext}, dict[str, Any])
 
 
 async def fetch(

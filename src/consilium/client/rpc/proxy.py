@@ -49,11 +49,11 @@ class ProxyClient(RpcClient):
 
         This polls the node's height, because a long poll would occupy one of the few slots for relayed calls.
         """
-        field = "certified_height" if certified else "height"
+        height_field = "certified_height" if certified else "height"
         try:
             async with asyncio.timeout(timeout_s):
                 committed = await self._proxy.wait(transaction, timeout_s, certified)
-                await HEIGHT_POLL.poll(self.status, lambda status: status[field] >= committed.height)
+                await HEIGHT_POLL.poll(self.status, lambda status: status[height_field] >= committed.height)
         except TimeoutError:
             raise Refused("rpc.timeout", f"{self.urls[0]} lacks transaction {transaction.hex()}") from None
         return committed
@@ -78,14 +78,14 @@ class ProxyClient(RpcClient):
         self,
         method: str,
         params: dict[str, Any],
-        kind: type[_T],
+        result_type: type[_T],
         *,
         timeout_s: float | None = None,
         privileged: bool = False,
     ) -> _T:
         try:
             return await ask_institution(
-                self._proxy, self.institution, await self._current_key(), method, params, kind
+                self._proxy, self.institution, await self._current_key(), method, params, result_type
             )
         except Refused as refusal:
             if refusal.code != "institutions.unreached":
@@ -110,8 +110,8 @@ class ProxyClient(RpcClient):
 @asynccontextmanager
 async def open_record(
     custodian: RpcClient,
-    transaction: bytes,
-    record: bytes,
+    transaction_id: bytes,
+    record_id: bytes,
     signature: bytes,
     start: int = 0,
     end: int | None = None,
@@ -123,15 +123,15 @@ async def open_record(
     """
     if not isinstance(custodian, ProxyClient):
         async with streaming.released_record(
-            custodian.urls[0], transaction, 0, record, signature, start, end, custodian.tls
+            custodian.urls[0], transaction_id, 0, record_id, signature, start, end, custodian.tls
         ) as release:
             yield release
         return
     params = {
-        "transaction": transaction.hex(),
+        "transaction": transaction_id.hex(),
         "operation": 0,
         "signature": signature.hex(),
-        "record": record.hex(),
+        "record": record_id.hex(),
     }
 
     async def piece_at(offset: int) -> PieceValue:

@@ -50,7 +50,7 @@ async def open_readings(rpc: RpcClient, request: LocalAccessRequest) -> bytes:
         "reader": request.reader.hex(),
         "reader_key": request.reader_key.hex(),
         "purpose": request.purpose,
-        "records": [record.hex() for record in request.records],
+        "records": [record_id.hex() for record_id in request.records],
         "read_ms": request.read_ms,
         "ephemeral": request.ephemeral.hex(),
         "signature": request.signature.hex(),
@@ -59,7 +59,7 @@ async def open_readings(rpc: RpcClient, request: LocalAccessRequest) -> bytes:
 
 
 async def lines_about(
-    rpc: RpcClient, patient: bytes, key: bytes, asked_ms: int, signature: bytes, after: int
+    rpc: RpcClient, patient: bytes, signing_key: bytes, asked_ms: int, signature: bytes, after_number: int
 ) -> tuple[bytes, list[ProvedReading]]:
     """Fetch a page of the institution's log of reads of a patient's records.
 
@@ -67,11 +67,11 @@ async def lines_about(
     """
     params = {
         "patient": patient.hex(),
-        "key": key.hex(),
+        "key": signing_key.hex(),
         "asked_ms": asked_ms,
         "signature": signature.hex(),
-        "after": after,
+        "after": after_number,
     }
     response = await rpc.ask("readings.lines", params, LinesValue)
-    lines = [codec.decode(raw, ProvedReading, PROVED_BYTES_MAX) for raw in response.lines]
-    return bytes(response.institution), lines
+    log_entries = [codec.decode(raw, ProvedReading, PROVED_BYTES_MAX) for raw in response.lines]
+    return bytes(response.institution), log_entries

@@ -37,7 +37,7 @@ class SocketClient(RpcClient):
         self,
         method: str,
         params: dict[str, Any],
-        kind: type[_T],
+        result_type: type[_T],
         *,
         timeout_s: float | None = None,
         privileged: bool = False,
@@ -46,16 +46,16 @@ class SocketClient(RpcClient):
         if self._websocket is not None and self._own_writes.has_reached(url, method, height):
             limit_s = self._timeout_s if timeout_s is None else timeout_s
             with suppress(ConnectionLost):
-                response = await self._websocket.call(method, params, kind, limit_s)
+                response = await self._websocket.call(method, params, result_type, limit_s)
                 self._own_writes.observe(url, response, height)
                 return response
-        return await super()._call(method, params, kind, timeout_s=timeout_s, privileged=privileged)
+        return await super()._call(method, params, result_type, timeout_s=timeout_s, privileged=privileged)
 
-    async def _batch(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
+    async def _batch(self, method: str, params: Sequence[dict[str, Any]], result_type: type[_T]) -> list[_T]:
         url, height = self.urls[0], self._own_writes.height
         if self._websocket is not None and params and self._own_writes.has_reached(url, method, height):
             with suppress(ConnectionLost):
-                responses = await self._websocket.batch(method, params, kind, self._timeout_s)
+                responses = await self._websocket.batch(method, params, result_type, self._timeout_s)
                 self._own_writes.observe(url, responses, height)
                 return responses
-        return await super()._batch(method, params, kind)
+        return await super()._batch(method, params, result_type)

@@ -169,7 +169,7 @@ async def put_rest(
 
 
 async def _download_json(
-    url: str, path: str, token: str | None, kind: type[_T], tls: ssl.SSLContext | None
+    url: str, path: str, token: str | None, result_type: type[_T], tls: ssl.SSLContext | None
 ) -> _T:
     raw = bytearray()
     async for piece in download(url, path, token, tls):
@@ -177,7 +177,7 @@ async def _download_json(
         if len(raw) > REFUSAL_BYTES_MAX:
             break
     try:
-        return msgspec.json.decode(raw, type=kind)
+        return msgspec.json.decode(raw, type=result_type)
     except (msgspec.DecodeError, UnicodeDecodeError):
         raise Refused(
             "rpc.remote_error", f"{stream_url(url, path)}: the response does not have the expected format"
@@ -204,9 +204,9 @@ class ReleasedRecord(NamedTuple):
 @asynccontextmanager
 async def released_record(
     url: str,
-    transaction: bytes,
-    operation: int,
-    record: bytes,
+    transaction_id: bytes,
+    operation_index: int,
+    record_id: bytes,
     signature: bytes,
     start: int = 0,
     end: int | None = None,
@@ -217,7 +217,7 @@ async def released_record(
 
     `signature` is as in `RpcClient.release`. Raises the custodian's errors, and like `download`.
     """
-    path = f"/release/{transaction.hex()}/{operation}/{record.hex()}"
+    path = f"/release/{transaction_id.hex()}/{operation_index}/{record_id.hex()}"
     address = stream_url(url, path)
     headers = {SIGNATURE_HEADER: signature.hex(), "Range": f"bytes={start}-{'' if end is None else end - 1}"}
     async with open_session(tls) as session:

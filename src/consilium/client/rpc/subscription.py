@@ -78,7 +78,7 @@ async def follow(
         timeout_s = ANSWER_TIMEOUT_S
         if len(urls) > 1:
             timeout_s = min(timeout_s, SILENCE_S * (1 + attempt // len(urls)))
-        earlier_subscriptions = stream.subscribed
+        earlier_subscriptions = stream.subscription_count
         try:
             async with aclosing(stream.at(url, timeout_s)) as events:
                 async for event in events:
@@ -89,7 +89,7 @@ async def follow(
             if refusal.code not in TRANSIENT:
                 raise
             reason = str(refusal)
-        if stream.subscribed > earlier_subscriptions:
+        if stream.subscription_count > earlier_subscriptions:
             last_contact_s, failures = monotonic(), 0
         if monotonic() - last_contact_s >= give_up_s:
             raise Refused(
@@ -111,9 +111,9 @@ class _Stream:
     ) -> None:
         self._session = session
         self._after = after
-        self._last = after if isinstance(after, Cursor) else Cursor(-1, -1)
+        self._last_cursor = after if isinstance(after, Cursor) else Cursor(-1, -1)
         self._params: dict[str, Any] = {}
-        self.subscribed = 0
+        self.subscription_count = 0
         """The number of successful subscriptions so far."""
         if kinds is not None:
             self._params["kinds"] = list(kinds)
@@ -137,8 +137,8 @@ class _Stream:
                     continue
                 event_notice = _decode_params(message, EventNotice, url)
                 cursor = Cursor.parse(event_notice.cursor)
-                if event_notice.subscription == subscription_id and cursor > self._last:
-                    self._last = cursor
+                if event_notice.subscription == subscription_id and cursor > self._last_cursor:
+                    self._last_cursor = cursor
                     self._after = cursor
                     yield EventAt(cursor, event_of(event_notice.event))
         finally:
@@ -157,8 +157,8 @@ class _Stream:
         subscribe_result = result_of(response, request_id, SubscribeResult, url)
         if self._after == NOW:
             # Fix the start position, so that a reconnect does not skip events committed in between.
-            self._after = self._last = Cursor.parse(subscribe_result.after)
-        self.subscribed += 1
+            self._after = self._last_cursor = Cursor.parse(subscribe_result.after)
+        self.subscription_count += 1
         return subscribe_result.subscription
 
 

@@ -217,8 +217,8 @@ def _socket(options: Mapping[str, int], address: AddrInfoType) -> sockets.socket
     """Create a socket with TCP keepalive, which detects a peer that vanished through power loss or a dropped NAT
     entry.
     """
-    family, kind, protocol, *_ = address
-    tcp_socket = sockets.socket(family, kind, protocol)
+    family, socket_type, protocol, *_ = address
+    tcp_socket = sockets.socket(family, socket_type, protocol)
     tcp_socket.setsockopt(sockets.SOL_SOCKET, sockets.SO_KEEPALIVE, 1)
     for name, value in options.items():
         if hasattr(sockets, name):  # the available options vary by operating system

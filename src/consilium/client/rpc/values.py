@@ -362,23 +362,23 @@ def event_value(event: Event) -> EventValue:
     )
 
 
-def event_of(value: EventValue) -> Event:
+def event_of(event_json: EventValue) -> Event:
     """Convert an event from its JSON type."""
     return Event(
-        value.kind,
-        [bytes(subject) for subject in value.subjects],
-        bytes(value.transaction),
-        value.operation,
-        value.time_ms,
-        value.data,
+        event_json.kind,
+        [bytes(subject) for subject in event_json.subjects],
+        bytes(event_json.transaction),
+        event_json.operation,
+        event_json.time_ms,
+        event_json.data,
     )
 
 
-def _decode_hook(kind: type[Any], value: Any) -> Any:
-    parse: Callable[[object], Any] | None = getattr(kind, "parse", None)
+def _decode_hook(target_type: type[Any], json_value: Any) -> Any:
+    parse: Callable[[object], Any] | None = getattr(target_type, "parse", None)
     if parse is None:
-        raise NotImplementedError(f"no JSON form for {kind.__name__}")
-    return parse(value)
+        raise NotImplementedError(f"no JSON form for {target_type.__name__}")
+    return parse(json_value)
 
 
 def _encode_hook(value: Any) -> Any:
@@ -389,16 +389,16 @@ def _encode_hook(value: Any) -> Any:
     raise NotImplementedError(f"no JSON form for {type(value).__name__}")
 
 
-def _schema_hook(kind: type[Any]) -> dict[str, Any]:
-    if issubclass(kind, Hex):
-        min_bytes, max_bytes = kind.SIZES
+def _schema_hook(target_type: type[Any]) -> dict[str, Any]:
+    if issubclass(target_type, Hex):
+        min_bytes, max_bytes = target_type.SIZES
         quantifier = (
             f"{{{2 * min_bytes}}}" if min_bytes == max_bytes else f"{{{2 * min_bytes},{2 * max_bytes}}}"
         )
         return {"type": "string", "pattern": f"^[0-9a-f]{quantifier}$"}
-    if issubclass(kind, CursorText):
+    if issubclass(target_type, CursorText):
         return {"type": "string", "description": "a cursor, height.index, or now"}
-    raise NotImplementedError(f"no JSON form for {kind.__name__}")
+    raise NotImplementedError(f"no JSON form for {target_type.__name__}")
 
 
 def encode_json(value: Any) -> bytes:
@@ -411,11 +411,11 @@ def decode_json(raw: bytes | msgspec.Raw, kind: type[_T]) -> _T:
     return msgspec.json.decode(raw, type=kind, dec_hook=_decode_hook)
 
 
-def from_json_value(value: object, kind: type[_T]) -> _T:
+def from_json_value(json_value: object, target_type: type[_T]) -> _T:
     """Convert decoded JSON to a Struct. Raises msgspec.ValidationError with the location and the expected type."""
-    return msgspec.convert(value, kind, dec_hook=_decode_hook)
+    return msgspec.convert(json_value, target_type, dec_hook=_decode_hook)
 
 
-def json_schema(kind: type[Any]) -> dict[str, Any]:
+def json_schema(struct_type: type[Any]) -> dict[str, Any]:
     """Return the JSON Schema (2020-12) of a Struct."""
-    return msgspec.json.schema(kind, schema_hook=_schema_hook)
+    return msgspec.json.schema(struct_type, schema_hook=_schema_hook)

@@ -56,7 +56,7 @@ class _AtomicGroup:
         self._parts: dict[int, BatchPart] = {}
 
     async def perform(self, index: int, function: Act) -> Any:
-        """Run the function at index `index` with its own session."""
+        """Run one function of the atomic group with its own session. `index` is its position in the group."""
         member_session = _MemberSession(self, index)
         try:
             result = await function(member_session)

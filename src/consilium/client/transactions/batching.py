@@ -111,12 +111,12 @@ class Together(Session):
 
 
 def combined_keep(parts: Sequence[BatchPart]) -> Keep:
-    """Return a callback that passes the signed transaction to each part's `keep`."""
+    """Return a callback that passes the signed transaction to the `keep` callback with which each caller saves it."""
 
-    async def keep(signed: Verified[Transaction]) -> None:
+    async def keep(signed_transaction: Verified[Transaction]) -> None:
         for part in parts:
             if part.keep is not None:
-                await part.keep(signed)
+                await part.keep(signed_transaction)
 
     return keep
 

@@ -90,10 +90,13 @@ class Outbox(Generic[_E]):
         )
 
     async def run(self, call: Callable[[Keep], Awaitable[_T]], make_entry: Callable[[bytes], _E]) -> _T:
-        """Like `submit`, for an SDK function that takes `keep=`. The saved transaction must be its last one."""
+        """Call an SDK function that takes a `keep=` callback, and save its signed transaction as `submit` does.
 
-        async def keep(signed: Verified[Transaction]) -> None:
-            entry = make_entry(signed.raw)
+        The saved transaction must be the last one that the function submits.
+        """
+
+        async def keep(signed_transaction: Verified[Transaction]) -> None:
+            entry = make_entry(signed_transaction.raw)
             if self._store is not None:
                 await (self._store if callable(self._store) else self._store.save)(entry)
             self.pending = entry
@@ -115,8 +118,8 @@ class Outbox(Generic[_E]):
         """
         self.pending = entry
         try:
-            signed = verify_transaction(entry.transaction, self._session.chain_id)
-            return await self._session.submit_again(signed, certified=True)
+            signed_transaction = verify_transaction(entry.transaction, self._session.chain_id)
+            return await self._session.submit_again(signed_transaction, certified=True)
         except Refused as error:
             if isinstance(error, RefusedByLedger):
                 await self._settle("rejected")
@@ -125,7 +128,7 @@ class Outbox(Generic[_E]):
             raise
 
     async def resume(self, entry: _E) -> Committed | None:
-        """Like `resubmit`, but return None if the transaction was rejected or has expired, so that a retry is safe."""
+        """Resubmit a saved entry. Return None if its transaction was rejected or has expired, so that a retry is safe."""
         try:
             return await self.resubmit(entry)
         except Refused:

@@ -58,11 +58,13 @@ class Card(NamedTuple):
     not_after_ms: int
     signature: bytes
 
-    def is_signed_by(self, key: bytes, chain_id: bytes, reader: bytes) -> bool:
-        """Return whether `key` signed the card, either for this reader or for any reader."""
+    def is_signed_by(self, public_key: bytes, chain_id: bytes, reader: bytes) -> bool:
+        """Return whether `public_key` signed the card, either for this reader or for any reader."""
         return any(
             verify(
-                key, _digest(chain_id, key, allowed_reader, self.patient, self.not_after_ms), self.signature
+                public_key,
+                _digest(chain_id, public_key, allowed_reader, self.patient, self.not_after_ms),
+                self.signature,
             )
             for allowed_reader in (None, reader)
         )
@@ -74,10 +76,14 @@ def make_card(
     """Create a patient card that is valid until `not_after_ms` (rounded down to a second), optionally for one `reader`
     only.
     """
-    seconds = not_after_ms // 1000
-    digest = _digest(chain_id, wallet.signing.public, reader, patient, seconds * 1000)
+    not_after_s = not_after_ms // 1000
+    digest = _digest(chain_id, wallet.signing.public, reader, patient, not_after_s * 1000)
     raw = (
-        bytes((_VERSION,)) + chain_id[:4] + patient + seconds.to_bytes(5, "big") + wallet.signing.sign(digest)
+        bytes((_VERSION,))
+        + chain_id[:4]
+        + patient
+        + not_after_s.to_bytes(5, "big")
+        + wallet.signing.sign(digest)
     )
     return base64.b32encode(raw + _CHECK.digest(raw)[:5]).decode()
 
@@ -127,11 +133,13 @@ def _key_check(characters: str) -> str:
     return _KEY_ALPHABET[_CHECK.digest(characters.encode("ascii"))[0] % 32]
 
 
-def _digest(chain_id: bytes, key: bytes, reader: bytes | None, patient: bytes, not_after_ms: int) -> Digest:
+def _digest(
+    chain_id: bytes, public_key: bytes, reader: bytes | None, patient: bytes, not_after_ms: int
+) -> Digest:
     return act_digest(
         chain_id=chain_id,
         operation=_OPERATION,
-        key=key,
+        key=public_key,
         carrier=reader,
         not_after=not_after_ms,
         body=Shown(patient),

@@ -68,16 +68,16 @@ class ClassMap(codec.Wire, frozen=True):
 
 
 def class_commitment(
-    chain_id: bytes, patient: bytes, compartment: bytes, class_code: int, blinding: bytes
+    chain_id: bytes, patient: bytes, compartment_id: bytes, class_code: int, blinding: bytes
 ) -> Digest:
     """Return the on-chain commitment that conceals a compartment's sensitivity category."""
-    return _COMMITMENT.digest(codec.encode((chain_id, patient, compartment, class_code, blinding)))
+    return _COMMITMENT.digest(codec.encode((chain_id, patient, compartment_id, class_code, blinding)))
 
 
-def committed(chain_id: bytes, wallet: Wallet, compartment: bytes, class_code: int) -> Digest:
+def committed(chain_id: bytes, wallet: Wallet, compartment_id: bytes, class_code: int) -> Digest:
     """Return the category commitment for one of the wallet owner's compartments."""
-    blinding = wallet.class_blinding(compartment)
-    return class_commitment(chain_id, wallet.identity, compartment, class_code, blinding)
+    blinding = wallet.class_blinding(compartment_id)
+    return class_commitment(chain_id, wallet.identity, compartment_id, class_code, blinding)
 
 
 def class_map_of(
@@ -91,12 +91,12 @@ def class_map_of(
     for compartment_id in sorted(compartments):
         stored_commitment = compartments[compartment_id].class_commitment
         blinding = wallet.class_blinding(compartment_id)
-        for code in CLASSES:
+        for category_code in CLASSES:
             if (
-                class_commitment(chain_id, wallet.identity, compartment_id, code, blinding)
+                class_commitment(chain_id, wallet.identity, compartment_id, category_code, blinding)
                 == stored_commitment
             ):
-                entries.append(ClassEntry(compartment_id, code, blinding))
+                entries.append(ClassEntry(compartment_id, category_code, blinding))
                 break
         else:
             raise Refused("records.class_map_wrong", compartment_id.hex())
@@ -122,8 +122,8 @@ def verify_class_map(
     Raises Refused `records.class_map_wrong`.
     """
     entries_by_compartment = {entry.compartment: entry for entry in class_map.entries}
-    codes = {entry.class_code for entry in class_map.entries}
-    is_complete = len(codes) == len(class_map.entries) and sorted(entries_by_compartment) == sorted(
+    category_codes = {entry.class_code for entry in class_map.entries}
+    is_complete = len(category_codes) == len(class_map.entries) and sorted(entries_by_compartment) == sorted(
         compartments
     )
     if class_map.version != CLASS_MAP_VERSION or class_map.chain_id != chain_id or not is_complete:

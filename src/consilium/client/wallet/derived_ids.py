@@ -44,5 +44,7 @@ def shared_id(wallet: Wallet, peer_key: bytes, purpose: str, *parts: bytes) -> b
     """
     wallet = wallet.first_generation
     secret = bindings.crypto_scalarmult(wallet.encryption_secret, peer_key)
-    keys = sorted((wallet.encryption_public, peer_key))
-    return _SHARED.digest(codec.encode((secret, keys, purpose, [bytes(part) for part in parts])))[:ID_BYTES]
+    public_keys = sorted((wallet.encryption_public, peer_key))
+    return _SHARED.digest(codec.encode((secret, public_keys, purpose, [bytes(part) for part in parts])))[
+        :ID_BYTES
+    ]

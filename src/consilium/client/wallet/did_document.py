@@ -78,12 +78,12 @@ def parse_subject(text: str, chain_id: bytes) -> bytes | DidKey:
         return parse_did(text)
     if len(text) > DID_METHOD_CHARS_MAX or not text.startswith(_PREFIX):
         raise Refused("did.malformed", f"a DID must start with {_PREFIX} or {_KEY_PREFIX}")
-    network, colon, identity = text[len(_PREFIX) :].partition(":")
-    if not colon or not _is_hex(network, DIGEST_BYTES) or not _is_hex(identity, ID_BYTES):
+    chain_id_hex, colon, identity_hex = text[len(_PREFIX) :].partition(":")
+    if not colon or not _is_hex(chain_id_hex, DIGEST_BYTES) or not _is_hex(identity_hex, ID_BYTES):
         raise Refused("did.malformed", f"{_PREFIX} must be followed by a chain id, a colon and an identity")
-    if network != chain_id.hex():
-        raise Refused("did.other_network", f"the DID belongs to the network {network[:16]}")
-    return bytes.fromhex(identity)
+    if chain_id_hex != chain_id.hex():
+        raise Refused("did.other_network", f"the DID belongs to the network {chain_id_hex[:16]}")
+    return bytes.fromhex(identity_hex)
 
 
 def document(
@@ -163,9 +163,11 @@ def timestamp(time_ms: int) -> str:
     return datetime.fromtimestamp(time_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def _method(did: str, kind: KeyKind, key: bytes) -> dict[str, Any]:
-    text = did_of_signing_key(key) if kind is KeyKind.ED25519 else did_of_encryption_key(key)
-    multibase = text.removeprefix(_KEY_PREFIX)
+def _method(did: str, key_type: KeyKind, public_key: bytes) -> dict[str, Any]:
+    key_did = (
+        did_of_signing_key(public_key) if key_type is KeyKind.ED25519 else did_of_encryption_key(public_key)
+    )
+    multibase = key_did.removeprefix(_KEY_PREFIX)
     return {
         "id": f"{did}#{multibase}",
         "type": "Multikey",

@@ -167,7 +167,7 @@ class _Contents5(_Contents4, frozen=True):
 
 _FIRST_GENERATION: Final = Generations()
 _KINDS: Final[dict[bytes, type[_Contents]]] = {MAGIC: _Contents, MAGIC_4: _Contents4, MAGIC_5: _Contents5}
-_MAGICS: Final = {kind: magic for magic, kind in _KINDS.items()}
+_MAGICS: Final = {contents_type: magic for magic, contents_type in _KINDS.items()}
 
 
 class Wallet:
@@ -430,14 +430,16 @@ class Wallet:
 
         This takes about 0.1 s and 64 MiB by design, so call it from a thread.
         """
-        secret = _encode_passphrase(passphrase)
+        passphrase_bytes = _encode_passphrase(passphrase)
         _check_cost(cost)
         salt, nonce = random(16), random(boxes.CIPHER_NONCE_BYTES)
-        key = _stretch(secret, salt, cost)
+        key = _stretch(passphrase_bytes, salt, cost)
         magic = _MAGICS[type(self._contents)]
-        sealed = boxes.encrypt(key, nonce, codec.encode(self._contents), _associated_data(magic, cost, salt))
-        checksum = _checksum(magic, cost, salt, nonce, sealed)
-        return magic + codec.encode(_File(cost.passes, cost.memory_bytes, salt, nonce, sealed, checksum))
+        ciphertext = boxes.encrypt(
+            key, nonce, codec.encode(self._contents), _associated_data(magic, cost, salt)
+        )
+        checksum = _checksum(magic, cost, salt, nonce, ciphertext)
+        return magic + codec.encode(_File(cost.passes, cost.memory_bytes, salt, nonce, ciphertext, checksum))
 
     @classmethod
     def opened(cls, raw: bytes, passphrase: str) -> Wallet:
@@ -492,7 +494,7 @@ class HeldWallet(Wallet):
         """Return an immutable snapshot of the wallet."""
         return Wallet(self._contents)
 
-    def take(self, new_wallet: Wallet) -> None:
+    def adopt_keys(self, new_wallet: Wallet) -> None:
         """Adopt the contents and keys of `new_wallet`.
 
         Raises Refused `wallet.changed` if its root or identity differs.
@@ -575,9 +577,9 @@ def load(path: Path, passphrase: str) -> Wallet:
     Raises Refused `wallet.missing`, and as `Wallet.opened`, naming the file.
     """
     if not os.path.lexists(path):
-        managed: Wallet | None = import_module(MANAGED_WALLETS).load_managed(Path(path), passphrase)
-        if managed is not None:
-            return managed
+        managed_wallet: Wallet | None = import_module(MANAGED_WALLETS).load_managed(Path(path), passphrase)
+        if managed_wallet is not None:
+            return managed_wallet
     try:
         with open(path, "rb", opener=_open_nonblocking) as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
@@ -647,19 +649,19 @@ def _check_cost(cost: Cost) -> None:
         )
 
 
-def _encode_passphrase(text: str) -> bytes:
-    normalised = unicodedata.normalize("NFC", text)
+def _encode_passphrase(passphrase: str) -> bytes:
+    normalised_passphrase = unicodedata.normalize("NFC", passphrase)
     try:
-        encoded = normalised.encode()
+        passphrase_bytes = normalised_passphrase.encode()
     except UnicodeEncodeError:
         raise Refused("wallet.weak_passphrase", "the passphrase contains invalid Unicode") from None
-    if len(normalised) < PASSPHRASE_CHARS_MIN or len(encoded) > PASSPHRASE_BYTES_MAX:
+    if len(normalised_passphrase) < PASSPHRASE_CHARS_MIN or len(passphrase_bytes) > PASSPHRASE_BYTES_MAX:
         raise Refused(
             "wallet.weak_passphrase",
             f"a passphrase must have at least {PASSPHRASE_CHARS_MIN} characters and at most "
             f"{PASSPHRASE_BYTES_MAX} bytes",
         )
-    return encoded
+    return passphrase_bytes
 
 
 def _stretch(passphrase: bytes, salt: bytes, cost: Cost) -> bytes:

@@ -93,10 +93,10 @@ async def discover(
     async def look_up(institution: bytes) -> Pseudonym | None:
         derived_wallet = pseudonym(wallet, chain_id, institution)
         async with semaphore:
-            entry = await key_entry(rpc, derived_wallet.signing.public)
-        if entry is None or entry.revoked_ms is not None:
+            key_state = await key_entry(rpc, derived_wallet.signing.public)
+        if key_state is None or key_state.revoked_ms is not None:
             return None
-        return Pseudonym(institution, derived_wallet.speaking_for(entry.identity))
+        return Pseudonym(institution, derived_wallet.speaking_for(key_state.identity))
 
     pseudonyms = await asyncio.gather(*(look_up(institution) for institution in sorted({*institutions})))
-    return [match for match in pseudonyms if match is not None]
+    return [enrolled_pseudonym for enrolled_pseudonym in pseudonyms if enrolled_pseudonym is not None]

@@ -130,17 +130,17 @@ async def restore(rpc: RpcClient, words: str, label: str = "") -> Restored:
             key was revoked.
     """
     wallet = wallet_of(words, label)
-    entry = await key_entry(rpc, wallet.signing.public)
-    if entry is None:
+    key_state = await key_entry(rpc, wallet.signing.public)
+    if key_state is None:
         return Restored(wallet, known=False)
-    if entry.revoked_ms is not None:
+    if key_state.revoked_ms is not None:
         raise Refused(
             "identity.key_not_authorised",
             "this recovery phrase belongs to an older wallet, whose key was revoked",
         )
-    raw, _ = await rpc.state(IDENTITIES.key(entry.identity))
+    raw, _ = await rpc.state(IDENTITIES.key(key_state.identity))
     role = "" if raw is None else IDENTITIES.decode(raw).kind
-    return Restored(wallet_of(words, label, role).speaking_for(entry.identity), known=True)
+    return Restored(wallet_of(words, label, role).speaking_for(key_state.identity), known=True)
 
 
 async def key_entry(rpc: RpcClient, key: bytes) -> KeyEntry | None:

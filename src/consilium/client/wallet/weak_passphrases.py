@@ -55,13 +55,13 @@ def _is_run(text: str) -> bool:
     return any(text in key_run or text in key_run[::-1] for key_run in RUNS)
 
 
-def require_uncommon(passphrase: str, subject: str) -> None:
-    """Check a new passphrase, and name `subject` in the error. Raises Refused `wallet.weak_passphrase`."""
+def require_uncommon(passphrase: str, wallet_description: str) -> None:
+    """Check a new passphrase, and name `wallet_description` in the error. Raises Refused `wallet.weak_passphrase`."""
     if is_common(passphrase):
-        raise Refused("wallet.weak_passphrase", f"{subject}: this passphrase is too common")
+        raise Refused("wallet.weak_passphrase", f"{wallet_description}: this passphrase is too common")
 
 
-def warn_if_common(passphrase: str, subject: str) -> None:
+def warn_if_common(passphrase: str, wallet_description: str) -> None:
     """Warn if a new passphrase from a file or an environment variable is common. It is not rejected by default, because
     a script cannot choose another one.
 
@@ -69,6 +69,6 @@ def warn_if_common(passphrase: str, subject: str) -> None:
         Refused: `wallet.weak_passphrase`, if `STRICT_VARIABLE` is 1.
     """
     if os.environ.get(STRICT_VARIABLE) == "1":
-        require_uncommon(passphrase, subject)
+        require_uncommon(passphrase, wallet_description)
     elif is_common(passphrase):
-        strict.note(f"Warning: the passphrase for {subject} is common, so it is easy to guess.")
+        strict.note(f"Warning: the passphrase for {wallet_description} is common, so it is easy to guess.")

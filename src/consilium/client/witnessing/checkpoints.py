@@ -57,15 +57,15 @@ class VerifierKey:
     public: bytes
 
     @classmethod
-    def parse(cls, text: str, kind: int) -> VerifierKey:
+    def parse(cls, text: str, signature_type: int) -> VerifierKey:
         """Parse `name+id+key`. Raises Refused `witness.malformed`."""
         match = _VERIFIER_KEY.fullmatch(text)
         if match is None:
             raise Refused("witness.malformed", "expected a verifier key of the form name+id+key")
         raw = _from_base64(match[3])
-        if len(raw) != 1 + KEY_BYTES or raw[0] != kind:
-            raise Refused("witness.malformed", f"expected an Ed25519 key of signature type {kind}")
-        key = cls(match[1], kind, raw[1:])
+        if len(raw) != 1 + KEY_BYTES or raw[0] != signature_type:
+            raise Refused("witness.malformed", f"expected an Ed25519 key of signature type {signature_type}")
+        key = cls(match[1], signature_type, raw[1:])
         if key.id != bytes.fromhex(match[2]):
             raise Refused("witness.malformed", "the key's id does not match its name and value")
         return key
@@ -109,9 +109,9 @@ class Checkpoint:
     def __str__(self) -> str:
         return f"{self.body.decode()}\n{''.join(map(str, self.signatures))}"
 
-    def with_signatures(self, *added: Signature) -> Checkpoint:
+    def with_signatures(self, *new_signatures: Signature) -> Checkpoint:
         """Return the checkpoint with additional signatures."""
-        return replace(self, signatures=(*self.signatures, *added))
+        return replace(self, signatures=(*self.signatures, *new_signatures))
 
     def signed(self, seed: bytes) -> Checkpoint:
         """Return the checkpoint with the signature of the log whose Ed25519 seed is given."""

@@ -61,11 +61,11 @@ class WitnessPolicy:
         if len(raw) > POLICY_BYTES_MAX:
             raise Refused("witness.bad_policy", f"the policy has more than {POLICY_BYTES_MAX} bytes")
         policy = cls()
-        for number, line in enumerate(raw.removeprefix(b"\xef\xbb\xbf").splitlines(), start=1):
+        for line_number, line in enumerate(raw.removeprefix(b"\xef\xbb\xbf").splitlines(), start=1):
             try:
                 policy._add([decode_text(word) for word in re.split(rb"(?:^|[ \t])#", line)[0].split()])
             except Refused as error:
-                raise Refused("witness.bad_policy", f"line {number}: {error.detail}") from None
+                raise Refused("witness.bad_policy", f"line {line_number}: {error.detail}") from None
         _require(bool(policy.quorum), "the policy has no quorum line")
         return policy
 
@@ -73,12 +73,12 @@ class WitnessPolicy:
         match words:
             case []:
                 pass
-            case ["log", text] | ["log", text, _]:
-                key = VerifierKey.parse(text, LOG_KEY)
+            case ["log", key_text] | ["log", key_text, _]:
+                key = VerifierKey.parse(key_text, LOG_KEY)
                 _require(all(key.public != log.public for log in self.logs), "the log's key is listed twice")
                 self.logs.append(key)
-            case ["witness", name, text, *url] if len(url) <= 1:
-                self._add_witness(name, Witness(VerifierKey.parse(text, WITNESS_KEY), *url))
+            case ["witness", name, key_text, *url] if len(url) <= 1:
+                self._add_witness(name, Witness(VerifierKey.parse(key_text, WITNESS_KEY), *url))
             case ["group", name, threshold, *members] if members:
                 self._add_group(name, threshold, members)
             case ["quorum", name]:

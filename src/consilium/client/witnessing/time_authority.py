@@ -46,9 +46,9 @@ def verify_timestamp(response: bytes, message: bytes, roots_pem: bytes, nonce: i
     except ValueError:
         raise Refused("witness.bad_timestamp", "the CA file contains no valid PEM certificate") from None
     try:
-        decoded = rfc3161.decode_timestamp_response(_with_sorted_certificates(response))
-        rfc3161.VerifierBuilder(roots=roots, nonce=nonce).build().verify_message(decoded, message)
-        return int(decoded.tst_info.gen_time.timestamp() * 1000)
+        decoded_response = rfc3161.decode_timestamp_response(_with_sorted_certificates(response))
+        rfc3161.VerifierBuilder(roots=roots, nonce=nonce).build().verify_message(decoded_response, message)
+        return int(decoded_response.tst_info.gen_time.timestamp() * 1000)
     except (ValueError, x509.InvalidVersion, rfc3161.VerificationError) as error:
         raise Refused("witness.bad_timestamp", f"the timestamp does not verify: {str(error)[:200]}") from None
 

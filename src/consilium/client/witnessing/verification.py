@@ -51,7 +51,7 @@ def verify_witnessed(
     """
     if not policy.logs:
         raise Refused("witness.bad_policy", "the policy has no log line")
-    receipt, damage = _decode(raw)
+    receipt, checksum_problem = _decode(raw)
     with _blaming("path"):
         parsed_proof = WitnessProof.parse(proof)
     if not any(is_origin_of(log.name, receipt.header.chain_id) for log in policy.logs):
@@ -62,8 +62,8 @@ def verify_witnessed(
     check_inclusion(receipt.header, parsed_proof)
     with _blaming("data"):
         proven_fact = replace(check_statement(receipt), top_height=receipt.header.height)
-    if damage:
-        raise _part_error("data", damage)
+    if checksum_problem:
+        raise _part_error("data", checksum_problem)
     if genesis is not None:
         with _blaming("header"):
             proven_fact = verify_receipt(raw, genesis, trusted)

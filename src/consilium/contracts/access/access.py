@@ -192,14 +192,14 @@ NOTIFIED: Final = ("break-glass", "legal-mandate")
 """The access bases that trigger an immediate notice to the patient."""
 
 
-def operation_bytes(operation: int) -> bytes:
+def operation_bytes(operation_index: int) -> bytes:
     """Encode an operation index as part of a state key."""
-    return operation.to_bytes(OPERATION_INDEX_BYTES, "big")
+    return operation_index.to_bytes(OPERATION_INDEX_BYTES, "big")
 
 
-def decision_key(transaction: bytes, operation: int) -> bytes:
+def decision_key(transaction_id: bytes, operation_index: int) -> bytes:
     """Return the state key of the decision made by an operation of a transaction."""
-    return DECISIONS.key(transaction, operation_bytes(operation))
+    return DECISIONS.key(transaction_id, operation_bytes(operation_index))
 
 
 # --- deciding -------------------------------------------------------------------------------------------------------
@@ -291,18 +291,18 @@ def _verdict(
     weighing: Weighing,
     context: OperationContext,
 ) -> Verdict:
-    compartment, extra_compartments, is_erased = group
+    compartment_id, extra_compartment_ids, is_erased = group
     stored_compartment = (
-        records.COMPARTMENTS.get(context.state, compartment) if compartment is not None else None
+        records.COMPARTMENTS.get(context.state, compartment_id) if compartment_id is not None else None
     )
-    if compartment is None or stored_compartment is None:
+    if compartment_id is None or stored_compartment is None:
         # Every member can prove absence from state, so concealing this in the denial would protect nothing.
-        return Verdict(None, compartment, [], 0, record_ids, False, UNKNOWN, None, [], 0)
+        return Verdict(None, compartment_id, [], 0, record_ids, False, UNKNOWN, None, [], 0)
     if is_erased:
         return Verdict(
             stored_compartment.patient,
-            compartment,
-            list(extra_compartments),
+            compartment_id,
+            list(extra_compartment_ids),
             stored_compartment.epoch,
             record_ids,
             False,
@@ -312,13 +312,15 @@ def _verdict(
             0,
         )
     facts = weighing.facts(stored_compartment.patient)
-    questions = _questions(context.state, facts, (compartment, *extra_compartments), purpose, context.time_ms)
+    questions = _questions(
+        context.state, facts, (compartment_id, *extra_compartment_ids), purpose, context.time_ms
+    )
     ruling = weighing.decide_all(questions)
     window_end_ms = context.time_ms + RELEASE_WINDOW_MS
     return Verdict(
         patient=stored_compartment.patient,
-        compartment=compartment,
-        also=list(extra_compartments),
+        compartment=compartment_id,
+        also=list(extra_compartment_ids),
         epoch=stored_compartment.epoch,
         records=record_ids,
         allow=ruling.allow,
@@ -330,9 +332,9 @@ def _verdict(
 
 
 def _log_decision(decision: Decision, context: OperationContext) -> None:
-    lines_by_patient: dict[bytes | None, list[AccessLine]] = {}
+    entries_by_patient: dict[bytes | None, list[AccessLine]] = {}
     for index, verdict in enumerate(decision.verdicts):
-        line = AccessLine(
+        access_entry = AccessLine(
             verdict=index,
             compartment=verdict.compartment,
             also=verdict.also,
@@ -342,9 +344,9 @@ def _log_decision(decision: Decision, context: OperationContext) -> None:
             ground=verdict.ground,
             valid_until=verdict.valid_until,
         )
-        lines_by_patient.setdefault(verdict.patient, []).append(line)
+        entries_by_patient.setdefault(verdict.patient, []).append(access_entry)
     _give_notice(decision, context)
-    for patient, lines in lines_by_patient.items():
+    for patient, access_entries in entries_by_patient.items():
         event_data = AccessDecided(
             patient=patient,
             reader=decision.reader,
@@ -353,7 +355,7 @@ def _log_decision(decision: Decision, context: OperationContext) -> None:
             automated=decision.automated,
             purpose=decision.purpose,
             first=0,
-            lines=lines,
+            lines=access_entries,
         )
         accounting.log_decided(event_data, context)
 
@@ -377,14 +379,17 @@ def _give_notice(decision: Decision, context: OperationContext) -> None:
         ]
         is_all_general = all(compartment is not None and compartment.general for compartment in compartments)
         account = representation.account_of(context.state, verdict.patient)
-        proxies = [
+        representative_ids = [
             representative.identity
             for representative in account.representatives
             if context.time_ms < representative.not_after
         ]
         if vital_status.has_died(context.state, verdict.patient, context.time_ms):
-            proxies = []
-        subjects = [verdict.patient, *(proxies[: EVENT_SUBJECTS_MAX - 1] if is_all_general else [])]
+            representative_ids = []
+        subjects = [
+            verdict.patient,
+            *(representative_ids[: EVENT_SUBJECTS_MAX - 1] if is_all_general else []),
+        ]
         NOTICE.emit(context, subjects, AccessNotice(decision.reader, verdict.basis, verdict.ground))
 
 
@@ -480,10 +485,11 @@ def _reevaluate(
 
 
 def _questions(
-    state: StateReader, facts: Facts, compartments: Sequence[bytes], purpose: str, time_ms: int
+    state: StateReader, facts: Facts, compartment_ids: Sequence[bytes], purpose: str, time_ms: int
 ) -> list[Question]:
     compartments_with_ids = [
-        (compartment_id, records.COMPARTMENTS.get(state, compartment_id)) for compartment_id in compartments
+        (compartment_id, records.COMPARTMENTS.get(state, compartment_id))
+        for compartment_id in compartment_ids
     ]
     return [
         Question(facts, compartment_id, compartment is not None and compartment.general, purpose, time_ms)

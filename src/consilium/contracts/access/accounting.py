@@ -251,14 +251,14 @@ def head_of(state: StateReader, patient: bytes) -> AccountingHead:
     return HEADS.get(state, patient) or AccountingHead(0, EMPTY_HEAD)
 
 
-def line_digest(line: Line) -> Digest:
+def line_digest(log_entry: Line) -> Digest:
     """Return the 32-byte digest of an access log entry."""
-    return digest_of_bytes(codec.encode(line))
+    return digest_of_bytes(codec.encode(log_entry))
 
 
-def digest_of_bytes(line: bytes) -> Digest:
+def digest_of_bytes(encoded_entry: bytes) -> Digest:
     """Return the digest of an encoded access log entry, even one from a newer protocol version."""
-    return _LINE.digest(line)
+    return _LINE.digest(encoded_entry)
 
 
 def link(head: bytes, digest: bytes) -> Digest:
@@ -266,9 +266,9 @@ def link(head: bytes, digest: bytes) -> Digest:
     return _LINK.digest(head, digest)
 
 
-def compartments_of(line: Line) -> tuple[bytes, ...]:
+def compartments_of(log_entry: Line) -> tuple[bytes, ...]:
     """Return the compartments that an access log entry concerns. Consultations and emergency summaries have none."""
-    content = line.content
+    content = log_entry.content
     if isinstance(content, Consulted | Opened) or content.compartment is None:
         return ()
     return (content.compartment, *content.also)
@@ -318,15 +318,15 @@ def _decided_contents(event_data: AccessDecided) -> list[Content]:
             event_data.application,
             event_data.automated,
             event_data.purpose,
-            line.verdict,
-            line.compartment,
-            line.also,
-            line.records,
-            line.allow,
-            line.basis,
-            line.ground,
+            access_entry.verdict,
+            access_entry.compartment,
+            access_entry.also,
+            access_entry.records,
+            access_entry.allow,
+            access_entry.basis,
+            access_entry.ground,
         )
-        for line in event_data.lines
+        for access_entry in event_data.lines
     ]
 
 
@@ -380,35 +380,35 @@ def log_decided(event_data: AccessDecided, context: OperationContext) -> None:
 
 def log_released(event_data: RecordsReleased, context: OperationContext) -> None:
     """Append a release to the patient's accounting, and emit the event with the new entry's number."""
-    line_number = _append_lines(event_data.patient, [_released_content(event_data)], context)
+    entry_number = _append_lines(event_data.patient, [_released_content(event_data)], context)
     subjects = [
         subject
         for subject in (event_data.patient, event_data.custodian, event_data.reader, event_data.institution)
         if subject is not None
     ]
-    RELEASED.emit(context, subjects, msgspec.structs.replace(event_data, number=line_number))
+    RELEASED.emit(context, subjects, msgspec.structs.replace(event_data, number=entry_number))
 
 
 def log_consulted(event_data: AccountingConsulted, context: OperationContext) -> None:
     """Append a consultation to the patient's accounting, and emit the event with the new entry's number."""
-    line_number = _append_lines(event_data.patient, [_consulted_content(event_data)], context)
+    entry_number = _append_lines(event_data.patient, [_consulted_content(event_data)], context)
     subjects = [
         subject
         for subject in (event_data.patient, event_data.reader, event_data.institution)
         if subject is not None
     ]
     CONSULTED.emit(
-        context, list(dict.fromkeys(subjects)), msgspec.structs.replace(event_data, number=line_number)
+        context, list(dict.fromkeys(subjects)), msgspec.structs.replace(event_data, number=entry_number)
     )
 
 
 def log_opened(event_data: SummaryDisclosed, context: OperationContext) -> None:
     """Append offline emergency access to the patient's accounting, and emit the event with the new entry's number."""
-    line_number = _append_lines(event_data.patient, [_opened_content(event_data)], context)
+    entry_number = _append_lines(event_data.patient, [_opened_content(event_data)], context)
     subjects = dict.fromkeys(
         (event_data.patient, event_data.opener, event_data.second, event_data.institution)
     )
-    OPENED.emit(context, list(subjects), msgspec.structs.replace(event_data, number=line_number))
+    OPENED.emit(context, list(subjects), msgspec.structs.replace(event_data, number=entry_number))
 
 
 def _append_lines(patient: bytes, contents: Sequence[Content], context: OperationContext) -> int:
@@ -416,7 +416,7 @@ def _append_lines(patient: bytes, contents: Sequence[Content], context: Operatio
     stored_head = head_of(context.state, patient)
     chain_hash: bytes = stored_head.head
     for offset, content in enumerate(contents):
-        line = Line(
+        log_entry = Line(
             patient,
             stored_head.lines + 1 + offset,
             context.transaction,
@@ -424,6 +424,6 @@ def _append_lines(patient: bytes, contents: Sequence[Content], context: Operatio
             context.time_ms,
             content,
         )
-        chain_hash = link(chain_hash, line_digest(line))
+        chain_hash = link(chain_hash, line_digest(log_entry))
     HEADS.put(context.state, AccountingHead(stored_head.lines + len(contents), chain_hash), patient)
     return stored_head.lines + 1

@@ -258,23 +258,29 @@ def without_permits(consent: Consent) -> Consent:
 # --- handlers -------------------------------------------------------------------------------------------------------
 
 
-def grant(body: GrantConsent, context: OperationContext, eligible: Collection[bytes] = ()) -> None:
-    """Apply version 1's checks, and also reject a managing organisation that the patient has not appointed.
+def grant(body: GrantConsent, context: OperationContext, prechecked_actors: Collection[bytes] = ()) -> None:
+    """Execute `consent.grant` with the checks of protocol version 1, and also reject a managing organisation that the
+    patient has not appointed.
 
-    `eligible` are actors that the caller has already checked.
+    `prechecked_actors` are the actors whose eligibility the caller has already checked.
     """
-    _grant_released(body, context, eligible)
+    _grant_released(body, context, prechecked_actors)
     if representation.speaks_as(context, body.patient) != representation.MANAGER:
         return
-    if representation.lease_end(context.state, context.sender, body.patient, context.time_ms) is None:
+    if (
+        representation.appointment_end_ms(context.state, context.sender, body.patient, context.time_ms)
+        is None
+    ):
         raise Refused("consent.not_appointed", body.patient.hex())
 
 
-def _grant_released(body: GrantConsent, context: OperationContext, eligible: Collection[bytes] = ()) -> None:
+def _grant_released(
+    body: GrantConsent, context: OperationContext, prechecked_actors: Collection[bytes] = ()
+) -> None:
     state = context.state
     representation.require_patient(state, body.patient)
     _require_may_grant(body, context)
-    check_provisions(body.provisions, body.patient, context, eligible)
+    check_provisions(body.provisions, body.patient, context, prechecked_actors)
     if (body.obligations is not None) != any(provision.conditional for provision in body.provisions):
         raise Refused("consent.conditions_incomplete", body.consent.hex())
     if body.source is not None:
@@ -338,7 +344,10 @@ def keep(consent_id: bytes, consent: Consent, context: OperationContext) -> None
 
 
 def check_provisions(
-    provisions: list[Provision], patient: bytes, context: OperationContext, eligible: Collection[bytes] = ()
+    provisions: list[Provision],
+    patient: bytes,
+    context: OperationContext,
+    prechecked_actors: Collection[bytes] = (),
 ) -> None:
     """Validate the provisions' depths, actors, purposes, compartments and periods. Raises Refused `consent.*`."""
     state = context.state
@@ -349,7 +358,7 @@ def check_provisions(
         raise Refused("consent.too_many_actors", f"the limit is {ACTORS_PER_CONSENT_MAX} actors per consent")
     for provision in provisions:
         for actor in provision.actors or []:
-            if actor not in eligible and not _is_actor(state, actor, patient):
+            if actor not in prechecked_actors and not _is_actor(state, actor, patient):
                 raise Refused("consent.unknown_grantee", actor.hex())
         for purpose in provision.purposes or []:
             require_purpose(purpose)
@@ -366,20 +375,20 @@ def check_provisions(
             )
 
 
-def _is_actor(state: StateReader, actor: bytes, patient: bytes) -> bool:
-    actor_identity = identity.IDENTITIES.get(state, actor)
+def _is_actor(state: StateReader, actor_id: bytes, patient: bytes) -> bool:
+    actor_identity = identity.IDENTITIES.get(state, actor_id)
     if actor_identity is not None and actor_identity.kind == identity.GUEST:
         return actor_identity.sponsor == patient
     if actor_identity is not None:
         return actor_identity.kind in (identity.INSTITUTION, identity.PRACTITIONER)
-    return teams.TEAMS.get(state, actor) is not None
+    return teams.TEAMS.get(state, actor_id) is not None
 
 
-def _require_source(source: bytes, patient: bytes, state: StateReader) -> None:
-    record = records.RECORDS.get(state, source)
+def _require_source(source_record_id: bytes, patient: bytes, state: StateReader) -> None:
+    record = records.RECORDS.get(state, source_record_id)
     compartment = records.COMPARTMENTS.get(state, record.compartment) if record is not None else None
     if compartment is None or compartment.patient != patient:
-        raise Refused("consent.unknown_source", source.hex())
+        raise Refused("consent.unknown_source", source_record_id.hex())
 
 
 def _require_may_grant(body: GrantConsent, context: OperationContext) -> None:
@@ -390,7 +399,9 @@ def _require_may_grant(body: GrantConsent, context: OperationContext) -> None:
         raise Refused("consent.not_the_patient", body.patient.hex())
     if capacity == representation.PATIENT:
         return
-    appointment_end_ms = representation.lease_end(state, context.sender, body.patient, context.time_ms)
+    appointment_end_ms = representation.appointment_end_ms(
+        state, context.sender, body.patient, context.time_ms
+    )
     consent_end_ms = max(provision.not_after for provision in body.provisions)
     if appointment_end_ms is not None and consent_end_ms > appointment_end_ms:
         raise Refused(

@@ -223,7 +223,10 @@ def _require_unattested(state: StateReader, patient: bytes) -> None:
 def _store(
     patient: bytes, status: VitalStatus, context: OperationContext
 ) -> tuple[list[bytes], DeathChanged]:
-    """Store a status. Return the subjects and the data of the event that notifies the patient and their guardians."""
+    """Store a patient's vital status.
+
+    Return the subjects and the data of the event that notifies the patient and their guardians.
+    """
     STATUSES.put(context.state, status, patient)
     account = representation.account_of(context.state, patient)
     guardians = representation.current(account, representation.GUARDIAN, context.time_ms)

@@ -143,9 +143,13 @@ def opinion_of(consent: Consent, question: Question) -> Opinion:
             if provision.depth == depth
         ]
         applicable_provisions = [
-            (truth, provision) for truth, provision in provision_matches if truth != Truth.NO
+            (match_result, provision)
+            for match_result, provision in provision_matches
+            if match_result != Truth.NO
         ]
-        denial_matches = [truth for truth, provision in applicable_provisions if provision.effect == DENY]
+        denial_matches = [
+            match_result for match_result, provision in applicable_provisions if provision.effect == DENY
+        ]
         if Truth.YES in denial_matches:
             return Opinion(True, until_ms, False)
         may_deny = may_deny or bool(denial_matches)
@@ -154,7 +158,7 @@ def opinion_of(consent: Consent, question: Question) -> Opinion:
         ]
         if permit_ends_ms:
             until_ms = max(*permit_ends_ms, until_ms or 0)
-        if any(truth == Truth.YES for truth, _ in applicable_provisions):
+        if any(match_result == Truth.YES for match_result, _ in applicable_provisions):
             return Opinion(may_deny, until_ms, False)
     return Opinion(may_deny, until_ms, True)
 
@@ -176,11 +180,11 @@ def _matches(consent: Consent, provision_index: int, provision: Provision, quest
         return Truth.YES
     if question.record is None:
         return Truth.MAYBE
-    truth = _meets(consent, provision_index, question, question.record)
-    if truth == Truth.MAYBE:
+    condition_result = _meets(consent, provision_index, question, question.record)
+    if condition_result == Truth.MAYBE:
         # If the header leaves the condition undetermined, a denial applies and a permit does not.
         return Truth.YES if provision.effect == DENY else Truth.NO
-    return truth
+    return condition_result
 
 
 def _meets(consent: Consent, provision_index: int, question: Question, record: RecordFacts) -> Truth:

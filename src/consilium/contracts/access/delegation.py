@@ -106,9 +106,9 @@ def _require_within(root_provision: Provision, delegated_provision: Provision) -
             raise Refused("delegation.wider", purpose)
     if root_provision.compartments is not None:
         is_wider = delegated_provision.compartments is None or [
-            compartment
-            for compartment in delegated_provision.compartments
-            if compartment not in root_provision.compartments
+            compartment_id
+            for compartment_id in delegated_provision.compartments
+            if compartment_id not in root_provision.compartments
         ]
         if is_wider:
             raise Refused("delegation.wider", "compartments")

@@ -141,11 +141,11 @@ CONSULTATIONS: Final = Slot(
 
 
 def release_key_parts(
-    transaction: bytes, operation: int, verdict: int, custodian: bytes
+    transaction_id: bytes, operation_index: int, verdict_index: int, custodian: bytes
 ) -> tuple[bytes, ...]:
     """Return the key parts of an entry in RELEASES."""
-    verdict_bytes = verdict.to_bytes(VERDICT_BYTES, "big")
-    return (transaction, access.operation_bytes(operation), verdict_bytes, custodian)
+    verdict_bytes = verdict_index.to_bytes(VERDICT_BYTES, "big")
+    return (transaction_id, access.operation_bytes(operation_index), verdict_bytes, custodian)
 
 
 # --- attesting ------------------------------------------------------------------------------------------------------
@@ -211,7 +211,7 @@ def _attest_release(release: AttestedRelease, context: OperationContext) -> None
 
 
 def basis_of(
-    state: StateReader, reader: bytes, patient: bytes, credential: bytes | None, time_ms: int
+    state: StateReader, reader: bytes, patient: bytes, credential_id: bytes | None, time_ms: int
 ) -> ConsultBasis:
     """Return the basis on which a reader may see a patient's accounting at `time_ms`, or `no-basis`.
 
@@ -221,8 +221,8 @@ def basis_of(
         return "patient"
     if representation.capacity_of(state, reader, patient, time_ms) in REPRESENTING:
         return "representative"
-    if credential is not None:
-        problem = credentials.problem_of(state, credential, reader, credentials.AUDITOR, time_ms)
+    if credential_id is not None:
+        problem = credentials.problem_of(state, credential_id, reader, credentials.AUDITOR, time_ms)
         return "no-basis" if problem is not None else "auditor"
     return "no-basis"
 

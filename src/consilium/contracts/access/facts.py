@@ -83,20 +83,22 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
     if reader_identity is None:
         return Facts(patient, reader, False)
     if reader_identity.kind == identity.PATIENT and reader == patient:
-        erased = tombstones.patient_erased(state, patient)
+        is_erased = tombstones.patient_erased(state, patient)
         return Facts(
             patient,
             reader,
             is_in_good_standing,
             is_patient=True,
             emergency_deny=patient_preferences.emergency_deny,
-            erased=erased,
+            erased=is_erased,
         )
     death_ms = vital_status.status_of(state, patient).effective_ms
     if reader_identity.kind == identity.PATIENT:
         # Only permits that name a relative count, but a denial to everyone excludes relatives and representatives.
         applicable_consents = relatives.consents_for(state, reader, patient, time_ms)
-        is_named = any(relatives.names(patient_consent, reader) for _, patient_consent in applicable_consents)
+        is_named = any(
+            relatives.names_reader(patient_consent, reader) for _, patient_consent in applicable_consents
+        )
         is_named = is_named and teams.TEAMS.get(state, reader) is None
         death_times_ms = [
             effective_ms
@@ -106,7 +108,7 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
         guardians = representation.current(
             representation.account_of(state, patient), representation.GUARDIAN, time_ms
         )
-        lease_ends_ms = [guardian.not_after for guardian in guardians if guardian.identity == reader]
+        guardianship_ends_ms = [guardian.not_after for guardian in guardians if guardian.identity == reader]
         return Facts(
             patient,
             reader,
@@ -115,7 +117,7 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
             consents=applicable_consents,
             death_ms=min(death_times_ms, default=None),
             executor=death.executor_access(state, reader, patient, time_ms),
-            lease_ms=lease_ends_ms[0] if lease_ends_ms else None,
+            lease_ms=guardianship_ends_ms[0] if guardianship_ends_ms else None,
             emergency_deny=patient_preferences.emergency_deny,
             erased=tombstones.patient_erased(state, patient),
         )
@@ -138,14 +140,14 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
             emergency_deny=patient_preferences.emergency_deny,
             erased=tombstones.patient_erased(state, patient),
         )
-    employer = (
+    employer_id = (
         reader_identity.sponsor
         if reader_identity.kind == identity.PRACTITIONER and reader_identity.sponsor is not None
         else None
     )
-    institution = employer or reader
-    readers = [reader] if employer is None else [reader, employer]
-    parties = (*readers, *teams.teams_of(state, reader), EVERYBODY)
+    institution = employer_id or reader
+    reader_ids = [reader] if employer_id is None else [reader, employer_id]
+    parties = (*reader_ids, *teams.teams_of(state, reader), EVERYBODY)
     return Facts(
         patient=patient,
         reader=reader,
@@ -153,22 +155,22 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
         parties=parties,
         consents=_consents(state, patient, parties, allow_permits=True),
         mandates=tuple(
-            (identifier, mandate)
-            for party in readers
-            for identifier, mandate in mandates.mandates_between(state, patient, party)
+            (mandate_id, mandate)
+            for party in reader_ids
+            for mandate_id, mandate in mandates.mandates_between(state, patient, party)
             if mandates.is_accredited(state, mandate)
         ),
         glasses=tuple(
-            (identifier, glass)
-            for identifier, glass in emergency.glasses_between(state, patient, reader)
-            if emergency.is_valid(state, glass, time_ms)
+            (emergency_id, emergency_access)
+            for emergency_id, emergency_access in emergency.glasses_between(state, patient, reader)
+            if emergency.is_valid(state, emergency_access, time_ms)
         ),
         relationships=tuple(treatment.relationships_between(state, patient, institution)),
         policy_purposes=tuple(settings.current(state).policy_purposes),
         emergency_deny=patient_preferences.emergency_deny,
         opt_out=patient_preferences.opt_out,
         death_ms=death_ms,
-        unlicensed=employer is not None and licences.has_lapsed(state, reader, time_ms),
+        unlicensed=employer_id is not None and licences.has_lapsed(state, reader, time_ms),
         erased=tombstones.patient_erased(state, patient),
     )
 
@@ -181,17 +183,17 @@ def _consents(
     Permits are disabled unless `allow_permits` is set and they are still valid.
     """
     consents_by_id = {
-        identifier: patient_consent
+        consent_id: patient_consent
         for party in parties
-        for identifier, patient_consent in consent.consents_between(state, patient, party)
+        for consent_id, patient_consent in consent.consents_between(state, patient, party)
         if consent.stands(state, patient_consent)
     }
     return tuple(
         (
-            identifier,
+            consent_id,
             patient_consent
             if allow_permits and consent.opens(state, patient_consent)
             else consent.without_permits(patient_consent),
         )
-        for identifier, patient_consent in consents_by_id.items()
+        for consent_id, patient_consent in consents_by_id.items()
     )

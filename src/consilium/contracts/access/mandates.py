@@ -134,17 +134,17 @@ def _issue(body: IssueMandate, context: OperationContext) -> None:
         raise Refused("consent.unknown_grantee", body.reader.hex())
     for purpose in body.purposes:
         require_purpose(purpose)
-    for compartment in body.compartments or []:
-        stored_compartment = records.COMPARTMENTS.get(state, compartment)
+    for compartment_id in body.compartments or []:
+        stored_compartment = records.COMPARTMENTS.get(state, compartment_id)
         if stored_compartment is None or stored_compartment.patient != body.patient:
-            raise Refused("consent.foreign_compartment", compartment.hex())
+            raise Refused("consent.foreign_compartment", compartment_id.hex())
     if not body.not_before < body.not_after or body.not_after <= context.time_ms:
         raise Refused(
             "consent.bad_period", f"the period from {body.not_before} to {body.not_after} ms is empty or past"
         )
     unsigned_body = msgspec.structs.replace(body, countersignature=None)
     involved_parties = (issuer, body.reader, reader_institution)
-    signer = require_other_institution(
+    countersigner_id = require_other_institution(
         body.countersignature, "mandate.issue", unsigned_body, involved_parties, context
     )
     active_ids = [
@@ -164,13 +164,13 @@ def _issue(body: IssueMandate, context: OperationContext) -> None:
         not_before=body.not_before,
         not_after=body.not_after,
         issuer=issuer,
-        countersigner=signer,
+        countersigner=countersigner_id,
         issued_ms=context.time_ms,
         withdrawn_ms=None,
     )
     MANDATES.put(state, new_mandate, body.mandate)
     MANDATED.put(state, Mandated([*active_ids, body.mandate]), body.patient, body.reader)
-    subjects = [body.patient, issuer, body.reader, signer]
+    subjects = [body.patient, issuer, body.reader, countersigner_id]
     ISSUED.emit(context, subjects, MandateIssued(body.mandate, body.not_after))
 
 

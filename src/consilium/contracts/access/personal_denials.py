@@ -49,15 +49,15 @@ def denied_compartments(
     if patient_entry is None and not even_without_chart:
         return frozenset()
     facts = gather(state, reader, patient, time_ms)
-    denied = []
-    for compartment in (NO_CHART,) if patient_entry is None else patient_entry.compartments:
+    denied_ids = []
+    for compartment_id in (NO_CHART,) if patient_entry is None else patient_entry.compartments:
         # Neither a denial nor an overriding basis depends on whether the compartment is the general one.
-        question = Question(facts, compartment, False, purpose, time_ms)
-        personal_question = replace(question, facts=replace(facts, parties=(reader,)))
-        is_denied = any(opinion_of(denial, personal_question).may_deny for denial in denials)
-        if is_denied and decide(question).basis not in OVERRIDING_BASES:
-            denied.append(compartment)
-    return frozenset(denied)
+        access_query = Question(facts, compartment_id, False, purpose, time_ms)
+        personal_query = replace(access_query, facts=replace(facts, parties=(reader,)))
+        is_denied = any(opinion_of(denial, personal_query).may_deny for denial in denials)
+        if is_denied and decide(access_query).basis not in OVERRIDING_BASES:
+            denied_ids.append(compartment_id)
+    return frozenset(denied_ids)
 
 
 def _denies_by_name(provision: consent.Provision, reader: bytes) -> bool:

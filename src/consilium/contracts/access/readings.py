@@ -91,9 +91,9 @@ def log_of(state: StateReader, institution: bytes) -> ReadingLog:
     return LOGS.get(state, institution) or NOTHING_COMMITTED
 
 
-def batch_bytes(number: int) -> bytes:
+def batch_bytes(batch_number: int) -> bytes:
     """Encode a batch number as part of a state key."""
-    return number.to_bytes(NUMBER_BYTES, "big")
+    return batch_number.to_bytes(NUMBER_BYTES, "big")
 
 
 def _commit(body: CommitReadings, context: OperationContext) -> ReadingsCommitted:

@@ -24,7 +24,7 @@ Consents = tuple[tuple[bytes, Consent], ...]
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def names(patient_consent: Consent, reader: bytes) -> bool:
+def names_reader(patient_consent: Consent, reader: bytes) -> bool:
     """Return whether any provision of a consent names the reader."""
     return any(reader in (provision.actors or ()) for provision in patient_consent.provisions)
 
@@ -39,16 +39,16 @@ def consents_for(state: StateReader, reader: bytes, patient: bytes, time_ms: int
     parties = foreign.actors(state, reader) or (reader,)
     consents_by_id = {}
     for party in (*parties, EVERYBODY) if is_eligible else (EVERYBODY,):
-        for identifier, patient_consent in consent.consents_between(state, patient, party):
+        for consent_id, patient_consent in consent.consents_between(state, patient, party):
             if not consent.stands(state, patient_consent):
                 continue
-            is_named = is_eligible and any(names(patient_consent, actor) for actor in parties)
+            is_named = is_eligible and any(names_reader(patient_consent, actor) for actor in parties)
             is_valid = (
                 is_named
                 and consent.opens(state, patient_consent)
-                and _grantor_remains(state, patient_consent, time_ms)
+                and _is_grantor_authorised(state, patient_consent, time_ms)
             )
-            consents_by_id[identifier] = (
+            consents_by_id[consent_id] = (
                 _permitting_only(patient_consent, parties)
                 if is_valid
                 else consent.without_permits(patient_consent)
@@ -56,21 +56,21 @@ def consents_for(state: StateReader, reader: bytes, patient: bytes, time_ms: int
     return tuple(consents_by_id.items())
 
 
-def guest_consents(state: StateReader, guest: bytes, patient: bytes, time_ms: int) -> Consents:
+def guest_consents(state: StateReader, guest_id: bytes, patient: bytes, time_ms: int) -> Consents:
     """Return the consents in force that name a guest. A guardian's link ends with the guardianship."""
-    guest_identity = identity.IDENTITIES.get(state, guest)
+    guest_identity = identity.IDENTITIES.get(state, guest_id)
     consents = []
-    for identifier, patient_consent in consent.consents_between(state, patient, guest):
+    for consent_id, patient_consent in consent.consents_between(state, patient, guest_id):
         if not consent.stands(state, patient_consent):
             continue
         is_grantors_guest = (
             guest_identity is not None and guest_identity.sponsor == patient_consent.granted_by
         )
         is_valid = consent.opens(state, patient_consent) and (
-            not is_grantors_guest or _grantor_remains(state, patient_consent, time_ms)
+            not is_grantors_guest or _is_grantor_authorised(state, patient_consent, time_ms)
         )
         consents.append(
-            (identifier, patient_consent if is_valid else consent.without_permits(patient_consent))
+            (consent_id, patient_consent if is_valid else consent.without_permits(patient_consent))
         )
     return tuple(consents)
 
@@ -84,7 +84,7 @@ def is_permitted(state: StateReader, reader: bytes, patient: bytes, time_ms: int
     )
 
 
-def _grantor_remains(state: StateReader, patient_consent: Consent, time_ms: int) -> bool:
+def _is_grantor_authorised(state: StateReader, patient_consent: Consent, time_ms: int) -> bool:
     """Return whether the grantor is the patient, or is still a guardian and has not been blocked since."""
     capacity = representation.capacity_of(state, patient_consent.granted_by, patient_consent.patient, time_ms)
     if capacity != representation.GUARDIAN:

@@ -272,8 +272,12 @@ def is_sound(state: StateReader, entry: SummaryOpening, chain_id: bytes) -> bool
     The licences and keys may have expired since. Session keys never count, because an employer can create them for
     all its staff.
     """
-    key = SUMMARY_KEYS.get(state, entry.key)
-    if key is None or key.institution != entry.institution or entry.opener == entry.second:
+    emergency_key = SUMMARY_KEYS.get(state, entry.key)
+    if (
+        emergency_key is None
+        or emergency_key.institution != entry.institution
+        or entry.opener == entry.second
+    ):
         return False
     digest = request_digest(
         chain_id=chain_id,
@@ -284,12 +288,16 @@ def is_sound(state: StateReader, entry: SummaryOpening, chain_id: bytes) -> bool
         second=entry.second,
         opened_ms=entry.opened_ms,
     )
-    for practitioner, credential, signing_key, signature in (
+    for practitioner, credential_id, signing_key, signature in (
         (entry.opener, entry.opener_credential, entry.opener_key, entry.opener_signature),
         (entry.second, entry.second_credential, entry.second_key, entry.second_signature),
     ):
-        licence = credentials.CREDENTIALS.get(state, credential)
-        if practitioner not in key.holders or licence is None or licence.kind != credentials.LICENCE:
+        licence = credentials.CREDENTIALS.get(state, credential_id)
+        if (
+            practitioner not in emergency_key.holders
+            or licence is None
+            or licence.kind != credentials.LICENCE
+        ):
             return False
         if (
             licence.subject != practitioner
@@ -336,12 +344,12 @@ def _place(body: PlaceSummary, context: OperationContext) -> None:
     error_code = refusal_to_open(state, body.patient)
     if error_code is not None:
         raise Refused(error_code, body.patient.hex())
-    key = SUMMARY_KEYS.get(state, body.key)
-    current_key = CURRENT_KEYS.get(state, key.institution) if key is not None else None
-    if key is None or current_key is None or current_key.key != body.key:
+    emergency_key = SUMMARY_KEYS.get(state, body.key)
+    current_key = CURRENT_KEYS.get(state, emergency_key.institution) if emergency_key is not None else None
+    if emergency_key is None or current_key is None or current_key.key != body.key:
         raise Refused("summary.unknown_key", body.key.hex())
-    identity.require(state, key.institution)
-    note_patient_keeper(state, key.institution, body.patient)
+    identity.require(state, emergency_key.institution)
+    note_patient_keeper(state, emergency_key.institution, body.patient)
     summary = Summary(
         summary=body.summary,
         key=body.key,
@@ -350,8 +358,8 @@ def _place(body: PlaceSummary, context: OperationContext) -> None:
         envelope=body.envelope,
         placed_ms=context.time_ms,
     )
-    SUMMARIES.put(state, summary, body.patient, key.institution)
-    subjects = [body.patient, key.institution, context.sender]
+    SUMMARIES.put(state, summary, body.patient, emergency_key.institution)
+    subjects = [body.patient, emergency_key.institution, context.sender]
     PLACED.emit(context, subjects, SummaryPlaced(body.summary, body.key))
 
 
@@ -389,16 +397,16 @@ def _report(body: ReportOpening, context: OperationContext) -> None:
     OPENINGS.put(state, updated_log, entry.institution)
     due_ms = context.time_ms + network_settings.review_ms
     is_entry_sound = is_sound(state, entry, context.chain_id)
-    opener, second = (
+    opener_id, second_opener_id = (
         (entry.opener, entry.second) if is_entry_sound else (entry.institution, entry.institution)
     )
-    glass = emergency.Glass(
+    emergency_access = emergency.Glass(
         patient=entry.patient,
-        clinician=opener,
+        clinician=opener_id,
         institution=entry.institution,
         reason=entry.reason,
         credential=entry.opener_credential,
-        second=second if is_entry_sound else None,
+        second=second_opener_id if is_entry_sound else None,
         declared_ms=entry.opened_ms,
         # The emergency has already ended, so it grants no access on the chain.
         not_after=entry.opened_ms,
@@ -408,8 +416,8 @@ def _report(body: ReportOpening, context: OperationContext) -> None:
         reviewed_ms=None,
         is_reported=False,
     )
-    emergency.GLASSES.put(state, glass, entry.glass)
-    emergency.queue_review(entry.glass, glass, context)
+    emergency.GLASSES.put(state, emergency_access, entry.glass)
+    emergency.queue_review(entry.glass, emergency_access, context)
     event = SummaryOpened(
         entry.glass,
         entry.sequence,
@@ -420,9 +428,9 @@ def _report(body: ReportOpening, context: OperationContext) -> None:
         is_late,
         is_entry_sound,
     )
-    subjects = dict.fromkeys((entry.patient, opener, second, entry.institution))
+    subjects = dict.fromkeys((entry.patient, opener_id, second_opener_id, entry.institution))
     OPENED.emit(context, list(subjects), event)
-    accessors = (opener, second, entry.institution)
+    accessors = (opener_id, second_opener_id, entry.institution)
     disclosure = accounting.SummaryDisclosed(
         entry.patient, 0, *accessors, entry.glass, entry.reason, entry.opened_ms
     )

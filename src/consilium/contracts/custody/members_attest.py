@@ -20,25 +20,26 @@ from consilium.ledger.execution import OperationContext
 
 
 def _request(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
-    verdict = corrections.request_erasure(body, context)
+    erasure_result = corrections.request_erasure(body, context)
     erasure = ERASURES.get(context.state, body.erasure)
     is_whole_patient = body.records is None and body.compartment is None
     if not is_whole_patient or erasure is None or erasure.carried_out_ms is None:
-        return verdict
+        return erasure_result
     validators = () if context.validators is None else context.validators.validators
-    holders = sorted({*erasure.holders, *(validator.institution for validator in validators)})
-    if len(holders) > HOLDERS_MAX:
+    holder_ids = sorted({*erasure.holders, *(validator.institution for validator in validators)})
+    if len(holder_ids) > HOLDERS_MAX:
         raise Refused(
-            "erasure.too_many_holders", f"the erasure has {len(holders)} holders; the limit is {HOLDERS_MAX}"
+            "erasure.too_many_holders",
+            f"the erasure has {len(holder_ids)} holders; the limit is {HOLDERS_MAX}",
         )
     retained_data = [*erasure.kept, *kept_by_rules(context.state, context.time_ms)]
     changes = {
-        "holders": holders,
+        "holders": holder_ids,
         "kept": retained_data,
         "outcome": "partly" if retained_data else erasure.outcome,
     }
     ERASURES.put(context.state, msgspec.structs.replace(erasure, **changes), body.erasure)
-    return msgspec.structs.replace(verdict, **changes)
+    return msgspec.structs.replace(erasure_result, **changes)
 
 
 ERASURE: Final = amended(corrections.ERASURE, {"erasure.request": _request})

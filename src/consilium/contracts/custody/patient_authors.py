@@ -20,13 +20,13 @@ _VERSION_5_HANDLER: Final = next(
 
 def _request_erasure(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
     """Request an erasure as in version 5, but do not list the patient as a holder, even if the patient is an author."""
-    verdict = cast(ErasureVerdict, _VERSION_5_HANDLER(body, context))
+    erasure_result = cast(ErasureVerdict, _VERSION_5_HANDLER(body, context))
     erasure = ERASURES.get(context.state, body.erasure)
     if erasure is None or body.patient not in erasure.holders:
-        return verdict
-    holders = [holder for holder in erasure.holders if holder != body.patient]
-    ERASURES.put(context.state, msgspec.structs.replace(erasure, holders=holders), body.erasure)
-    return msgspec.structs.replace(verdict, holders=holders)
+        return erasure_result
+    holder_ids = [holder for holder in erasure.holders if holder != body.patient]
+    ERASURES.put(context.state, msgspec.structs.replace(erasure, holders=holder_ids), body.erasure)
+    return msgspec.structs.replace(erasure_result, holders=holder_ids)
 
 
 ERASURE: Final = amended(members_attest.ERASURE, {"erasure.request": _request_erasure})

@@ -91,24 +91,24 @@ def target(epoch: records.Epoch, network: Membership, passed_over: Collection[by
 
 def _placement(epoch: records.Epoch, network: Membership, passed_over: Collection[bytes]) -> Placement:
     remaining_custodians = [custodian for custodian in epoch.custodians if network.remains(custodian)]
-    start = sum(member <= epoch.custodians[0] for member in network.members)
+    ring_start = sum(member <= epoch.custodians[0] for member in network.members)
     ring = [
         member
-        for member in (*network.members[start:], *network.members[:start])
+        for member in (*network.members[ring_start:], *network.members[:ring_start])
         if member not in remaining_custodians
     ]
     candidates = sorted([*remaining_custodians, *ring], key=lambda member: member in passed_over)
-    threshold, size = epoch.threshold, len(epoch.custodians)
+    threshold, custodian_count = epoch.threshold, len(epoch.custodians)
     if min(network.factor, len(candidates)) >= replication.FACTOR_MIN:
-        size = max(size, replication.holders_needed(threshold, network.factor))
-    adds_custodian = not {*candidates[:size]} <= {*remaining_custodians}
+        custodian_count = max(custodian_count, replication.holders_needed(threshold, network.factor))
+    adds_custodian = not {*candidates[:custodian_count]} <= {*remaining_custodians}
     if (
         adds_custodian
         and network.factor >= replication.FACTOR_MIN
         and len(candidates) >= replication.THRESHOLD_MIN
     ):
         threshold = max(threshold, replication.THRESHOLD_MIN)
-    custodians = tuple(candidates[: max(size, threshold)])
+    custodians = tuple(candidates[: max(custodian_count, threshold)])
     return Placement(custodians, threshold) if len(custodians) >= threshold else current(epoch)
 
 

@@ -105,20 +105,20 @@ def confirmation_digest(chain_id: bytes, terms: Terms, new_sharings: Sequence[Ne
     return _CONFIRMATION.digest(codec.encode((chain_id, terms, list(new_sharings))))
 
 
-def live_epoch(state: StateReader, compartment: bytes, epoch: int) -> records.Epoch | None:
+def live_epoch(state: StateReader, compartment_id: bytes, epoch_number: int) -> records.Epoch | None:
     """Return an epoch if its key shares are still needed, because it is the current epoch or has records.
 
     Return None if the epoch is unknown, erased, or ended without records.
     """
-    stored_compartment = records.COMPARTMENTS.get(state, compartment)
+    stored_compartment = records.COMPARTMENTS.get(state, compartment_id)
     if stored_compartment is None or tombstones.shares_erased(
-        state, stored_compartment.patient, compartment, epoch
+        state, stored_compartment.patient, compartment_id, epoch_number
     ):
         return None
-    epoch_key = records.epoch_bytes(epoch)
-    if epoch != stored_compartment.epoch and KEEPERS.get(state, compartment, epoch_key) is None:
+    epoch_key = records.epoch_bytes(epoch_number)
+    if epoch_number != stored_compartment.epoch and KEEPERS.get(state, compartment_id, epoch_key) is None:
         return None
-    return records.EPOCHS.get(state, compartment, epoch_key)
+    return records.EPOCHS.get(state, compartment_id, epoch_key)
 
 
 def is_prescribed(epoch: records.Epoch, terms: Terms, threshold: int, network: placement.Membership) -> bool:
@@ -127,9 +127,9 @@ def is_prescribed(epoch: records.Epoch, terms: Terms, threshold: int, network: p
     return placement.target(epoch, network, passed_over) == Placement(tuple(terms.custodians), threshold)
 
 
-def is_unnoted_removal(state: StateReader, key: bytes, network: placement.Membership) -> bool:
+def is_unnoted_removal(state: StateReader, validator_key: bytes, network: placement.Membership) -> bool:
     """Return whether a validator key's removal still has to be reported with `custody.note_removal`."""
-    retired_validator = ballot.RETIRED.get(state, key)
+    retired_validator = ballot.RETIRED.get(state, validator_key)
     if retired_validator is None or retired_validator.institution in network.operators:
         return False
     return not departures.departure(state, retired_validator.institution).is_removed
@@ -151,7 +151,7 @@ def _reshare(body: Reshare, context: OperationContext) -> None:
             )
         epoch = live_epoch(context.state, new_sharing.compartment, new_sharing.epoch)
         if epoch is not None and _is_due(new_sharing, epoch, body.terms, network, context):
-            _replace(new_sharing, epoch, body.terms.custodians, context)
+            _apply_sharing(new_sharing, epoch, body.terms.custodians, context)
             applied_count += 1
     if not applied_count:
         raise Refused(
@@ -163,12 +163,12 @@ def _count_confirmations(body: Reshare, context: OperationContext) -> int:
     """Verify the confirmations, and return the number of custodians that gave one."""
     digest = confirmation_digest(context.chain_id, body.terms, body.sharings)
     for confirmation in body.confirmations:
-        problem = identity.key_standing(
+        error_code = identity.key_standing(
             context.state, confirmation.custodian, confirmation.key, context.time_ms
         )
         if (
             confirmation.custodian not in body.terms.custodians
-            or problem
+            or error_code
             or not verify(confirmation.key, digest, confirmation.signature)
         ):
             raise Refused(
@@ -204,7 +204,7 @@ def _is_due(
     return is_prescribed(epoch, terms, len(new_sharing.commitments), network)
 
 
-def _replace(
+def _apply_sharing(
     new_sharing: NewSharing, epoch: records.Epoch, custodians: list[bytes], context: OperationContext
 ) -> None:
     if new_sharing.commitments[0] != epoch.point or not all(map(is_group_point, new_sharing.commitments[1:])):
@@ -218,8 +218,8 @@ def _replace(
         for custodian in dict.fromkeys([*last_sharing.former, *epoch.custodians])
         if custodian not in custodians
     ]
-    ever_added = list(dict.fromkeys([*last_sharing.added, *added_custodians]))
-    if max(len(former_custodians), len(ever_added)) > sharings.HISTORY_MAX:
+    all_added_custodians = list(dict.fromkeys([*last_sharing.added, *added_custodians]))
+    if max(len(former_custodians), len(all_added_custodians)) > sharings.HISTORY_MAX:
         raise Refused("records.too_many_keepers", f"the limit is {sharings.HISTORY_MAX} former custodians")
     reshared_epoch = records.Epoch(new_sharing.commitments, custodians, epoch.begun_ms)
     records.EPOCHS.put(state, reshared_epoch, new_sharing.compartment, epoch_key)
@@ -229,7 +229,7 @@ def _replace(
         context.time_ms,
         last_sharing.first_threshold,
         former_custodians,
-        ever_added,
+        all_added_custodians,
     )
     sharings.SHARINGS.put(state, history, new_sharing.compartment, epoch_key)
     compartment = records.COMPARTMENTS.get(state, new_sharing.compartment)

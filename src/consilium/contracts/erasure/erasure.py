@@ -90,19 +90,19 @@ PENDING: Final = "pending"
 def holders_of(state: StateReader, record: records.Record) -> list[bytes]:
     """Return the institutions that store a record's envelope: its author and its past or present custodians."""
     epoch = records.EPOCHS.get(state, record.compartment, records.epoch_bytes(record.epoch))
-    former = sharings.former_custodians(state, record.compartment, record.epoch)
-    return [record.author, *(epoch.custodians if epoch is not None else []), *former]
+    former_custodians = sharings.former_custodians(state, record.compartment, record.epoch)
+    return [record.author, *(epoch.custodians if epoch is not None else []), *former_custodians]
 
 
-def holders_in(state: StateReader, compartment: bytes, epoch: int) -> list[bytes]:
+def holders_in(state: StateReader, compartment_id: bytes, epoch_number: int) -> list[bytes]:
     """Return the institutions that store envelopes or key shares of a compartment's epoch."""
-    epoch_key = records.epoch_bytes(epoch)
-    stored_epoch = records.EPOCHS.get(state, compartment, epoch_key)
-    keepers = KEEPERS.get(state, compartment, epoch_key)
+    epoch_key = records.epoch_bytes(epoch_number)
+    stored_epoch = records.EPOCHS.get(state, compartment_id, epoch_key)
+    replica_holders = KEEPERS.get(state, compartment_id, epoch_key)
     return [
         *(stored_epoch.custodians if stored_epoch is not None else []),
-        *(keepers.institutions if keepers else []),
-        *sharings.former_custodians(state, compartment, epoch),
+        *(replica_holders.institutions if replica_holders else []),
+        *sharings.former_custodians(state, compartment_id, epoch_number),
     ]
 
 
@@ -161,12 +161,12 @@ def _require_scope(body: RequestErasure, state: StateReader) -> None:
             )
         if len({*body.records}) != len(body.records):
             raise Refused("erasure.bad_scope", "the request lists a record twice")
-        for identifier in body.records:
-            record = records.RECORDS.get(state, identifier)
+        for record_id in body.records:
+            record = records.RECORDS.get(state, record_id)
             if record is None or records.patient_of(state, record) != body.patient:
-                raise Refused("erasure.unknown_record", identifier.hex())
+                raise Refused("erasure.unknown_record", record_id.hex())
             if records.is_erased(state, record):
-                raise Refused("erasure.erased", identifier.hex())
+                raise Refused("erasure.erased", record_id.hex())
         return
     if (body.compartment is None) != (body.epoch is None):
         raise Refused("erasure.bad_scope", "a compartment and its last epoch to erase must be given together")
@@ -178,10 +178,10 @@ def _require_scope(body: RequestErasure, state: StateReader) -> None:
             raise Refused("erasure.erased", body.compartment.hex())
 
 
-def _require_compartment(compartment: bytes, patient: bytes, state: StateReader) -> records.Compartment:
-    stored_compartment = records.COMPARTMENTS.get(state, compartment)
+def _require_compartment(compartment_id: bytes, patient: bytes, state: StateReader) -> records.Compartment:
+    stored_compartment = records.COMPARTMENTS.get(state, compartment_id)
     if stored_compartment is None or stored_compartment.patient != patient:
-        raise Refused("records.unknown_compartment", compartment.hex())
+        raise Refused("records.unknown_compartment", compartment_id.hex())
     return stored_compartment
 
 
@@ -226,10 +226,10 @@ def _contest(body: ContestErasure, context: OperationContext) -> None:
     CONTESTED.emit(context, [erasure.patient, body.erasure, erasure.requested_by], body)
 
 
-def _require_pending(erasure: bytes, state: StateReader) -> Erasure:
-    stored_erasure = ERASURES.get(state, erasure)
+def _require_pending(erasure_id: bytes, state: StateReader) -> Erasure:
+    stored_erasure = ERASURES.get(state, erasure_id)
     if stored_erasure is None:
-        raise Refused("erasure.unknown", erasure.hex())
+        raise Refused("erasure.unknown", erasure_id.hex())
     if stored_erasure.outcome != PENDING:
         raise Refused("erasure.not_pending", stored_erasure.outcome)
     return stored_erasure
@@ -255,23 +255,23 @@ def carry_out(body: CarryOutErasure, context: OperationContext) -> ErasureVerdic
 # --- execution --------------------------------------------------------------------------------------------------------
 
 
-def _apply(erasure: Erasure, identifier: bytes, context: OperationContext) -> Erasure:
+def _apply(erasure: Erasure, erasure_id: bytes, context: OperationContext) -> Erasure:
     """Write tombstones for everything that no hold retains, and list its holders."""
     if erasure.records is not None:
-        executed_erasure = _erase_records(erasure, identifier, context)
+        executed_erasure = _erase_records(erasure, erasure_id, context)
     else:
-        executed_erasure = _erase_compartments(erasure, identifier, context)
-    ERASURES.put(context.state, executed_erasure, identifier)
+        executed_erasure = _erase_compartments(erasure, erasure_id, context)
+    ERASURES.put(context.state, executed_erasure, erasure_id)
     return executed_erasure
 
 
-def _erase_records(erasure: Erasure, identifier: bytes, context: OperationContext) -> Erasure:
+def _erase_records(erasure: Erasure, erasure_id: bytes, context: OperationContext) -> Erasure:
     state = context.state
     active_holds = holds_on(state, erasure.patient, context.time_ms)
     context.charge(weights.ERASED_RECORD * len(erasure.records or []))
     retained_records: list[KeptBack] = []
     erased_ids: list[bytes] = []
-    envelopes: list[bytes] = []
+    envelope_digests: list[bytes] = []
     holders: dict[bytes, None] = {}
     for record_id in erasure.records or []:
         record = records.RECORDS.get(state, record_id)
@@ -283,15 +283,15 @@ def _erase_records(erasure: Erasure, identifier: bytes, context: OperationContex
             retained_records.append(KeptBack(record_id, hold_id, hold.holder, hold.basis, hold.not_after))
             continue
         erased_ids.append(record_id)
-        envelopes.append(record.envelope)
+        envelope_digests.append(record.envelope)
         holders.update(dict.fromkeys(holders_of(state, record)))
         blanked_record = msgspec.structs.replace(record, anchor=BLANK, envelope=BLANK)
         records.RECORDS.put(state, blanked_record, record_id)
-    event = Erased(identifier, erasure.patient, erased_ids or None, envelopes, None, None)
+    event = Erased(erasure_id, erasure.patient, erased_ids or None, envelope_digests, None, None)
     return _finish_erasure(erasure, retained_records, holders, event if erased_ids else None, context)
 
 
-def _erase_compartments(erasure: Erasure, identifier: bytes, context: OperationContext) -> Erasure:
+def _erase_compartments(erasure: Erasure, erasure_id: bytes, context: OperationContext) -> Erasure:
     """Erase a compartment up to an epoch, or all of a patient's compartments, sparing authors with a hold."""
     state = context.state
     active_holds = [
@@ -302,7 +302,7 @@ def _erase_compartments(erasure: Erasure, identifier: bytes, context: OperationC
     retained_data = [
         KeptBack(None, hold_id, hold.holder, hold.basis, hold.not_after) for hold_id, hold in active_holds
     ]
-    event = Erased(identifier, erasure.patient, None, [], erasure.compartment, erasure.epoch)
+    event = Erased(erasure_id, erasure.patient, None, [], erasure.compartment, erasure.epoch)
     if any(hold.everything for _, hold in active_holds):
         return msgspec.structs.replace(erasure, outcome="refused", kept=retained_data)
     spared_authors = sorted({hold.holder for _, hold in active_holds})
@@ -315,9 +315,9 @@ def _erase_compartments(erasure: Erasure, identifier: bytes, context: OperationC
         raise Refused(
             "erasure.too_large", f"the limit is {EPOCHS_PER_TRANSACTION_MAX} epochs per transaction"
         )
-    for compartment, first_epoch, last_epoch in epoch_ranges:
-        for epoch in range(first_epoch, last_epoch + 1):
-            holders.update(dict.fromkeys(holders_in(state, compartment, epoch)))
+    for compartment_id, first_epoch, last_epoch in epoch_ranges:
+        for epoch_number in range(first_epoch, last_epoch + 1):
+            holders.update(dict.fromkeys(holders_in(state, compartment_id, epoch_number)))
     holders.update(dict.fromkeys(sharings.added_custodians(state, erasure.patient)))
     if erasure.compartment is None:
         holders.update(dict.fromkeys(keepers_of(state, erasure.patient)))
@@ -325,10 +325,10 @@ def _erase_compartments(erasure: Erasure, identifier: bytes, context: OperationC
         next_epoch_key = records.epoch_bytes(min(erasure.epoch + 1, records.EPOCH_MAX))
         next_epoch = records.EPOCHS.get(state, erasure.compartment, next_epoch_key)
         ended_ms = next_epoch.begun_ms if next_epoch is not None else context.time_ms
-        tombstone = Tombstone(identifier, erasure.epoch, ended_ms, spared_authors)
+        tombstone = Tombstone(erasure_id, erasure.epoch, ended_ms, spared_authors)
         _add_tombstone(ERASED_COMPARTMENTS, tombstone, erasure.compartment, state)
     else:
-        tombstone = Tombstone(identifier, records.EPOCH_MAX, context.time_ms, spared_authors)
+        tombstone = Tombstone(erasure_id, records.EPOCH_MAX, context.time_ms, spared_authors)
         _add_tombstone(ERASED_PATIENTS, tombstone, erasure.patient, state)
     return _finish_erasure(erasure, retained_data, holders, event, context)
 

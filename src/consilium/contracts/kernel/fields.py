@@ -137,12 +137,14 @@ def reasons_of(kind: type[codec.Wire]) -> dict[str, str]:
     """Return the reason for each field of a wire type, or an empty string if a field has none."""
     if kind.__name__ in BELOW and not kind.__module__.startswith(ABOVE):
         return dict.fromkeys(kind.__struct_fields__, str(BELOW[kind.__name__]))
-    hints = typing.get_type_hints(kind, include_extras=True)
-    return {name: _reason(hints[name]) for name in kind.__struct_fields__}
+    type_hints = typing.get_type_hints(kind, include_extras=True)
+    return {name: _reason(type_hints[name]) for name in kind.__struct_fields__}
 
 
-def _reason(hint: Any) -> str:
-    reasons = [annotation for annotation in getattr(hint, "__metadata__", ()) if isinstance(annotation, Why)]
+def _reason(type_hint: Any) -> str:
+    reasons = [
+        annotation for annotation in getattr(type_hint, "__metadata__", ()) if isinstance(annotation, Why)
+    ]
     if reasons:
         return str(reasons[-1])
-    return next(filter(None, map(_reason, typing.get_args(hint))), "")
+    return next(filter(None, map(_reason, typing.get_args(type_hint))), "")

@@ -121,9 +121,9 @@ class Slot(Generic[_W]):
     def key(self, *parts: bytes) -> bytes:
         """Return the state key for these parts. Raises ValueError if a part has the wrong width."""
         if len(parts) == 2:
-            first, second = parts
-            if (len(first), len(second)) == self.parts:
-                return self.prefix + first + second
+            first_part, second_part = parts
+            if (len(first_part), len(second_part)) == self.parts:
+                return self.prefix + first_part + second_part
         if (*map(len, parts),) != self.parts:
             raise ValueError(f"a key of {self.kind.__name__} has parts of {self.parts} bytes")
         return b"".join((self.prefix, *parts))
@@ -200,7 +200,9 @@ class Contract:
 
     def __post_init__(self) -> None:
         declared(*self.refusals)
-        off_chain_slots = [kind.slot for kind in self.letters] + [kind.slot for kind in self.rooms]
+        off_chain_slots = [declaration.slot for declaration in self.letters] + [
+            declaration.slot for declaration in self.rooms
+        ]
         if any(slot not in self.slots for slot in off_chain_slots):
             raise ValueError(
                 f"{self.name} declares private data or signaling channels for slots that are not its own"

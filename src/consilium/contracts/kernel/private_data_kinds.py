@@ -78,9 +78,9 @@ class LetterKind:
 
     def named_by(self, thing: Any, time_ms: int) -> bytes | None:
         """Return the private data digest in a state object at `time_ms`, or None if it has none or has expired."""
-        until = getattr(thing, self.until) if self.until else None
+        until_ms = getattr(thing, self.until) if self.until else None
         digest: bytes | None = getattr(thing, self.digest)
-        return digest if until is None or time_ms < until + self.kept_ms else None
+        return digest if until_ms is None or time_ms < until_ms + self.kept_ms else None
 
     def named(self, state: StateReader, place: bytes, time_ms: int) -> bytes | None:
         """Return the private data digest of the object at `place` at `time_ms`, or None."""
@@ -100,12 +100,17 @@ class LetterKind:
         return self._is_reader(state, place, self.guarded, who, time_ms + self.kept_ms)
 
     def _is_reader(
-        self, state: StateReader, object_key: bytes, readers: tuple[str, ...], reader: bytes, time_ms: int
+        self,
+        state: StateReader,
+        object_key: bytes,
+        reader_fields: tuple[str, ...],
+        reader: bytes,
+        time_ms: int,
     ) -> bool:
         state_object = self._load_object(state, object_key)
         if state_object is None or self.named_by(state_object, time_ms) is None:
             return False
-        return reader in _readers(state_object, readers)
+        return reader in _readers(state_object, reader_fields)
 
     def _load_object(self, state: StateReader, object_key: bytes) -> Any:
         key, offset, parts = self.key(object_key), len(self.slot.prefix), list[bytes]()

@@ -68,17 +68,17 @@ class RoomKind:
         if state_object is None:
             return None
         first_key, second_key = (getattr(state_object, side) for side in self.sides)
-        host = None if self.keeper is None else getattr(state_object, self.keeper)
+        host_id = None if self.keeper is None else getattr(state_object, self.keeper)
         return Room(
             (first_key, second_key),
             getattr(state_object, self.opens),
             getattr(state_object, self.until),
-            host,
+            host_id,
         )
 
     def side_of(self, state: StateReader, place: bytes, key: bytes, time_ms: int) -> int | None:
         """Return a key's participant index in the channel at `place`, or None if it is not open or the key is not a
         participant.
         """
-        room = self.find(state, place)
-        return None if room is None or not room.is_open(time_ms) else room.side(key)
+        channel = self.find(state, place)
+        return None if channel is None or not channel.is_open(time_ms) else channel.side(key)

@@ -118,11 +118,11 @@ def _adopt(body: Adopt, context: OperationContext) -> Counted:
     WISHED.emit(context, [context.sender], tally)
     adopted_by_name = {adoption.name: adoption for adoption in in_force(state)}
     adopted_document = adopted_by_name.get(body.name)
-    is_agreed = vote_count >= validators.quorum
-    if is_agreed and body.document != (None if adopted_document is None else adopted_document.document):
+    has_quorum = vote_count >= validators.quorum
+    if has_quorum and body.document != (None if adopted_document is None else adopted_document.document):
         _put_in_force(body, adopted_by_name, context)
         CHANGED.emit(context, [context.sender], tally)
-    if body.document is None and (is_agreed or adopted_document is None):
+    if body.document is None and (has_quorum or adopted_document is None):
         _store_votes(other_votes, context)  # no adopted document remains to vote against
     return tally
 

@@ -241,13 +241,13 @@ def keep(context: OperationContext, document: bytes) -> None:
 
 
 def require_next(
-    state: StateReader, publisher: bytes, document: bytes, name: str, version: int
+    state: StateReader, publisher: bytes, content_digest: bytes, name: str, version: int
 ) -> bytes | None:
     """Check that a document can be published, and return the digest of the version it replaces, or None.
 
     Raises Refused `documents.published_already`, `documents.not_newer` or `documents.too_many`.
     """
-    _require_new(state, document)
+    _require_new(state, content_digest)
     newest_versions = newest_of(state, publisher)
     previous_digest = next(
         (newest_version.document for newest_version in newest_versions if newest_version.name == name), None
@@ -344,10 +344,10 @@ def _add_publisher(publisher: bytes, context: OperationContext) -> None:
     PUBLISHERS.put(context.state, Publishers([*publisher_ids, publisher]))
 
 
-def _require_new(state: StateReader, document: bytes) -> None:
+def _require_new(state: StateReader, digest: bytes) -> None:
     """Reject a digest that is already published, because a published document's pieces are immutable."""
-    if DOCUMENTS.get(state, document) is not None:
-        raise Refused("documents.published_already", document.hex())
+    if DOCUMENTS.get(state, digest) is not None:
+        raise Refused("documents.published_already", digest.hex())
 
 
 CONTRACT: Final = Contract(

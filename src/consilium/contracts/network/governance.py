@@ -123,7 +123,7 @@ from consilium.ledger.weight import Weight
 
 
 def next_validators(state: StateReader, current: ValidatorSet) -> ValidatorSet:
-    """Return the newest decided validator set from state, or else `current`. It votes from the height after next."""
+    """Return the newest decided validator set from state, or else `current_set`. It votes from the height after next."""
     decided_set = VALIDATORS.get(state)
     if decided_set is None or decided_set.validators == list(current.validators):
         return current
@@ -139,17 +139,19 @@ def votes_needed(change: Votable, validators: ValidatorSet, state: StateReader, 
     return validators.quorum
 
 
-def require_free(key: bytes, validator_set: ValidatorSet, context: OperationContext) -> None:
+def require_free(validator_key: bytes, validator_set: ValidatorSet, context: OperationContext) -> None:
     """Check that a key is valid, unused and without proved faults, so that it can become a validator.
 
     Raises Refused `governance.*`.
     """
-    if key in validator_set or any(candidate.key == key for candidate in _open_candidates(context)):
-        raise Refused("governance.already_validator", key.hex())
-    if not is_group_point(key):
-        raise Refused("governance.bad_key", key.hex())
-    if FAULTS.get(context.state, key) is not None:
-        raise Refused("governance.key_at_fault", key.hex())
+    if validator_key in validator_set or any(
+        candidate.key == validator_key for candidate in _open_candidates(context)
+    ):
+        raise Refused("governance.already_validator", validator_key.hex())
+    if not is_group_point(validator_key):
+        raise Refused("governance.bad_key", validator_key.hex())
+    if FAULTS.get(context.state, validator_key) is not None:
+        raise Refused("governance.key_at_fault", validator_key.hex())
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------
@@ -182,7 +184,7 @@ def _propose(body: Propose, context: OperationContext) -> VoteCounted:
     return propose(body.proposal, body.change, context)
 
 
-def _track_open_proposal(proposal: bytes, context: OperationContext) -> None:
+def _track_open_proposal(new_proposal_id: bytes, context: OperationContext) -> None:
     proposal_index = OPEN_PROPOSALS.get(context.state, context.sender)
     open_ids: list[bytes] = []
     for proposal_id in [] if proposal_index is None else proposal_index.proposals:
@@ -197,7 +199,7 @@ def _track_open_proposal(proposal: bytes, context: OperationContext) -> None:
         raise Refused(
             "governance.too_many_proposals", f"the institution already has {len(open_ids)} open proposals"
         )
-    OPEN_PROPOSALS.put(context.state, OpenProposals([*open_ids, proposal]), context.sender)
+    OPEN_PROPOSALS.put(context.state, OpenProposals([*open_ids, new_proposal_id]), context.sender)
 
 
 def _vote(body: Vote, context: OperationContext) -> VoteCounted:
@@ -266,7 +268,7 @@ def _check(change: Votable, validator_set: ValidatorSet, context: OperationConte
                 _require_operable(_without_validator(validator_set, key), state)
         case SuspendInstitution(institution):
             identity.require_institution(state, institution, "active")
-            _require_operable(validator_set, state, without=institution)
+            _require_operable(validator_set, state, excluded_institution=institution)
         case ReinstateInstitution(institution):
             identity.require_institution(state, institution, "suspended")
         case AdmitInstitution():
@@ -304,10 +306,10 @@ def _check_admission(change: AdmitInstitution, context: OperationContext) -> Non
 def _enact(change: Votable, validator_set: ValidatorSet, context: OperationContext) -> None:
     match change:
         case AddValidator(key, institution):
-            _accept(key, institution, context)
+            _accept_candidate(key, institution, context)
         case RemoveValidator(key):
             if key in validator_set:
-                _remove(key, validator_set, context)
+                _remove_validator(key, validator_set, context)
             else:
                 _store_candidates(
                     [candidate for candidate in _open_candidates(context) if candidate.key != key], context
@@ -321,7 +323,7 @@ def _enact(change: Votable, validator_set: ValidatorSet, context: OperationConte
         case AdmitMember(_, admission, validator):
             identity.register_institution(_as_registration(admission), context)
             if validator is not None:
-                _accept(validator, identity_of(admission.key), context)
+                _accept_candidate(validator, identity_of(admission.key), context)
         case ChangeRoles(institution, roles):
             change_roles(institution, roles, context)
         case ChangeSettings(new_settings):
@@ -340,18 +342,24 @@ def _enact(change: Votable, validator_set: ValidatorSet, context: OperationConte
             key_votes.enact(change, validator_set, context)
 
 
-def _accept(key: bytes, institution: bytes, context: OperationContext) -> None:
+def _accept_candidate(validator_key: bytes, institution: bytes, context: OperationContext) -> None:
     expires_ms = context.time_ms + CANDIDATE_LIFETIME_MS
-    _store_candidates([*_open_candidates(context), Candidate(key, institution, expires_ms)], context)
-    CANDIDATE_ACCEPTED.emit(context, [institution], CandidateAccepted(key, expires_ms))
+    _store_candidates(
+        [*_open_candidates(context), Candidate(validator_key, institution, expires_ms)], context
+    )
+    CANDIDATE_ACCEPTED.emit(context, [institution], CandidateAccepted(validator_key, expires_ms))
 
 
-def _remove(key: bytes, validator_set: ValidatorSet, context: OperationContext) -> None:
-    (institution,) = (validator.institution for validator in validator_set.validators if validator.key == key)
+def _remove_validator(validator_key: bytes, validator_set: ValidatorSet, context: OperationContext) -> None:
+    (institution,) = (
+        validator.institution for validator in validator_set.validators if validator.key == validator_key
+    )
     height = context.height + TAKES_EFFECT_HEIGHTS
-    _store_validators(_without_validator(validator_set, key), context)
-    RETIRED.put(context.state, Retired(institution, height), key)
-    VALIDATOR_CHANGED.emit(context, [institution], ValidatorChanged(key, institution, False, height))
+    _store_validators(_without_validator(validator_set, validator_key), context)
+    RETIRED.put(context.state, Retired(institution, height), validator_key)
+    VALIDATOR_CHANGED.emit(
+        context, [institution], ValidatorChanged(validator_key, institution, False, height)
+    )
 
 
 def _ready(body: Ready, context: OperationContext) -> ValidatorChanged:
@@ -419,10 +427,10 @@ def _report_evidence(body: ReportEvidence, context: OperationContext) -> None:
     EVIDENCE.emit(context, list(subjects), event)
 
 
-def _count_fault(key: bytes, height: int, context: OperationContext) -> None:
-    faults = FAULTS.get(context.state, key)
+def _count_fault(validator_key: bytes, height: int, context: OperationContext) -> None:
+    faults = FAULTS.get(context.state, validator_key)
     count, latest_height = (0, 0) if faults is None else (faults.count, faults.latest_height)
-    FAULTS.put(context.state, Faults(min(count + 1, FAULTS_MAX), max(latest_height, height)), key)
+    FAULTS.put(context.state, Faults(min(count + 1, FAULTS_MAX), max(latest_height, height)), validator_key)
 
 
 def _returned(body: Returned, context: OperationContext) -> None:
@@ -468,12 +476,15 @@ def _without_validator(validator_set: ValidatorSet, key: bytes) -> ValidatorSet:
     return ValidatorSet([validator for validator in validator_set.validators if validator.key != key])
 
 
-def _require_operable(validators: ValidatorSet, state: StateReader, without: bytes | None = None) -> None:
-    """Check that the active institutions, excluding `without`, still run a quorum of validators."""
+def _require_operable(
+    validators: ValidatorSet, state: StateReader, excluded_institution: bytes | None = None
+) -> None:
+    """Check that the active institutions, apart from `excluded_institution`, still run a quorum of validators."""
     active_count = sum(
         1
         for validator in validators.validators
-        if validator.institution != without and identity.standing(state, validator.institution) is None
+        if validator.institution != excluded_institution
+        and identity.standing(state, validator.institution) is None
     )
     if active_count < validators.quorum:
         raise Refused(

@@ -109,9 +109,9 @@ def change(quotas: Quotas, context: OperationContext) -> None:
     CHANGED.emit(context, [context.sender], quotas)
 
 
-def grant(institution: bytes, size: int, context: OperationContext) -> None:
-    """Replace an institution's allowance by one of `size` bytes. The caller must authorise the change."""
-    allowance = LoadAllowance(size, context.time_ms + ALLOWANCE_MS)
+def grant(institution: bytes, allowance_bytes: int, context: OperationContext) -> None:
+    """Replace an institution's allowance by one of `allowance_bytes`. The caller must authorise the change."""
+    allowance = LoadAllowance(allowance_bytes, context.time_ms + ALLOWANCE_MS)
     ALLOWANCES.put(context.state, allowance, institution)
     GRANTED.emit(context, [institution], allowance)
 
@@ -143,7 +143,7 @@ class Meter:
     def __init__(self, state: Overlay, time_ms: int, kinds: Mapping[str, Quota]) -> None:
         """Create the meter. `kinds` maps each operation name to its quota treatment."""
         self._state = state
-        self._kinds = kinds
+        self._quota_kinds_by_operation = kinds
         self._time_ms = time_ms
         self._quotas = current(state)
         self._usage_by_payer: dict[bytes, int] = {}
@@ -203,7 +203,7 @@ class Meter:
         """Return the usage limit of the most restricted operation, or None if none of them is ever rejected."""
         limit: int | None = None
         for operation in operations:
-            quota_kind = self._kinds.get(operation.name, Quota.ORDINARY)
+            quota_kind = self._quota_kinds_by_operation.get(operation.name, Quota.ORDINARY)
             if quota_kind == Quota.NEVER_REFUSED:
                 continue
             strict_kind = Quota.READING if allowance.period_ms == PATIENT_MS else Quota.ORDINARY

@@ -122,11 +122,13 @@ def _propose(body: ProposeKeyChange, context: OperationContext) -> ballot.VoteCo
 def _begin_epochs(body: BeginEpochs, context: OperationContext) -> None:
     renewal = _require_renewer(body.institution, context)
     for next_epoch in body.epochs:
-        compartment = next_epoch.epoch.compartment
-        if not exposure.is_exposed(context.state, compartment, body.institution, renewal.voted_ms):
-            raise Refused("keys.not_exposed", compartment.hex())
-        _begin(next_epoch, body.patient, body.institution, context)
-        exposure.DEALERS.put(context.state, exposure.Dealer(context.sender, next_epoch.number), compartment)
+        compartment_id = next_epoch.epoch.compartment
+        if not exposure.is_exposed(context.state, compartment_id, body.institution, renewal.voted_ms):
+            raise Refused("keys.not_exposed", compartment_id.hex())
+        _begin_next_epoch(next_epoch, body.patient, body.institution, context)
+        exposure.DEALERS.put(
+            context.state, exposure.Dealer(context.sender, next_epoch.number), compartment_id
+        )
 
 
 def _replace_patient(body: ReplacePatientKeys, context: OperationContext) -> None:
@@ -157,7 +159,7 @@ def _replace_patient(body: ReplacePatientKeys, context: OperationContext) -> Non
     key_history.replace_signing_keys(body.patient, body.key, context)
     key_history.replace_encryption_keys(body.patient, body.encryption_key, None, context)
     for next_epoch in body.epochs:
-        _begin(next_epoch, body.patient, former_manager, context)
+        _begin_next_epoch(next_epoch, body.patient, former_manager, context)
     if former_manager != context.sender:
         _hand_over(body.patient, former_manager, context)
 
@@ -169,20 +171,20 @@ def _require_renewer(institution: bytes, context: OperationContext) -> ballot.Re
     return renewal
 
 
-def _begin(
+def _begin_next_epoch(
     next_epoch: NextEpoch, patient: bytes, exposed_institution: bytes, context: OperationContext
 ) -> None:
-    compartment = next_epoch.epoch.compartment
-    stored_compartment = records.COMPARTMENTS.get(context.state, compartment)
+    compartment_id = next_epoch.epoch.compartment
+    stored_compartment = records.COMPARTMENTS.get(context.state, compartment_id)
     if stored_compartment is None or stored_compartment.patient != patient:
-        raise Refused("records.unknown_compartment", compartment.hex())
+        raise Refused("records.unknown_compartment", compartment_id.hex())
     if next_epoch.number != stored_compartment.epoch + 1:
         raise Refused(
             "records.epoch_ended",
             f"the current epoch is {stored_compartment.epoch}, not {next_epoch.number - 1}",
         )
-    if not exposure.accepts_records(context.state, compartment, stored_compartment):
-        raise Refused("erasure.erased", compartment.hex())
+    if not exposure.accepts_records(context.state, compartment_id, stored_compartment):
+        raise Refused("erasure.erased", compartment_id.hex())
     if exposed_institution != context.sender and exposed_institution in next_epoch.epoch.custodians:
         raise Refused(
             "records.bad_sharing",

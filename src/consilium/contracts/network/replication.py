@@ -99,8 +99,8 @@ def choose(
     Returns:
         The placement. With a factor of 1 or fewer than three candidates, one custodian holds a general compartment.
     """
-    start = sum(member <= first[0] for member in members) if first else 0
-    candidates = tuple(dict.fromkeys([*first, *members[start:], *members[:start]]))
+    ring_start = sum(member <= first[0] for member in members) if first else 0
+    candidates = tuple(dict.fromkeys([*first, *members[ring_start:], *members[:ring_start]]))
     is_replicated = factor >= FACTOR_MIN and len(candidates) >= FACTOR_MIN
     if is_replicated:
         threshold = THRESHOLD_MIN if general else max(THRESHOLD_MIN, sensitive_threshold_min)

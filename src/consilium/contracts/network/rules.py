@@ -239,12 +239,12 @@ def _active_from_genesis(rules: Iterable[Rules]) -> list[Switched]:
     return [Switched(contract.name, contract.version, 0, True) for contract in rules]
 
 
-def _as_past(switch: Switch) -> Switched:
-    return Switched(switch.name, switch.version, switch.from_ms, switch.is_due)
+def _as_past(upgrade: Switch) -> Switched:
+    return Switched(upgrade.name, upgrade.version, upgrade.from_ms, upgrade.is_due)
 
 
-def _find_pending(name: str, version: int, context: OperationContext) -> Switch | None:
-    target_version = Rules(name, version)
+def _find_pending(contract_name: str, version: int, context: OperationContext) -> Switch | None:
+    target_version = Rules(contract_name, version)
     return next(
         (upgrade for upgrade in waiting(context.state, context.time_ms) if upgrade.rules == target_version),
         None,
@@ -282,7 +282,7 @@ def _new_upgrade(body: SwitchRules, context: OperationContext) -> Switch:
     return Switch(body.name, body.version, body.from_ms, [], [], False, body.version == 0)
 
 
-def _store_switch(switch: Switch, event_kind: EventKind, context: OperationContext) -> SwitchChanged:
+def _store_switch(new_upgrade: Switch, event_kind: EventKind, context: OperationContext) -> SwitchChanged:
     """Store an upgrade and emit its event.
 
     Only active and recently lapsed past upgrades are retained; events hold the rest.
@@ -292,26 +292,31 @@ def _store_switch(switch: Switch, event_kind: EventKind, context: OperationConte
     latest_by_name = {upgrade.name: upgrade for upgrade in past_upgrades if upgrade.is_due}
     retained_upgrades = [upgrade for upgrade in latest_by_name.values() if upgrade.version]
     retained_upgrades += [upgrade for upgrade in past_upgrades if not upgrade.is_due][-WAITING_MAX:]
-    other_upgrades = [upgrade for upgrade in waiting(state, time_ms) if upgrade.rules != switch.rules]
+    other_upgrades = [upgrade for upgrade in waiting(state, time_ms) if upgrade.rules != new_upgrade.rules]
     switches = Switches(
-        _sort_by_activation(retained_upgrades), _sort_by_activation([*other_upgrades, switch])
+        _sort_by_activation(retained_upgrades), _sort_by_activation([*other_upgrades, new_upgrade])
     )
     if len(switches.past) > SWITCHES_MAX:
         raise Refused("rules.too_many", f"{len(retained_upgrades)} past upgrades are stored")
     SWITCHES.put(state, switches)
     validators = _validators(context)
     approving_votes = sum(
-        1 for validator in validators.validators if validator.institution in switch.approvals
+        1 for validator in validators.validators if validator.institution in new_upgrade.approvals
     )
     event = SwitchChanged(
-        switch.name, switch.version, switch.from_ms, approving_votes, len(switch.equipped), validators.quorum
+        new_upgrade.name,
+        new_upgrade.version,
+        new_upgrade.from_ms,
+        approving_votes,
+        len(new_upgrade.equipped),
+        validators.quorum,
     )
     event_kind.emit(context, [context.sender], event)
     return event
 
 
-def _sort_by_activation(switches: list[_S]) -> list[_S]:
-    return sorted(switches, key=lambda upgrade: upgrade.from_ms)
+def _sort_by_activation(upgrades: list[_S]) -> list[_S]:
+    return sorted(upgrades, key=lambda upgrade: upgrade.from_ms)
 
 
 def _validators(context: OperationContext) -> ValidatorSet:

@@ -40,9 +40,9 @@ def require_attested(
 
     Raises Refused `attestation.bad_signature` or `identity.*`.
     """
-    problem = identity.key_standing(context.state, attestation.identity, attestation.key, context.time_ms)
-    if problem is not None:
-        raise Refused(problem, attestation.identity.hex())
+    error_code = identity.key_standing(context.state, attestation.identity, attestation.key, context.time_ms)
+    if error_code is not None:
+        raise Refused(error_code, attestation.identity.hex())
     digest = attestation_digest(
         chain_id=context.chain_id, sender=context.sender, operation=operation, body=bare
     )
@@ -74,10 +74,10 @@ def require_other_institution(
     return attestation.identity
 
 
-def _with_institution(state: StateReader, party: bytes) -> tuple[bytes | None, ...]:
+def _with_institution(state: StateReader, party_id: bytes) -> tuple[bytes | None, ...]:
     """Return an identity or team together with its employer or owning institution."""
-    team = TEAMS.get(state, party)
-    return (party, institution_of(state, party) if team is None else team.owner)
+    team = TEAMS.get(state, party_id)
+    return (party_id, institution_of(state, party_id) if team is None else team.owner)
 
 
 def institution_of(state: StateReader, who: bytes) -> bytes | None:

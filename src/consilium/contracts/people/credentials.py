@@ -81,9 +81,9 @@ ISSUED: Final = EventKind("credential.issued", IssueCredential)
 REVOKED: Final = EventKind("credential.revoked", RevokeCredential)
 
 
-def holder_digest(*, chain_id: bytes, issuer: bytes, credential: bytes, subject: bytes) -> Digest:
+def holder_digest(*, chain_id: bytes, issuer_id: bytes, credential_id: bytes, subject_id: bytes) -> Digest:
     """Return the digest that the subject's key signs, in the issuer's presence, to bind itself to a credential."""
-    return _HOLDER.digest(codec.encode((chain_id, issuer, credential, subject)))
+    return _HOLDER.digest(codec.encode((chain_id, issuer_id, credential_id, subject_id)))
 
 
 def problem_of(state: StateReader, credential: bytes, subject: bytes, kind: str, time_ms: int) -> str | None:
@@ -152,7 +152,10 @@ def _require_holder(body: IssueCredential, subject: identity.Identity, context: 
     if body.holder is None and body.proof is None:
         return
     digest = holder_digest(
-        chain_id=context.chain_id, issuer=context.sender, credential=body.credential, subject=body.subject
+        chain_id=context.chain_id,
+        issuer_id=context.sender,
+        credential_id=body.credential,
+        subject_id=body.subject,
     )
     # The employer controls session keys, so only a permanent key proves the person's own consent.
     if body.holder is None or body.proof is None or body.holder not in subject.keys:

@@ -77,6 +77,6 @@ def add_key(who: bytes, key: bytes, not_after: int, context: OperationContext) -
     identity.KEYS.put(context.state, identity.KeyEntry(who, context.time_ms, None, not_after), key)
 
 
-def _placeholder_key(sponsor: bytes | None, remote: bytes) -> bytes:
+def _placeholder_key(sponsor_id: bytes | None, remote_id: bytes) -> bytes:
     """Return the hash that takes the place of a first key. It is never registered as a key, so it cannot sign."""
-    return _TAG.digest(codec.encode((sponsor, remote)))
+    return _TAG.digest(codec.encode((sponsor_id, remote_id)))

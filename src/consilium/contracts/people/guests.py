@@ -114,9 +114,9 @@ def guest_digest(
     return _TAG.digest(codec.encode((chain_id, patient, key, encryption_key, not_after)))
 
 
-def door_id(door: bytes) -> bytes:
+def share_link_id(link_key: bytes) -> bytes:
     """Derive a share link's 16-byte state id from its link key, so that the link's holder can look it up."""
-    return identity_of(door)
+    return identity_of(link_key)
 
 
 def _invite(body: Invite, context: OperationContext) -> identity.Enrolled:
@@ -138,7 +138,7 @@ def _invite(body: Invite, context: OperationContext) -> identity.Enrolled:
     )
     if not verify(body.key, digest, body.proof):
         raise Refused("identity.bad_proof")
-    link_id = door_id(body.door)
+    link_id = share_link_id(body.door)
     if GUESTS.get(state, link_id) is not None:
         raise Refused("guest.door_taken", link_id.hex())
     enrolment = identity.register_sponsored("guest", body.key, body.encryption_key, context, body.not_after)

@@ -367,20 +367,22 @@ def _require_free(key: bytes, context: OperationContext) -> None:
 
 def _register(new_identity: Identity, context: OperationContext, not_after: int | None = None) -> Enrolled:
     key = new_identity.keys[0]
-    identity = identity_of(key)
+    identity_id = identity_of(key)
     _require_free(key, context)
-    IDENTITIES.put(context.state, new_identity, identity)
-    KEYS.put(context.state, KeyEntry(identity, context.time_ms, None, not_after), key)
-    enrolment = Enrolled(identity, new_identity.kind, new_identity.sponsor)
+    IDENTITIES.put(context.state, new_identity, identity_id)
+    KEYS.put(context.state, KeyEntry(identity_id, context.time_ms, None, not_after), key)
+    enrolment = Enrolled(identity_id, new_identity.kind, new_identity.sponsor)
     ENROLLED.emit(
-        context, [identity] if new_identity.sponsor is None else [identity, new_identity.sponsor], enrolment
+        context,
+        [identity_id] if new_identity.sponsor is None else [identity_id, new_identity.sponsor],
+        enrolment,
     )
     return enrolment
 
 
-def end_keys(identity: bytes, context: OperationContext) -> None:
+def end_keys(identity_id: bytes, context: OperationContext) -> None:
     """Revoke all of an identity's keys immediately. The caller must authorise this."""
-    stored_identity = IDENTITIES.get(context.state, identity)
+    stored_identity = IDENTITIES.get(context.state, identity_id)
     for key in [] if stored_identity is None else stored_identity.keys:
         key_entry = KEYS.get(context.state, key)
         if key_entry is not None:
@@ -423,27 +425,27 @@ def _reinstate(body: Reinstate, context: OperationContext) -> None:
     _change_status(body.identity, "active", context)
 
 
-def _change_status(identity: bytes, status: Status, context: OperationContext) -> None:
+def _change_status(identity_id: bytes, status: Status, context: OperationContext) -> None:
     require(context.state, context.sender)
-    stored_identity = IDENTITIES.get(context.state, identity)
+    stored_identity = IDENTITIES.get(context.state, identity_id)
     if stored_identity is None:
-        raise Refused("identity.unknown", identity.hex())
+        raise Refused("identity.unknown", identity_id.hex())
     # A managing organisation must not be able to lock a patient out.
     if stored_identity.kind not in (PRACTITIONER, APPLICATION) or stored_identity.sponsor != context.sender:
-        raise Refused("identity.not_the_sponsor", identity.hex())
+        raise Refused("identity.not_the_sponsor", identity_id.hex())
     if stored_identity.status == status:
-        raise Refused("identity.status_unchanged", identity.hex())
-    change_status(identity, status, [identity, context.sender], context)
+        raise Refused("identity.status_unchanged", identity_id.hex())
+    change_status(identity_id, status, [identity_id, context.sender], context)
 
 
 def change_status(
-    identity: bytes, status: Status, subjects: Sequence[bytes], context: OperationContext
+    identity_id: bytes, status: Status, subjects: Sequence[bytes], context: OperationContext
 ) -> None:
     """Store an identity's new status and emit an event for `subjects`. The caller must authorise this."""
-    stored_identity = IDENTITIES.get(context.state, identity)
+    stored_identity = IDENTITIES.get(context.state, identity_id)
     if stored_identity is None:
-        raise Refused("identity.unknown", identity.hex())
-    IDENTITIES.put(context.state, msgspec.structs.replace(stored_identity, status=status), identity)
+        raise Refused("identity.unknown", identity_id.hex())
+    IDENTITIES.put(context.state, msgspec.structs.replace(stored_identity, status=status), identity_id)
     STATUS_CHANGED.emit(context, subjects, StatusChanged(status))
 
 

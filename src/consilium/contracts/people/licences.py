@@ -51,19 +51,21 @@ def has_lapsed(state: StateReader, practitioner: bytes, time_ms: int) -> bool:
     )
 
 
-def _update_index(identifier: bytes, context: OperationContext) -> None:
+def _update_index(credential_id: bytes, context: OperationContext) -> None:
     """Update the index after a credential was issued or revoked."""
     state = context.state
-    credential = credentials.CREDENTIALS.get(state, identifier)
+    credential = credentials.CREDENTIALS.get(state, credential_id)
     if credential is None or credential.kind != credentials.LICENCE:
         return
     subject = identity.IDENTITIES.get(state, credential.subject)
     if subject is None or subject.kind != identity.PRACTITIONER:
         return
     licence_index = LICENCES.get(state, credential.subject) or Licences([])
-    unrevoked_licences = [licence for licence in licence_index.unrevoked if licence.credential != identifier]
+    unrevoked_licences = [
+        licence for licence in licence_index.unrevoked if licence.credential != credential_id
+    ]
     if credential.revoked_ms is None:
-        unrevoked_licences.append(IndexedLicence(identifier, credential.not_after))
+        unrevoked_licences.append(IndexedLicence(credential_id, credential.not_after))
     unrevoked_licences.sort(key=lambda licence: -licence.not_after)
     LICENCES.put(state, Licences(unrevoked_licences[:LICENCES_MAX]), credential.subject)
 

@@ -138,7 +138,9 @@ def capacity_of(state: StateReader, who: bytes, patient: bytes, time_ms: int) ->
     if who == patient:
         return PATIENT
     capacity = _appointed_as(state, who, patient, time_ms)
-    if capacity is None or any(vital_status.has_died(state, person, time_ms) for person in (patient, who)):
+    if capacity is None or any(
+        vital_status.has_died(state, party_id, time_ms) for party_id in (patient, who)
+    ):
         return None
     return capacity
 
@@ -167,7 +169,7 @@ def speaks_as(context: OperationContext, patient: bytes) -> str | None:
     return capacity
 
 
-def lease_end(state: StateReader, actor: bytes, patient: bytes, time_ms: int) -> int | None:
+def appointment_end_ms(state: StateReader, actor: bytes, patient: bytes, time_ms: int) -> int | None:
     """Return the end of a guardian's or delegate's current term, or None if `actor` is neither."""
     account = account_of(state, patient)
     for capacity in (GUARDIAN, DELEGATE):

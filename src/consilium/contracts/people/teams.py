@@ -139,12 +139,12 @@ def _join(body: JoinTeam, context: OperationContext) -> None:
     _add_member(body.team, context.sender, context)
 
 
-def _add_member(team: bytes, member: bytes, context: OperationContext) -> None:
-    team_ids = teams_of(context.state, member)
+def _add_member(team_id: bytes, member_id: bytes, context: OperationContext) -> None:
+    team_ids = teams_of(context.state, member_id)
     if len(team_ids) >= TEAMS_PER_MEMBER_MAX:
         raise Refused("teams.too_many", f"the limit is {TEAMS_PER_MEMBER_MAX} teams per practitioner")
-    MEMBERSHIPS.put(context.state, Memberships([*team_ids, team]), member)
-    JOINED.emit(context, [member, context.sender], MemberChanged(team, member))
+    MEMBERSHIPS.put(context.state, Memberships([*team_ids, team_id]), member_id)
+    JOINED.emit(context, [member_id, context.sender], MemberChanged(team_id, member_id))
 
 
 def _remove(body: RemoveMember, context: OperationContext) -> None:
@@ -157,17 +157,17 @@ def _remove(body: RemoveMember, context: OperationContext) -> None:
         raise Refused("teams.no_member", body.member.hex())
     if is_invited:
         state.delete(INVITATIONS.key(body.team, body.member))
-    remaining_memberships = Memberships([team for team in team_ids if team != body.team])
+    remaining_memberships = Memberships([team_id for team_id in team_ids if team_id != body.team])
     MEMBERSHIPS.put(state, remaining_memberships, body.member)
     LEFT.emit(context, [body.member, context.sender], MemberChanged(body.team, body.member))
 
 
-def _require_owned_team(identifier: bytes, context: OperationContext) -> Team:
-    team = TEAMS.get(context.state, identifier)
+def _require_owned_team(team_id: bytes, context: OperationContext) -> Team:
+    team = TEAMS.get(context.state, team_id)
     if team is None:
-        raise Refused("teams.unknown", identifier.hex())
+        raise Refused("teams.unknown", team_id.hex())
     if team.owner != context.sender:
-        raise Refused("teams.not_yours", identifier.hex())
+        raise Refused("teams.not_yours", team_id.hex())
     return team
 
 

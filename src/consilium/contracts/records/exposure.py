@@ -29,36 +29,38 @@ class Dealer(codec.Wire, frozen=True):
 DEALERS: Final = Slot(keys.DEALER, (ID_BYTES,), Dealer, 32)
 
 
-def accepts_records(state: StateReader, compartment: bytes, stored_compartment: records.Compartment) -> bool:
+def accepts_records(
+    state: StateReader, compartment_id: bytes, stored_compartment: records.Compartment
+) -> bool:
     """Return whether a compartment's current epoch is open. A new epoch must not reopen an erased compartment."""
     is_erased = tombstones.patient_erased(state, stored_compartment.patient)
-    return not (is_erased or tombstones.epoch_erased(state, compartment, stored_compartment.epoch))
+    return not (is_erased or tombstones.epoch_erased(state, compartment_id, stored_compartment.epoch))
 
 
-def is_exposed(state: StateReader, compartment: bytes, institution: bytes, until_ms: int) -> bool:
+def is_exposed(state: StateReader, compartment_id: bytes, institution: bytes, until_ms: int) -> bool:
     """Return whether an institution has held the complete secret of a compartment's current epoch.
 
     Only an epoch that began by `until_ms` counts.
     """
-    stored_compartment = records.COMPARTMENTS.get(state, compartment)
+    stored_compartment = records.COMPARTMENTS.get(state, compartment_id)
     epoch = (
         None
         if stored_compartment is None
-        else records.EPOCHS.get(state, compartment, records.epoch_bytes(stored_compartment.epoch))
+        else records.EPOCHS.get(state, compartment_id, records.epoch_bytes(stored_compartment.epoch))
     )
     if stored_compartment is None or epoch is None or epoch.begun_ms > until_ms:
         return False
     held_whole_secret = _held_only_share(
-        state, compartment, stored_compartment.epoch, epoch, institution
-    ) or _generated_secret(state, compartment, stored_compartment, institution)
-    return held_whole_secret and accepts_records(state, compartment, stored_compartment)
+        state, compartment_id, stored_compartment.epoch, epoch, institution
+    ) or _generated_secret(state, compartment_id, stored_compartment, institution)
+    return held_whole_secret and accepts_records(state, compartment_id, stored_compartment)
 
 
 def _held_only_share(
-    state: StateReader, compartment: bytes, epoch_number: int, epoch: records.Epoch, institution: bytes
+    state: StateReader, compartment_id: bytes, epoch_number: int, epoch: records.Epoch, institution: bytes
 ) -> bool:
     """Return whether the institution is or was a custodian while the epoch's threshold was 1."""
-    history = sharings.history(state, compartment, epoch_number)
+    history = sharings.history(state, compartment_id, epoch_number)
     if institution not in (*epoch.custodians, *([] if history is None else history.former)):
         return False
     was_original_custodian = (
@@ -68,11 +70,11 @@ def _held_only_share(
 
 
 def _generated_secret(
-    state: StateReader, compartment: bytes, stored_compartment: records.Compartment, institution: bytes
+    state: StateReader, compartment_id: bytes, stored_compartment: records.Compartment, institution: bytes
 ) -> bool:
     """Return whether the institution generated the secret, under a vote or as the managing organisation."""
-    dealer = DEALERS.get(state, compartment)
+    dealer = DEALERS.get(state, compartment_id)
     if dealer is not None and dealer.epoch == stored_compartment.epoch:
         return dealer.institution == institution
     is_manager = representation.account_of(state, stored_compartment.patient).manager == institution
-    return is_manager and OWN_KEYS.get(state, compartment) is None
+    return is_manager and OWN_KEYS.get(state, compartment_id) is None

@@ -39,22 +39,24 @@ class Keepers(codec.Wire, frozen=True):
 KEEPERS: Final = Slot(keys.KEEPERS, (ID_BYTES, EPOCH_BYTES), Keepers, 8_192)
 
 
-WHOLE: Final = bytes(EPOCH_BYTES)
+PATIENT_LEVEL_EPOCH: Final = bytes(EPOCH_BYTES)
 """The epoch placeholder for entries that concern a patient as a whole."""
 
 
 def keepers_of(state: StateReader, patient: bytes) -> list[bytes]:
     """Return the institutions that store patient-level data, such as an emergency summary."""
-    stored_keepers = KEEPERS.get(state, patient, WHOLE)
+    stored_keepers = KEEPERS.get(state, patient, PATIENT_LEVEL_EPOCH)
     return stored_keepers.institutions if stored_keepers is not None else []
 
 
-def note_keepers(state: Overlay, institutions: Sequence[bytes], compartment: bytes, epoch: bytes) -> None:
+def note_keepers(
+    state: Overlay, institutions: Sequence[bytes], compartment_id: bytes, epoch_key: bytes
+) -> None:
     """Record that these institutions store envelopes of a compartment's epoch.
 
     Raises Refused `records.too_many_keepers`.
     """
-    stored_keepers = KEEPERS.get(state, compartment, epoch)
+    stored_keepers = KEEPERS.get(state, compartment_id, epoch_key)
     existing_keepers = stored_keepers.institutions if stored_keepers is not None else []
     if len(institutions) == 1 and institutions[0] in existing_keepers:
         return  # the common case
@@ -64,14 +66,14 @@ def note_keepers(state: Overlay, institutions: Sequence[bytes], compartment: byt
     if len(existing_keepers) + len(new_keepers) > KEEPERS_MAX:
         raise Refused("records.too_many_keepers", f"the limit is {KEEPERS_MAX} replica holders per epoch")
     if new_keepers:
-        KEEPERS.put(state, Keepers([*existing_keepers, *new_keepers]), compartment, epoch)
+        KEEPERS.put(state, Keepers([*existing_keepers, *new_keepers]), compartment_id, epoch_key)
 
 
-def note_patient_keeper(state: Overlay, keeper: bytes, patient: bytes) -> None:
+def note_patient_keeper(state: Overlay, holder_id: bytes, patient: bytes) -> None:
     """Record that an institution stores patient-level data other than records.
 
     Raises Refused `erasure.erased` or `records.too_many_keepers`.
     """
     if patient_erased(state, patient):
         raise Refused("erasure.erased", patient.hex())
-    note_keepers(state, [keeper], patient, WHOLE)
+    note_keepers(state, [holder_id], patient, PATIENT_LEVEL_EPOCH)

@@ -20,11 +20,11 @@ def custody_of(state: StateReader, patient: bytes) -> tuple[list[bytes], int]:
     """Return the custodians of a patient's current epochs, and the highest threshold among those epochs."""
     custodians: dict[bytes, None] = {}
     threshold = 0
-    for compartment in compartments_of(state, patient):
-        stored_compartment = records.COMPARTMENTS.get(state, compartment)
+    for compartment_id in compartments_of(state, patient):
+        stored_compartment = records.COMPARTMENTS.get(state, compartment_id)
         if stored_compartment is None:
             continue
-        epoch = records.EPOCHS.get(state, compartment, records.epoch_bytes(stored_compartment.epoch))
+        epoch = records.EPOCHS.get(state, compartment_id, records.epoch_bytes(stored_compartment.epoch))
         if epoch is not None:
             custodians.update(dict.fromkeys(epoch.custodians))
             threshold = max(threshold, epoch.threshold)
@@ -36,11 +36,11 @@ def replace_class_commitments(commitments: Sequence[bytes], context: OperationCo
 
     Raises Refused `takeover.classes_incomplete`.
     """
-    compartments = compartments_of(context.state, context.sender)
-    if not 0 < len(commitments) == len({*commitments}) == len(compartments):
+    compartment_ids = compartments_of(context.state, context.sender)
+    if not 0 < len(commitments) == len({*commitments}) == len(compartment_ids):
         raise Refused(
             "takeover.classes_incomplete",
-            f"expected a distinct commitment for each of the {len(compartments)} compartments",
+            f"expected a distinct commitment for each of the {len(compartment_ids)} compartments",
         )
-    for compartment, commitment in zip(compartments, commitments, strict=True):
-        records.hide_class(compartment, commitment, context)
+    for compartment_id, commitment in zip(compartment_ids, commitments, strict=True):
+        records.hide_class(compartment_id, commitment, context)

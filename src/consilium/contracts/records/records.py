@@ -264,15 +264,15 @@ def epoch_bytes(epoch: int) -> bytes:
     return epoch.to_bytes(EPOCH_BYTES, "big")
 
 
-def visible_record(state: StateReader, record: bytes) -> Record | None:
+def visible_record(state: StateReader, record_id: bytes) -> Record | None:
     """Return a record if its bundle is complete and it was not erased, otherwise None."""
-    stored_record, was_erased = known_record(state, record)
+    stored_record, was_erased = known_record(state, record_id)
     return None if was_erased else stored_record
 
 
-def known_record(state: StateReader, record: bytes) -> tuple[Record | None, bool]:
+def known_record(state: StateReader, record_id: bytes) -> tuple[Record | None, bool]:
     """Return a record (None unless it is anchored and its bundle is complete) and whether it was erased."""
-    stored_record = RECORDS.get(state, record)
+    stored_record = RECORDS.get(state, record_id)
     bundle = (
         BUNDLES.get(state, stored_record.author, stored_record.bundle) if stored_record is not None else None
     )
@@ -373,16 +373,16 @@ def begin_epoch(body: BeginEpoch, context: OperationContext) -> EpochBegun:
     return event
 
 
-def hide_class(compartment: bytes, class_commitment: bytes, context: OperationContext) -> None:
+def hide_class(compartment_id: bytes, class_commitment: bytes, context: OperationContext) -> None:
     """Replace a compartment's category commitment. The caller must authorise this.
 
     The `general` flag is unchanged. The ledger cannot verify the commitment's content.
     """
-    stored_compartment = COMPARTMENTS.get(context.state, compartment)
+    stored_compartment = COMPARTMENTS.get(context.state, compartment_id)
     if stored_compartment is None:
-        raise Refused("records.unknown_compartment", compartment.hex())
+        raise Refused("records.unknown_compartment", compartment_id.hex())
     updated_compartment = msgspec.structs.replace(stored_compartment, class_commitment=class_commitment)
-    COMPARTMENTS.put(context.state, updated_compartment, compartment)
+    COMPARTMENTS.put(context.state, updated_compartment, compartment_id)
 
 
 def _require_acts_for_patient(patient: bytes, context: OperationContext) -> None:
@@ -412,17 +412,21 @@ class Destination(msgspec.Struct, frozen=True, gc=False):
     """The encoded state of a complete bundle of one record."""
 
 
-def destination_of(state: StateReader, author: bytes, compartment: bytes, epoch: int) -> Destination:
+def destination_of(
+    state: StateReader, author: bytes, compartment_id: bytes, epoch_number: int
+) -> Destination:
     """Validate an author's target compartment. Raises Refused `records.*` or `identity.*`."""
     identity.require_role(state, author, identity.AUTHOR)
-    stored_compartment = COMPARTMENTS.get(state, compartment)
+    stored_compartment = COMPARTMENTS.get(state, compartment_id)
     if stored_compartment is None:
-        raise Refused("records.unknown_compartment", compartment.hex())
-    if epoch != stored_compartment.epoch:
-        raise Refused("records.epoch_ended", f"the current epoch is {stored_compartment.epoch}, not {epoch}")
+        raise Refused("records.unknown_compartment", compartment_id.hex())
+    if epoch_number != stored_compartment.epoch:
+        raise Refused(
+            "records.epoch_ended", f"the current epoch is {stored_compartment.epoch}, not {epoch_number}"
+        )
     patient = stored_compartment.patient
     target_erased = tombstones.patient_erased(state, patient) or tombstones.epoch_erased(
-        state, compartment, epoch
+        state, compartment_id, epoch_number
     )
     single_bundle = codec.encode(Bundle(patient, 1, 1, b""))
     return Destination(author, patient, target_erased, [patient, author], single_bundle)
@@ -440,14 +444,14 @@ def anchor(body: AnchorRecord, destination: Destination, context: OperationConte
     here, because every field comes from the decoded body, the state or the block.
     """
     state, author, time_ms = context.state, destination.author, context.time_ms
-    record, compartment, also, epoch = body.record, body.compartment, body.also, body.epoch
-    bundle, position, count = body.bundle, body.position, body.count
-    record_key, bundle_key = keys.RECORD + record, keys.BUNDLE + author + bundle
+    record_id, compartment_id, additional_ids, epoch = body.record, body.compartment, body.also, body.epoch
+    bundle_id, position, count = body.bundle, body.position, body.count
+    record_key, bundle_key = keys.RECORD + record_id, keys.BUNDLE + author + bundle_id
     if state.get(record_key) is not None:
-        raise Refused("records.id_taken", record.hex())
+        raise Refused("records.id_taken", record_id.hex())
     if destination.is_erased:
-        raise Refused("erasure.erased", compartment.hex())
-    if also:
+        raise Refused("erasure.erased", compartment_id.hex())
+    if additional_ids:
         _note_additional_compartments(body, destination.patient, author, context)
     if count == 1 and position == 0 and state.get(bundle_key) is None:
         is_complete = True
@@ -457,26 +461,34 @@ def anchor(body: AnchorRecord, destination: Destination, context: OperationConte
         is_complete = updated_bundle.complete
         state.put(bundle_key, codec.encode(updated_bundle))
     stored_record = Record(
-        compartment, also, epoch, author, bundle, position, body.anchor, body.envelope, time_ms
+        compartment_id,
+        additional_ids,
+        epoch,
+        author,
+        bundle_id,
+        position,
+        body.anchor,
+        body.envelope,
+        time_ms,
     )
     state.put(record_key, codec.encode(stored_record))
-    if not state.recall(_is_keeper, author, compartment, epoch):
-        note_keepers(state, [author], compartment, epoch_bytes(epoch))
-    transaction, operation = context.transaction, context.operation
-    event_data = codec.encode(Anchored(record, compartment, also, bundle, position, count))
+    if not state.recall(_is_keeper, author, compartment_id, epoch):
+        note_keepers(state, [author], compartment_id, epoch_bytes(epoch))
+    transaction_id, operation_index = context.transaction, context.operation
+    event_data = codec.encode(Anchored(record_id, compartment_id, additional_ids, bundle_id, position, count))
     context.events.append(
-        Event(ANCHORED.name, destination.subjects, transaction, operation, time_ms, event_data)
+        Event(ANCHORED.name, destination.subjects, transaction_id, operation_index, time_ms, event_data)
     )
     if is_complete:
-        event_data = codec.encode(Completed(bundle, count))
+        event_data = codec.encode(Completed(bundle_id, count))
         context.events.append(
-            Event(COMPLETED.name, destination.subjects, transaction, operation, time_ms, event_data)
+            Event(COMPLETED.name, destination.subjects, transaction_id, operation_index, time_ms, event_data)
         )
     return is_complete
 
 
-def _is_keeper(state: StateReader, author: bytes, compartment: bytes, epoch: int) -> bool:
-    keepers = KEEPERS.get(state, compartment, epoch_bytes(epoch))
+def _is_keeper(state: StateReader, author: bytes, compartment_id: bytes, epoch_number: int) -> bool:
+    keepers = KEEPERS.get(state, compartment_id, epoch_bytes(epoch_number))
     return keepers is not None and author in keepers.institutions
 
 
@@ -496,11 +508,11 @@ def _note_additional_compartments(
         )
     epoch = EPOCHS.get(context.state, body.compartment, epoch_bytes(body.epoch))
     replica_holders = [author, *(epoch.custodians if epoch is not None else [])]
-    for identifier in body.also:
-        compartment = COMPARTMENTS.get(context.state, identifier)
+    for compartment_id in body.also:
+        compartment = COMPARTMENTS.get(context.state, compartment_id)
         if compartment is None or compartment.patient != patient:
-            raise Refused("records.bad_classes", identifier.hex())
-        note_keepers(context.state, replica_holders, identifier, epoch_bytes(compartment.epoch))
+            raise Refused("records.bad_classes", compartment_id.hex())
+        note_keepers(context.state, replica_holders, compartment_id, epoch_bytes(compartment.epoch))
 
 
 def _with_position(body: AnchorRecord, patient: bytes, author: bytes, context: OperationContext) -> Bundle:

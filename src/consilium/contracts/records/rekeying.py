@@ -40,14 +40,18 @@ class OwnKey(codec.Wire, frozen=True):
 OWN_KEYS: Final = Slot(keys.OWN_KEY, (ID_BYTES,), OwnKey, 16)
 
 
-def note_own_key(compartment: bytes, patient: bytes, context: OperationContext) -> None:
+def note_own_key(compartment_id: bytes, patient: bytes, context: OperationContext) -> None:
     """Mark the compartment's key as patient-generated if the sender is the patient."""
-    if context.sender == patient and OWN_KEYS.get(context.state, compartment) is None:
-        OWN_KEYS.put(context.state, OwnKey(context.time_ms), compartment)
+    if context.sender == patient and OWN_KEYS.get(context.state, compartment_id) is None:
+        OWN_KEYS.put(context.state, OwnKey(context.time_ms), compartment_id)
 
 
 def require_may_rekey(
-    compartment: bytes, patient: bytes, epoch: int, begun_ms: Callable[[int], int], context: OperationContext
+    compartment_id: bytes,
+    patient: bytes,
+    epoch_number: int,
+    begun_ms: Callable[[int], int],
+    context: OperationContext,
 ) -> None:
     """Check that the sender, who acts for the patient, may rotate the compartment's key now.
 
@@ -56,16 +60,16 @@ def require_may_rekey(
     """
     if context.sender == patient:
         return
-    if OWN_KEYS.get(context.state, compartment) is not None:
-        raise Refused("records.patients_own_key", compartment.hex())
-    if epoch >= EPOCHS_OF_OTHERS_MAX:
-        window_start_ms = begun_ms(epoch + 1 - EPOCHS_OF_OTHERS_MAX)
+    if OWN_KEYS.get(context.state, compartment_id) is not None:
+        raise Refused("records.patients_own_key", compartment_id.hex())
+    if epoch_number >= EPOCHS_OF_OTHERS_MAX:
+        window_start_ms = begun_ms(epoch_number + 1 - EPOCHS_OF_OTHERS_MAX)
         if context.time_ms < window_start_ms + EPOCHS_OF_OTHERS_MS:
             raise Refused("records.too_many_epochs", f"the limit is {EPOCHS_OF_OTHERS_MAX} in 30 days")
 
 
 def require_sharing(
-    commitments: Sequence[bytes], custodians: Sequence[bytes], general: bool, context: OperationContext
+    commitments: Sequence[bytes], custodians: Sequence[bytes], is_general: bool, context: OperationContext
 ) -> None:
     """Validate a k-of-n key sharing: 1 <= k <= n, distinct institutions with the custodian role, and valid
     commitments.
@@ -79,7 +83,7 @@ def require_sharing(
         )
     if not all(is_group_point(commitment) for commitment in commitments):
         raise Refused("records.bad_sharing", "a commitment is not a valid group point")
-    threshold_min = 1 if general else settings.current(context.state).sensitive_threshold_min
+    threshold_min = 1 if is_general else settings.current(context.state).sensitive_threshold_min
     if len(commitments) < threshold_min:
         raise Refused(
             "records.too_few_custodians",

@@ -54,20 +54,20 @@ ADDED_FOR: Final = Slot(keys.ADDED_CUSTODIANS, (ID_BYTES,), Keepers, 8_192)
 RESHARED: Final = EventKind("custody.reshared", Reshared)
 
 
-def history(state: StateReader, compartment: bytes, epoch: int) -> Sharing | None:
+def history(state: StateReader, compartment_id: bytes, epoch_number: int) -> Sharing | None:
     """Return an epoch's re-sharing history, or None if it has its original sharing."""
-    return SHARINGS.get(state, compartment, records.epoch_bytes(epoch))
+    return SHARINGS.get(state, compartment_id, records.epoch_bytes(epoch_number))
 
 
-def generation(state: StateReader, compartment: bytes, epoch: int) -> int:
+def generation(state: StateReader, compartment_id: bytes, epoch_number: int) -> int:
     """Return how often an epoch has been re-shared."""
-    sharing = history(state, compartment, epoch)
+    sharing = history(state, compartment_id, epoch_number)
     return 0 if sharing is None else sharing.generation
 
 
-def former_custodians(state: StateReader, compartment: bytes, epoch: int) -> list[bytes]:
+def former_custodians(state: StateReader, compartment_id: bytes, epoch_number: int) -> list[bytes]:
     """Return the institutions that were custodians of an epoch, and may still hold its envelopes or an old share."""
-    sharing = history(state, compartment, epoch)
+    sharing = history(state, compartment_id, epoch_number)
     return [] if sharing is None else sharing.former
 
 

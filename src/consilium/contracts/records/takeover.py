@@ -130,24 +130,24 @@ def _take_over(body: TakeOver, context: OperationContext) -> None:
         raise Refused("records.not_yours", body.patient.hex())
     patient_identity = replace_keys(body.patient, body.key, body.encryption_key, body.proof, context)
     patient_entry = records.PATIENTS.get(state, body.patient)
-    compartments = patient_entry.compartments if patient_entry is not None else []
-    if [epoch.compartment for epoch in body.epochs] != compartments:
+    compartment_ids = patient_entry.compartments if patient_entry is not None else []
+    if [epoch.compartment for epoch in body.epochs] != compartment_ids:
         raise Refused(
             "takeover.epochs_incomplete",
-            f"expected a new epoch for each of the {len(compartments)} compartments, sorted by id",
+            f"expected a new epoch for each of the {len(compartment_ids)} compartments, sorted by id",
         )
     class_commitments = body.class_commitments
-    if class_commitments and not len(class_commitments) == len({*class_commitments}) == len(compartments):
+    if class_commitments and not len(class_commitments) == len({*class_commitments}) == len(compartment_ids):
         raise Refused(
             "takeover.classes_incomplete",
-            f"expected a distinct commitment for each of the {len(compartments)} compartments",
+            f"expected a distinct commitment for each of the {len(compartment_ids)} compartments",
         )
     for epoch in body.epochs:
         records.begin_epoch(epoch, context)
-    for compartment, commitment in zip(
-        compartments if class_commitments else [], class_commitments, strict=True
+    for compartment_id, commitment in zip(
+        compartment_ids if class_commitments else [], class_commitments, strict=True
     ):
-        records.hide_class(compartment, commitment, context)
+        records.hide_class(compartment_id, commitment, context)
     account = representation.account_of(state, body.patient)
     generation = account.generation + 1
     claimed_account = representation.Account(None, [], generation, account.changes + 1)

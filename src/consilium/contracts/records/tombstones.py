@@ -65,26 +65,26 @@ def nobody_spared(tombstones: Tombstones | None) -> bool:
     return tombstones is not None and any(not tombstone.spared for tombstone in tombstones.stones)
 
 
-def epoch_erased(state: StateReader, compartment: bytes, epoch: int) -> bool:
+def epoch_erased(state: StateReader, compartment_id: bytes, epoch: int) -> bool:
     """Return whether an epoch was erased, so that it accepts no new records even if some are retained."""
-    tombstones = ERASED_COMPARTMENTS.get(state, compartment)
+    tombstones = ERASED_COMPARTMENTS.get(state, compartment_id)
     return tombstones is not None and any(epoch <= tombstone.epoch for tombstone in tombstones.stones)
 
 
-def shares_erased(state: StateReader, patient: bytes, compartment: bytes, epoch: int) -> bool:
+def shares_erased(state: StateReader, patient: bytes, compartment_id: bytes, epoch: int) -> bool:
     """Return whether an epoch was erased with no author spared, so that its custodians must destroy their key
     shares."""
     if nobody_spared(ERASED_PATIENTS.get(state, patient)):
         return True
-    tombstones = ERASED_COMPARTMENTS.get(state, compartment)
+    tombstones = ERASED_COMPARTMENTS.get(state, compartment_id)
     return tombstones is not None and any(
         epoch <= tombstone.epoch and not tombstone.spared for tombstone in tombstones.stones
     )
 
 
-def first_unerased(state: StateReader, compartment: bytes) -> int:
+def first_unerased(state: StateReader, compartment_id: bytes) -> int:
     """Return a compartment's first epoch that has not been erased for all authors."""
-    tombstones = ERASED_COMPARTMENTS.get(state, compartment)
+    tombstones = ERASED_COMPARTMENTS.get(state, compartment_id)
     erased_epochs = [
         tombstone.epoch
         for tombstone in (tombstones.stones if tombstones is not None else [])
@@ -122,8 +122,8 @@ def covered(state: StateReader, patient: bytes, record: RecordLike) -> bool:
         for tombstone in main_tombstones.stones
     ):
         return True
-    for other_compartment in record.also:
-        other_tombstones = ERASED_COMPARTMENTS.get(state, other_compartment)
+    for other_compartment_id in record.also:
+        other_tombstones = ERASED_COMPARTMENTS.get(state, other_compartment_id)
         tombstones = other_tombstones.stones if other_tombstones is not None else []
         if any(
             record.anchored_ms <= tombstone.until_ms and author not in tombstone.spared

@@ -27,14 +27,16 @@ def _anchor(body: records.AnchorRecord, context: OperationContext) -> None:
         writing.record_reason(body.bundle, destination.patient, destination.author, context)
 
 
-def _destination_of(state: StateReader, sender: bytes, compartment: bytes, epoch: int) -> records.Destination:
+def _destination_of(
+    state: StateReader, sender: bytes, compartment_id: bytes, epoch_number: int
+) -> records.Destination:
     sender_identity = identity.require(state, sender)
     author = (
         sender_identity.sponsor
         if sender_identity.kind == identity.PRACTITIONER and sender_identity.sponsor is not None
         else sender
     )
-    return records.destination_of(state, author, compartment, epoch)
+    return records.destination_of(state, author, compartment_id, epoch_number)
 
 
 def _end_treatment(body: treatment.EndTreatment, context: OperationContext) -> None:
@@ -58,9 +60,9 @@ def _end_treatment(body: treatment.EndTreatment, context: OperationContext) -> N
 def _declare(body: emergency.Declare, context: OperationContext) -> None:
     """Declare an emergency and index it by institution, because emergencies are otherwise indexed only by clinician."""
     emergency.declare(body, context)
-    glass = emergency.GLASSES.get(context.state, body.glass)
-    if glass is not None:
-        reasons.tie(context.state, body.patient, glass.institution, emergency=body.glass)
+    emergency_access = emergency.GLASSES.get(context.state, body.glass)
+    if emergency_access is not None:
+        reasons.tie(context.state, body.patient, emergency_access.institution, emergency=body.glass)
 
 
 def amended(contract: Contract, handlers: Mapping[str, Callable[[Any, OperationContext], Any]]) -> Contract:

@@ -58,11 +58,11 @@ def _contribute(body: Contribute, context: OperationContext) -> None:
         body, records.Destination(patient, patient, is_erased, subjects, single_bundle), context
     ):
         context.charge(weights.REASON)
-        representative = None if sender == patient else sender
-        write_basis = writing.Written("patient", None, representative, context.time_ms)
+        representative_id = None if sender == patient else sender
+        write_basis = writing.Written("patient", None, representative_id, context.time_ms)
         writing.WRITTEN.put(state, write_basis, patient, body.bundle)
         writing.RECORDED.emit(
-            context, subjects, writing.Recorded(body.bundle, "patient", None, representative)
+            context, subjects, writing.Recorded(body.bundle, "patient", None, representative_id)
         )
 
 

@@ -94,25 +94,25 @@ READ_BEFORE: Final = EventKind("corrections.read_before", Corrected)
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def versions_of(state: StateReader, record: bytes) -> list[bytes]:
+def versions_of(state: StateReader, record_id: bytes) -> list[bytes]:
     """Return the ids of all versions of a record, oldest first. An uncorrected record is its only version."""
-    version_ids = [record]
-    version = VERSIONS.get(state, record)
+    version_ids = [record_id]
+    version = VERSIONS.get(state, record_id)
     while version is not None and version.earlier is not None:
         version_ids.insert(0, version.earlier)
         version = VERSIONS.get(state, version.earlier)
-    version = VERSIONS.get(state, record)
+    version = VERSIONS.get(state, record_id)
     while version is not None and version.later is not None:
         version_ids.append(version.later)
         version = VERSIONS.get(state, version.later)
     return version_ids
 
 
-def was_read(record: records.Record, identifier: bytes, verdict: access.Verdict) -> bool:
+def was_read(record: records.Record, record_id: bytes, verdict: access.Verdict) -> bool:
     """Return whether a verdict allowed reading a record. A verdict that expired before the record was anchored does not
     count.
     """
-    return access.opens(verdict, record, identifier) and record.anchored_ms < verdict.valid_until
+    return access.opens(verdict, record, record_id) and record.anchored_ms < verdict.valid_until
 
 
 # --- correcting -----------------------------------------------------------------------------------------------------
@@ -152,15 +152,15 @@ def _unique_subjects(*identities: bytes | None) -> list[bytes]:
     return list(dict.fromkeys(subject for subject in identities if subject is not None))
 
 
-def _require_authored_record(identifier: bytes, author: bytes | None, state: StateReader) -> records.Record:
+def _require_authored_record(record_id: bytes, author: bytes | None, state: StateReader) -> records.Record:
     """Return a visible record of this author, or raise Refused."""
-    record, is_erased = records.known_record(state, identifier)
+    record, is_erased = records.known_record(state, record_id)
     if is_erased:
-        raise Refused("erasure.erased", identifier.hex())
+        raise Refused("erasure.erased", record_id.hex())
     if record is None:
-        raise Refused("corrections.unknown_record", identifier.hex())
+        raise Refused("corrections.unknown_record", record_id.hex())
     if record.author != author:
-        raise Refused("corrections.not_yours", identifier.hex())
+        raise Refused("corrections.not_yours", record_id.hex())
     return record
 
 
@@ -210,12 +210,12 @@ def _with_versions(record_ids: list[bytes], context: OperationContext) -> list[b
     state = context.state
     other_versions: dict[bytes, None] = {}
     for record_id in record_ids:
-        versions = versions_of(state, record_id)
-        context.charge(weights.FACT * (len(versions) - 1))
-        for version in versions:
-            record = records.RECORDS.get(state, version)
-            if version not in record_ids and record is not None and not records.is_erased(state, record):
-                other_versions[version] = None
+        version_ids = versions_of(state, record_id)
+        context.charge(weights.FACT * (len(version_ids) - 1))
+        for version_id in version_ids:
+            record = records.RECORDS.get(state, version_id)
+            if version_id not in record_ids and record is not None and not records.is_erased(state, record):
+                other_versions[version_id] = None
     if len(record_ids) + len(other_versions) > RECORDS_PER_ERASURE_MAX:
         detail = (
             f"{len(record_ids)} records have {len(other_versions)} further versions; "

@@ -78,8 +78,8 @@ def reason_of(state: StateReader, author: bytes, patient: bytes, time_ms: int) -
         return Reason("treatment", latest_treatment[1])
     if _is_order_valid(state, ties.order, time_ms):
         return Reason("order", ties.order)
-    glass = None if ties.emergency is None else emergency.GLASSES.get(state, ties.emergency)
-    if glass is not None and time_ms < glass.declared_ms + REASON_MS:
+    emergency_access = None if ties.emergency is None else emergency.GLASSES.get(state, ties.emergency)
+    if emergency_access is not None and time_ms < emergency_access.declared_ms + REASON_MS:
         return Reason("emergency", ties.emergency)
     patient_identity = identity.IDENTITIES.get(state, patient)
     if (
@@ -100,7 +100,8 @@ def last_treatment(state: StateReader, patient: bytes, institution: bytes) -> tu
     if ended_id is not None and ended_relationship is not None:
         relationships.append((ended_id, ended_relationship))
     return max(
-        ((end_of(relationship), identifier) for identifier, relationship in relationships), default=None
+        ((end_of(relationship), relationship_id) for relationship_id, relationship in relationships),
+        default=None,
     )
 
 
@@ -117,11 +118,11 @@ def tie(state: Overlay, patient: bytes, institution: bytes, **new_ties: bytes) -
     TIES.put(state, msgspec.structs.replace(ties, **new_ties), patient, institution)
 
 
-def order_end(state: StateReader, order: bytes | None) -> int:
+def order_end(state: StateReader, order_id: bytes | None) -> int:
     """Return an order's expiry time, or 0 if there is no order."""
-    stored_order = None if order is None else ORDERS.get(state, order)
+    stored_order = None if order_id is None else ORDERS.get(state, order_id)
     return 0 if stored_order is None else stored_order.not_after
 
 
-def _is_order_valid(state: StateReader, order: bytes | None, time_ms: int) -> bool:
-    return time_ms < order_end(state, order)
+def _is_order_valid(state: StateReader, order_id: bytes | None, time_ms: int) -> bool:
+    return time_ms < order_end(state, order_id)

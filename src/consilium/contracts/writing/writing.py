@@ -189,17 +189,19 @@ def unfounded_of(state: StateReader, author: bytes, time_ms: int) -> Unfounded:
     return Unfounded(period, 0, 0, 0, [], 0 if counts is None else counts.stopped_until_ms)
 
 
-def record_reason(bundle: bytes, patient: bytes, author: bytes, context: OperationContext) -> None:
+def record_reason(bundle_id: bytes, patient: bytes, author: bytes, context: OperationContext) -> None:
     """Store the author's basis for a bundle that has just been completed. Raises Refused `writing.stopped`."""
     state, time_ms = context.state, context.time_ms
-    write_basis, raw, subjects = state.recall(_write_basis_of, context.sender, author, patient, time_ms)
-    state.put(keys.WRITTEN + author + bundle, raw)
+    write_basis, encoded_basis, subjects = state.recall(
+        _write_basis_of, context.sender, author, patient, time_ms
+    )
+    state.put(keys.WRITTEN + author + bundle_id, encoded_basis)
     event_kind = RECORDED
     if write_basis.reason == reasons.NONE:
         event_kind = WITHOUT_REASON
         _count_unfounded(author, context)
     event_data = codec.encode(
-        Recorded(bundle, write_basis.reason, write_basis.ground, write_basis.practitioner)
+        Recorded(bundle_id, write_basis.reason, write_basis.ground, write_basis.practitioner)
     )
     context.events.append(
         Event(event_kind.name, subjects, context.transaction, context.operation, time_ms, event_data)
@@ -241,7 +243,7 @@ def _order(body: PlaceOrder, context: OperationContext) -> None:
         raise Refused(
             "writing.bad_period", f"an order must end in the future, at most {ORDER_MS_MAX} ms from now"
         )
-    by_patient = _is_in_person(body.patient, context)
+    by_patient = _is_patient_or_representative(body.patient, context)
     if not by_patient:
         _require_may_order(body, context)
     order = reasons.Order(body.patient, body.author, context.sender, by_patient, body.not_after)
@@ -254,7 +256,7 @@ def _order(body: PlaceOrder, context: OperationContext) -> None:
     ORDERED.emit(context, list(subjects), body)
 
 
-def _is_in_person(patient: bytes, context: OperationContext) -> bool:
+def _is_patient_or_representative(patient: bytes, context: OperationContext) -> bool:
     """Return whether the sender is the patient, or is the patient's guardian or delegate."""
     capacity = representation.speaks_as(context, patient)
     return capacity in (representation.PATIENT, representation.GUARDIAN, representation.DELEGATE)
@@ -264,10 +266,10 @@ def _require_may_order(body: PlaceOrder, context: OperationContext) -> None:
     """Check that the sender's institution has a basis to write, and that an order based on another does not outlast
     it.
     """
-    orderer = institution_of(context.state, context.sender)
+    ordering_institution = institution_of(context.state, context.sender)
     reason = reasons.NO_REASON
-    if orderer is not None:
-        reason = reasons.reason_of(context.state, orderer, body.patient, context.time_ms)
+    if ordering_institution is not None:
+        reason = reasons.reason_of(context.state, ordering_institution, body.patient, context.time_ms)
     if reason.kind == reasons.NONE:
         raise Refused("writing.no_reason", body.patient.hex())
     if reason.kind == "order" and body.not_after > reasons.order_end(context.state, reason.ground):

@@ -142,13 +142,13 @@ def unreadable(error_code: str) -> list[Card]:
     return not_checked(f"The chart cannot be read at present ({error_code}).")
 
 
-def _check_overdue(chart: Chart, gaps: list[str], limits: list[str]) -> list[Card]:
+def _check_overdue(chart: Chart, gap_notes: list[str], limit_notes: list[str]) -> list[Card]:
     rules = chart.rules
     if not rules.schedule:
-        limits.append(_NO_SCHEDULE)
+        limit_notes.append(_NO_SCHEDULE)
         return []
-    gaps += _missing_value_sets(rules.done, rules.only_if, rules.unless)
-    return list(overdue_cards(chart, gaps))
+    gap_notes += _missing_value_sets(rules.done, rules.only_if, rules.unless)
+    return list(overdue_cards(chart, gap_notes))
 
 
 def _is_void(order: Resource) -> bool:
@@ -198,46 +198,48 @@ def _missing_value_sets(*indexes: TermIndex) -> list[str]:
 
 
 def _table_limits(chart: Chart, checked_medications: Sequence[Medication]) -> list[str]:
-    rules, limits = chart.rules, []
+    rules, limit_notes = chart.rules, []
     if not checked_medications:
         return []
     if not rules.interactions:
-        limits.append("Not checked: interactions, because no interaction table is loaded.")
+        limit_notes.append("Not checked: interactions, because no interaction table is loaded.")
     elif unlisted_names := [
         medication.drug.name
         for medication in checked_medications
         if not (rules.first.rows_of_drug(medication.drug) | rules.second.rows_of_drug(medication.drug))
     ]:
-        limits.append(
+        limit_notes.append(
             f"Not checked: interactions of {_format_names(unlisted_names)}, which no interaction table lists."
         )
     if not rules.drug_genes:
-        limits.append("Not checked: drug-gene recommendations, because no drug-gene table is loaded.")
-    return limits
+        limit_notes.append("Not checked: drug-gene recommendations, because no drug-gene table is loaded.")
+    return limit_notes
 
 
 def _finalise_cards(
-    cards: list[Card], gaps: list[str], limits: list[str], sources: Sequence[ChartRecord]
+    cards: list[Card], gap_notes: list[str], limit_notes: list[str], source_records: Sequence[ChartRecord]
 ) -> list[Card]:
     """Sort the cards by urgency and add a card for the gaps. List the limits on that card, or on the first card if
     there are no gaps.
     """
     cards = sorted(cards, key=lambda card: INDICATORS.index(card.indicator))
     if len(cards) > CARDS_MAX:
-        gaps = [*gaps, f"Only the {CARDS_MAX} most urgent of {len(cards)} alerts are shown."]
+        gap_notes = [*gap_notes, f"Only the {CARDS_MAX} most urgent of {len(cards)} alerts are shown."]
         del cards[CARDS_MAX:]
-    stated_limits = (*dict.fromkeys(limits), NOTICE)
-    if gaps:
+    stated_limits = (*dict.fromkeys(limit_notes), NOTICE)
+    if gap_notes:
         summary = "Not fully checked: an alert may be missing"
-        records = medications.distinct(sources)
+        records = medications.distinct(source_records)
         gap_card = Card(
-            "not-checked", "warning", summary, tuple(gaps), _COVERAGE, records, limits=stated_limits
+            "not-checked", "warning", summary, tuple(gap_notes), _COVERAGE, records, limits=stated_limits
         )
         cards.insert(sum(card.indicator != "info" for card in cards), gap_card)
         return cards
     if not cards:
         summary = (
-            "No alerts, but some checks were not possible" if limits else "No alerts in the checked records"
+            "No alerts, but some checks were not possible"
+            if limit_notes
+            else "No alerts in the checked records"
         )
         cards = [
             Card("no-alerts", "info", summary, ("This does not mean that there is no risk.",), _COVERAGE)

@@ -28,9 +28,11 @@ class _Phenotype(NamedTuple):
     is_certain: bool
 
 
-def gene_cards(chart: Chart, medication: Medication, limits: list[str]) -> Iterator[Card]:
-    """Yield a card for each set of genes that affects a medication. Add the genes without a result to `limits`."""
-    rules, name = chart.rules, medication.drug.name
+def gene_cards(chart: Chart, medication: Medication, limit_notes: list[str]) -> Iterator[Card]:
+    """Yield a card for each set of genes that affects a medication. Append a sentence to `limit_notes` for each gene
+    that has no result.
+    """
+    rules, drug_name = chart.rules, medication.drug.name
     rows_by_group: dict[tuple[str, str, tuple[str, ...]], list[RuleRow]] = {}
     for row_index in sorted(rules.drugs.rows_of_drug(medication.drug)):
         row = rules.drug_genes[row_index]
@@ -45,8 +47,8 @@ def gene_cards(chart: Chart, medication: Medication, limits: list[str]) -> Itera
     for (_, _, genes), rows in rows_by_group.items():
         phenotypes_by_gene = {gene: phenotype for gene in genes if (phenotype := _phenotype(chart, gene))}
         # The sentence is the same whether a result does not exist or is withheld.
-        limits += [
-            f"Not checked: {name} against the gene {gene}. No result is among the records that you may read."
+        limit_notes += [
+            f"Not checked: {drug_name} against the gene {gene}. No result is among the records that you may read."
             for gene in genes
             if gene not in phenotypes_by_gene
         ]
@@ -107,7 +109,9 @@ def _card(
             for gene, phenotype in phenotypes_by_gene.items()
             if not phenotype.is_certain
         ]
-        paragraphs += [f"If {_condition(row)}: {_advice(row)}" for row in matching_rows[:ALTERNATIVES_MAX]]
+        paragraphs += [
+            f"If {_describe_condition(row)}: {_advice(row)}" for row in matching_rows[:ALTERNATIVES_MAX]
+        ]
     elif matching_rows:
         rule, paragraphs, indicator = (
             matching_rows[0].rule,
@@ -135,7 +139,7 @@ def _required_phenotypes(row: RuleRow) -> dict[str, str]:
     }
 
 
-def _condition(row: RuleRow) -> str:
+def _describe_condition(row: RuleRow) -> str:
     condition = " and ".join(
         f"{gene} is {phenotype}" for gene, phenotype in _required_phenotypes(row).items() if phenotype
     )

@@ -33,7 +33,7 @@ class Comparison(NamedTuple):
 def compare(allergen: IdentifiedDrug, drug: IdentifiedDrug) -> Comparison:
     """Return whether an allergy to a substance or a class applies to a medication."""
     if shared_substances := allergen.substances & drug.substances:
-        return Comparison(Truth.YES, f"contains {_names(shared_substances)}")
+        return Comparison(Truth.YES, f"contains {_substance_names(shared_substances)}")
     applicable_classes = allergen.named_classes.union(
         drug_class for drug_class in allergen.classes if drug_class.shares_allergy
     )
@@ -62,17 +62,18 @@ def allergy_cards(chart: Chart, medication: Medication) -> Iterator[Card]:
     if not matches:
         return
     matches.sort(key=lambda pair: (pair[1].is_cross_reaction, not pair[0].is_certain))
-    (allergy, comparison), name = matches[0], medication.drug.name
+    (allergy, comparison), drug_name = matches[0], medication.drug.name
     title = "Possible cross-reaction" if comparison.is_cross_reaction else "Allergy"
     if not allergy.is_certain:
         title = f"Unconfirmed {title.lower()}"
     paragraphs = (
-        f"{name} {comparison.reason}. {describe(allergy)}" for allergy, comparison in matches[:SOURCES_MAX]
+        f"{drug_name} {comparison.reason}. {describe(allergy)}"
+        for allergy, comparison in matches[:SOURCES_MAX]
     )
     yield Card(
         "allergy",
         "critical" if allergy.is_certain and not comparison.is_cross_reaction else "warning",
-        f"{title}: {one_line(name, 50)} ({allergy.allergen.name})",
+        f"{title}: {one_line(drug_name, 50)} ({allergy.allergen.name})",
         tuple(dict.fromkeys(paragraphs)),
         chart.rules.built_in("allergy check"),
         (*distinct(allergy.record for allergy, _ in matches), *medication.records),
@@ -111,15 +112,16 @@ def duplicate_cards(
     if not duplicates:
         return
     duplicates.sort(key=lambda pair: not pair[0].is_certain)
-    first_duplicate, name = duplicates[0][0], order.drug.name
+    first_duplicate, drug_name = duplicates[0][0], order.drug.name
     paragraphs = (
-        f"{_describe_use(medication)} {name} {reason}." for medication, reason in duplicates[:SOURCES_MAX]
+        f"{_describe_use(medication)} {drug_name} {reason}."
+        for medication, reason in duplicates[:SOURCES_MAX]
     )
     title = "Duplicate therapy" if first_duplicate.is_certain else "Possible duplicate therapy"
     yield Card(
         "duplicate",
         "warning" if first_duplicate.is_certain else "info",
-        f"{title}: {one_line(name, 50)} and {first_duplicate.drug.name}",
+        f"{title}: {one_line(drug_name, 50)} and {first_duplicate.drug.name}",
         tuple(dict.fromkeys(paragraphs)),
         chart.rules.built_in("duplicate therapy check"),
         distinct(record for medication, _ in duplicates for record in medication.records),
@@ -190,7 +192,7 @@ def _identifiers(element: Resource) -> set[tuple[str, str]]:
 
 def _duplication_reason(drug: IdentifiedDrug, other_drug: IdentifiedDrug) -> str:
     if shared_substances := drug.substances & other_drug.substances:
-        return f"also contains {_names(shared_substances)}"
+        return f"also contains {_substance_names(shared_substances)}"
     shared_codes = set(drug.concept.codes).intersection(other_drug.concept.codes)
     is_same = any(
         code.system and (code.system != ATC or len(code.code) == _ATC_SUBSTANCE_CHARS)
@@ -208,12 +210,12 @@ def _duplication_reason(drug: IdentifiedDrug, other_drug: IdentifiedDrug) -> str
 
 
 def _describe_use(medication: Medication) -> str:
-    name = medication.drug.name
+    drug_name = medication.drug.name
     if medication.record is None:
-        return f"{name} is also being ordered."
+        return f"{drug_name} is also being ordered."
     if medication.is_certain:
-        return f"The patient takes {name}."
-    return f"The patient may be taking {name}: the record is unconfirmed, paused or not recent."
+        return f"The patient takes {drug_name}."
+    return f"The patient may be taking {drug_name}: the record is unconfirmed, paused or not recent."
 
 
 def _indicator(severity: str, *, is_certain: bool) -> Indicator:
@@ -222,7 +224,7 @@ def _indicator(severity: str, *, is_certain: bool) -> Indicator:
     return "info" if _MINOR.match(severity) else "warning"
 
 
-def _names(substances: Iterable[Substance]) -> str:
+def _substance_names(substances: Iterable[Substance]) -> str:
     return " and ".join(sorted(substance.name for substance in substances))
 
 

@@ -108,20 +108,22 @@ _HEADERS: Final = ("first", "gene1", "from_age")
 
 def read_rules(raw: bytes, file: str, name: str = "") -> RuleTable | None:
     """Return the rules in a file, or None if it is another kind of file. Raises Refused `terminology.bad_table`."""
-    kind = _kind_of(raw)
-    if kind is None:
+    table_kind = _kind_of(raw)
+    if table_kind is None:
         return None
     name = name or file.rpartition(".")[0] or file
     try:
         if len(name) > NAME_CHARS_MAX or not name.isprintable():
             raise ValueError(f"a table's name must have at most {NAME_CHARS_MAX} printable characters")
-        table = csv_reader.read_table(raw, _HEADERS, allow_short_rows=kind == SCHEDULE, rows_max=ROWS_MAX)
-        rows = _read_rows(table, _LAYOUTS[kind])
-        if kind == DRUG_GENES:
+        table = csv_reader.read_table(
+            raw, _HEADERS, allow_short_rows=table_kind == SCHEDULE, rows_max=ROWS_MAX
+        )
+        rows = _read_rows(table, _LAYOUTS[table_kind])
+        if table_kind == DRUG_GENES:
             _require_consistent(rows)
     except ValueError as error:
         raise BAD_TABLE(f"{file}: {error}") from None
-    return RuleTable(name, kind, hashlib.sha256(raw).hexdigest(), tuple(rows))
+    return RuleTable(name, table_kind, hashlib.sha256(raw).hexdigest(), tuple(rows))
 
 
 def _kind_of(raw: bytes) -> str | None:
@@ -130,9 +132,9 @@ def _kind_of(raw: bytes) -> str | None:
     except ValueError:  # The reader of value sets reports what is wrong with the file.
         return None
     header = csv_reader.Table(names, [])
-    for kind, layout in _LAYOUTS.items():
+    for table_kind, layout in _LAYOUTS.items():
         if sum(header.column(name) is not None for name in layout.required) > 1:
-            return kind
+            return table_kind
     return None
 
 
@@ -140,20 +142,20 @@ def _read_rows(table: csv_reader.Table, layout: _Layout) -> list[dict[str, str]]
     """Return the validated rows. Each has a `row` cell, which defaults to its line number."""
     index_by_column = {name: table.column(name) for name in ("row", *layout.required, *layout.optional)}
     if missing_columns := [name for name in layout.required if index_by_column[name] is None]:
-        raise ValueError(f"it has no column `{missing_columns[0]}`")
+        raise ValueError(f"the table has no column `{missing_columns[0]}`")
     if not table.rows:
-        raise ValueError("it has no rows")
+        raise ValueError("the table has no rows")
     for index, name in enumerate(table.names):
         if index not in index_by_column.values():
             strict.skipped(f"column {name}")
     rows = []
-    for line, cells in table.rows:
+    for line_number, cells in table.rows:
         row = {name: "" if index is None else cells[index] for name, index in index_by_column.items()}
         try:
             layout.check(row)
         except ValueError as error:
-            raise ValueError(f"line {line}: {error}") from None
-        rows.append(row | {"row": row["row"] or str(line)})
+            raise ValueError(f"line {line_number}: {error}") from None
+        rows.append(row | {"row": row["row"] or str(line_number)})
     return rows
 
 

@@ -95,11 +95,11 @@ class Rules:
         """Return a rule that depends on the built-in list of substances."""
         return Rule(name, self.built_in_digest)
 
-    def _load_rows(self, kind: str) -> list[RuleRow]:
+    def _load_rows(self, table_kind: str) -> list[RuleRow]:
         return [
             RuleRow(Rule(table.name, table.digest, cells["row"]), cells)
             for table in self.tables.tables
-            if isinstance(table, RuleTable) and table.kind == kind
+            if isinstance(table, RuleTable) and table.kind == table_kind
             for cells in table.rows
         ]
 

@@ -32,8 +32,10 @@ class _Event(NamedTuple):
     is_certain: bool
 
 
-def overdue_cards(chart: Chart, gaps: list[str]) -> Iterator[Card]:
-    """Yield a card for each item of the schedule that is overdue. Add what could not be evaluated to `gaps`."""
+def overdue_cards(chart: Chart, gap_notes: list[str]) -> Iterator[Card]:
+    """Yield a card for each item of the schedule that is overdue. Append a sentence to `gap_notes` for each check that
+    was not possible.
+    """
     rules, patient_records = (
         chart.rules,
         sorted(chart.of_types("Patient"), key=lambda record: not record.is_confirmed),
@@ -42,7 +44,9 @@ def overdue_cards(chart: Chart, gaps: list[str]) -> Iterator[Card]:
         return
     patient = next((record for record in patient_records if _day(record.resource.get("birthDate"))), None)
     if patient is None or (birth_date := _day(patient.resource.get("birthDate"))) is None:
-        gaps.append("Screening and vaccinations were not checked, because the chart has no date of birth.")
+        gap_notes.append(
+            "Screening and vaccinations were not checked, because the chart has no date of birth."
+        )
         return
     sex = SEXES.get(values.text(patient.resource.get("gender")), "")
     events_by_row = _events_by_row(chart, rules.done, *_EVENTS)
@@ -66,7 +70,7 @@ def overdue_cards(chart: Chart, gaps: list[str]) -> Iterator[Card]:
             reported_names.add(row.cells["name"])
             yield card
     if reported_names and (count := _incomparable_vaccinations(chart)):
-        gaps.append(f"The schedule has no codes to compare with {count} of the chart's vaccinations.")
+        gap_notes.append(f"The schedule has no codes to compare with {count} of the chart's vaccinations.")
 
 
 def _card(
@@ -152,11 +156,11 @@ def _incomparable_vaccinations(chart: Chart) -> int:
     )
 
 
-def _next_age(text: str, age: Duration) -> Duration:
+def _next_age(to_age_text: str, age: Duration) -> Duration:
     """Return the first age above a row's `to_age`. That limit includes the whole of its last year, month, week or
     day.
     """
-    step = duration("1" + text.lstrip("0123456789")) or Duration()
+    step = duration("1" + to_age_text.lstrip("0123456789")) or Duration()
     return Duration(age.months + step.months, age.days + step.days)
 
 

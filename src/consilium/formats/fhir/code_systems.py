@@ -118,15 +118,15 @@ def plain_codes(system: str, code: str) -> tuple[str, ...]:
 @lru_cache(_CACHED_SYSTEMS)
 def plain_system(system: str) -> str:
     """Return the normalised name of a code system, or its URL without scheme, version and slash if it is unknown."""
-    address = system.partition("|")[0].strip().casefold()
-    oid = address.removeprefix("urn:oid:")
+    url = system.partition("|")[0].strip().casefold()
+    oid = url.removeprefix("urn:oid:")
     if oid and not oid.strip("0123456789."):
         return _system_of_oid(oid)
-    address = re.sub(r"^https?://(www\.)?", "", address).rstrip("/#")
+    url = re.sub(r"^https?://(www\.)?", "", url).rstrip("/#")
     for name, pattern in _ADDRESSES:
-        if pattern.search(address):
+        if pattern.search(url):
             return name
-    return address
+    return url
 
 
 def _system_of_oid(oid: str) -> str:

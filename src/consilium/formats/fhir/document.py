@@ -106,31 +106,36 @@ class Document:
 
     def follow(self, reference: Any, source: Found) -> Found | None:
         """Resolve a Reference in `source`. Return None if its target is not in the file."""
-        name = reference.get("reference") if isinstance(reference, dict) else None
-        if not isinstance(name, str) or not name:
+        reference_text = reference.get("reference") if isinstance(reference, dict) else None
+        if not isinstance(reference_text, str) or not reference_text:
             return None
-        if name.startswith("#"):
-            return self._contained_by_id.get((id(source.container or source.value), name[1:]))
-        name = _VERSION.sub("", name)
-        return self._resources_by_name.get(name) or self._resources_by_name.get(
-            "/".join(name.split("/")[-2:])
+        if reference_text.startswith("#"):
+            return self._contained_by_id.get((id(source.container or source.value), reference_text[1:]))
+        reference_text = _VERSION.sub("", reference_text)
+        return self._resources_by_name.get(reference_text) or self._resources_by_name.get(
+            "/".join(reference_text.split("/")[-2:])
         )
 
     def reached(self, wanted: Found, without: Collection[str]) -> list[Found]:
         """Return the resources that `wanted` references, directly or indirectly, skipping the types in `without`."""
-        reached: dict[int, Found] = {}
+        reached_resources: dict[int, Found] = {}
         unvisited = [wanted]
         while unvisited:
             source = unvisited.pop()
             for reference in _references(source.value):
                 target = self.follow(reference, source)
-                if target is None or target.kind in without or target is wanted or id(target) in reached:
+                if (
+                    target is None
+                    or target.kind in without
+                    or target is wanted
+                    or id(target) in reached_resources
+                ):
                     continue
                 if target.container is not None and target.container is not wanted.container:
                     continue  # Its container already includes it.
-                reached[id(target)] = target
+                reached_resources[id(target)] = target
                 unvisited.append(target)
-        return list(reached.values())
+        return list(reached_resources.values())
 
     def excerpt(self, wanted: Found, around: Collection[Found]) -> bytes:
         """Return a JSON Bundle of a resource and the resources that `reached` returned for it."""

@@ -124,17 +124,19 @@ def dosage_text(dosage: Any) -> str:
     ):
         return UNSUPPORTED
     numbered_text = join(
-        (_phase(steps_by_sequence[sequence]) for sequence in sorted(steps_by_sequence)), "; then "
+        (_format_phase(steps_by_sequence[sequence]) for sequence in sorted(steps_by_sequence)), "; then "
     )
-    return join([_phase(unnumbered_steps), numbered_text], "; ")
+    return join([_format_phase(unnumbered_steps), numbered_text], "; ")
 
 
-def _phase(steps: list[Any]) -> str:
+def _format_phase(steps: list[Any]) -> str:
     # A step without an amount often restates its neighbour, so "and" would double the dose.
-    return join(map(_step, steps), "; and " if all(select(step, "doseAndRate") for step in steps) else "; ")
+    return join(
+        map(_format_step, steps), "; and " if all(select(step, "doseAndRate") for step in steps) else "; "
+    )
 
 
-def _step(step: Any) -> str:
+def _format_step(step: Any) -> str:
     """Format one step with both the prescriber's text and the structured dosage, because either can contain what the
     other lacks.
     """
@@ -144,7 +146,7 @@ def _step(step: Any) -> str:
     if select(step, "modifierExtension") or select(step, "timing.modifierExtension"):
         return UNSUPPORTED
     try:
-        details = _structured(step)
+        details = _format_structured(step)
     except _Unsupported:
         details = PARTIAL if free_text else UNSUPPORTED
     summary = qualified(free_text, "" if details.lower() == free_text.lower() else details)
@@ -161,7 +163,7 @@ def _required(phrase: str) -> str:
     return phrase
 
 
-def _optional(value: Any, render: Callable[[Any], str], template: str = "{}") -> str:
+def _format_optional(value: Any, render: Callable[[Any], str], template: str = "{}") -> str:
     return "" if value is None else template.format(_required(render(value)))
 
 
@@ -176,12 +178,12 @@ def _require_only_members(value: Any, *names: str) -> Mapping[str, Any]:
     return mapping(value)
 
 
-def _positive(value: Any) -> str:
-    return _optional(value, lambda _: number_text(value) if (number(value) or 0) > 0 else "")
+def _format_positive(value: Any) -> str:
+    return _format_optional(value, lambda _: number_text(value) if (number(value) or 0) > 0 else "")
 
 
 def _limits(repeat: Mapping[str, Any], name: str) -> Limits:
-    low, high = _positive(repeat.get(name)), _positive(repeat.get(f"{name}Max"))
+    low, high = _format_positive(repeat.get(name)), _format_positive(repeat.get(f"{name}Max"))
     _require(not high or float(high) >= float(low or 0))
     return low, "" if number(high) == number(low) else high
 
@@ -208,7 +210,7 @@ def time_unit(quantity: Any) -> str:
     return name if name in _UNITS else next(matching_codes, "")
 
 
-def _per(unit: str) -> str:
+def _per_unit_phrase(unit: str) -> str:
     return f"{'an' if unit == 'h' else 'a'} {_UNITS[unit]}"
 
 
@@ -216,7 +218,7 @@ def _duration_quantity(value: Any) -> str:
     quantity = mapping(value)
     if not time_unit(quantity):
         return _required(text(quantity.get("unit")) and quantity_text(quantity))
-    length = _duration((_positive(quantity.get("value")), ""), time_unit(quantity))
+    length = _duration((_format_positive(quantity.get("value")), ""), time_unit(quantity))
     return compared(quantity.get("comparator"), length)
 
 
@@ -229,7 +231,7 @@ def _duration_range(value: Any) -> str:
     return f"{low_text} to {_duration_quantity(high)}"
 
 
-def _times(limits: Limits) -> str:
+def _format_frequency(limits: Limits) -> str:
     low, high = limits
     if not low:
         return "at most once" if high == "1" else f"up to {high} times"
@@ -259,11 +261,11 @@ def _interval(repeat: Mapping[str, Any]) -> str:
     period_phrase = f"every {_duration(period, unit)}"
     is_once = not count or frequency == ("1", "")
     if float(period[0]) != 1 or period[1]:
-        return period_phrase if is_once else f"{_times(frequency)} {period_phrase}"
+        return period_phrase if is_once else f"{_format_frequency(frequency)} {period_phrase}"
     # "Once a day, on Mondays" invites a daily dose, so only the weekdays are shown.
     if weekday_count and unit == "d" and is_once:
         return ""
-    return f"{_times(frequency)} {_per(unit)}" if count else f"every {_UNITS[unit]}"
+    return f"{_format_frequency(frequency)} {_per_unit_phrase(unit)}" if count else f"every {_UNITS[unit]}"
 
 
 def _daily_events(repeat: Mapping[str, Any]) -> str:
@@ -275,7 +277,7 @@ def _daily_events(repeat: Mapping[str, Any]) -> str:
         return _join_with_and(phrases)
     # An offset needs an event with a direction. "30 minutes in the morning" has no clear meaning.
     _require(events and all(event.startswith(("AC", "PC", "PHS", "WAKE", "HS")) for event in events))
-    offset = _duration((_positive(repeat["offset"]), ""), "min")
+    offset = _duration((_format_positive(repeat["offset"]), ""), "min")
     return _join_with_and(
         [f"{offset} {phrase.replace('at bedtime', 'before bedtime')}" for phrase in phrases]
     )
@@ -295,9 +297,9 @@ def _date(value: Any) -> str:
     return _required(str(clinical_date(value) or ""))
 
 
-def _timing(value: Any) -> list[str]:
+def _timing(raw_timing: Any) -> list[str]:
     """Return the phrases of a Timing. The first is the interval, which can be empty."""
-    timing = _require_only_members(value, "event", "repeat", "code")
+    timing = _require_only_members(raw_timing, "event", "repeat", "code")
     repeat = _require_only_members(timing.get("repeat"), *_REPEAT_MEMBERS)
     bounds = _require_only_members(repeat.get("boundsPeriod"), "start", "end")
     days = list(map(text, select(repeat, "dayOfWeek")))
@@ -305,7 +307,7 @@ def _timing(value: Any) -> list[str]:
     interval, length, count = _interval(repeat), _limits(repeat, "duration"), _limits(repeat, "count")
     # The code usually restates the schedule. If it has no name, it is needed only if the schedule has no period.
     concept = timing.get("code")
-    code = _optional(concept, _timing_code) if repeat.get("period") is None else _timing_code(concept)
+    code = _format_optional(concept, _timing_code) if repeat.get("period") is None else _timing_code(concept)
     clock_times = _join_with_and([_required(time_text(time)) for time in select(repeat, "timeOfDay")])
     dates = _join_with_and(list(map(_date, select(timing, "event"))))
     return [
@@ -315,23 +317,23 @@ def _timing(value: Any) -> list[str]:
         clock_times and f"at {clock_times}",
         dates and f"on {dates}",
         f"each time over {_duration(length, repeat.get('durationUnit'))}" if any(length) else "",
-        f"{_times(count)} in total" if any(count) else "",
-        _optional(repeat.get("boundsDuration"), _duration_quantity, "for {}"),
-        _optional(repeat.get("boundsRange"), _duration_range, "for {}"),
-        _optional(bounds.get("start"), _date, "from {}"),
-        _optional(bounds.get("end"), _date, "until {}"),
+        f"{_format_frequency(count)} in total" if any(count) else "",
+        _format_optional(repeat.get("boundsDuration"), _duration_quantity, "for {}"),
+        _format_optional(repeat.get("boundsRange"), _duration_range, "for {}"),
+        _format_optional(bounds.get("start"), _date, "from {}"),
+        _format_optional(bounds.get("end"), _date, "until {}"),
     ]
 
 
-def _dose_and_rate(value: Any, is_labelled: bool) -> str:
+def _dose_and_rate(raw_dose: Any, is_labelled: bool) -> str:
     dose = _require_only_members(
-        value, "type", "doseQuantity", "doseRange", "rateQuantity", "rateRange", "rateRatio"
+        raw_dose, "type", "doseQuantity", "doseRange", "rateQuantity", "rateRange", "rateRatio"
     )
     rates = (("rateQuantity", quantity_text), ("rateRange", range_text), ("rateRatio", ratio_text))
-    rate = join(_optional(dose.get(name), render) for name, render in rates)
+    rate = join(_format_optional(dose.get(name), render) for name, render in rates)
     amounts = [
-        _optional(dose.get("doseQuantity"), quantity_text),
-        _optional(dose.get("doseRange"), range_text),
+        _format_optional(dose.get("doseQuantity"), quantity_text),
+        _format_optional(dose.get("doseRange"), range_text),
     ]
     amount = join([*amounts, rate and f"at a rate of {rate}"], " ")
     if not is_labelled:
@@ -340,32 +342,32 @@ def _dose_and_rate(value: Any, is_labelled: bool) -> str:
     return qualified(_required(amount), _required(concept_text(dose.get("type")).removeprefix("code ")))
 
 
-def _maximum_per_period(value: Any) -> str:
-    ratio = _require_only_members(value, "numerator", "denominator")
+def _maximum_per_period(raw_ratio: Any) -> str:
+    ratio = _require_only_members(raw_ratio, "numerator", "denominator")
     amount, period = _required(quantity_text(ratio.get("numerator"))), mapping(ratio.get("denominator"))
     if period.get("value") == 1 and not period.get("comparator") and time_unit(period):
-        return f"{amount} {_per(time_unit(period))}"
+        return f"{amount} {_per_unit_phrase(time_unit(period))}"
     return f"{amount} in {_duration_quantity(period)}"
 
 
-def _structured(value: Any) -> str:
+def _format_structured(raw_step: Any) -> str:
     """Format everything in a step except its free text."""
-    step = _require_only_members(value, *_DOSAGE_MEMBERS)
+    step = _require_only_members(raw_step, *_DOSAGE_MEMBERS)
     _require(isinstance(step.get("asNeededBoolean"), bool | None))
     _require(all(isinstance(step.get(name), str | None) for name in ("text", "patientInstruction")))
     doses = select(step, "doseAndRate")
     amount = join((_dose_and_rate(dose, len(doses) > 1) for dose in doses), " = ")
     interval, *schedule = _timing(step.get("timing"))
-    as_needed = _optional(step.get("asNeededCodeableConcept"), concept_text, "only if needed for {}")
+    as_needed = _format_optional(step.get("asNeededCodeableConcept"), concept_text, "only if needed for {}")
     return join(
         [
             join([amount, interval], " " if interval.startswith("every ") else ", "),
             *schedule,
-            *(_optional(step.get(name), concept_text) for name in ("route", "site", "method")),
+            *(_format_optional(step.get(name), concept_text) for name in ("route", "site", "method")),
             as_needed or ("only if needed" if step.get("asNeededBoolean") else ""),
-            _optional(step.get("maxDosePerAdministration"), quantity_text, "at most {} per dose"),
-            _optional(step.get("maxDosePerPeriod"), _maximum_per_period, "at most {}"),
-            _optional(step.get("maxDosePerLifetime"), quantity_text, "at most {} in a lifetime"),
+            _format_optional(step.get("maxDosePerAdministration"), quantity_text, "at most {} per dose"),
+            _format_optional(step.get("maxDosePerPeriod"), _maximum_per_period, "at most {}"),
+            _format_optional(step.get("maxDosePerLifetime"), quantity_text, "at most {} in a lifetime"),
             *(_required(concept_text(concept)) for concept in select(step, "additionalInstruction")),
         ]
     )

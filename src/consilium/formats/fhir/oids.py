@@ -43,13 +43,13 @@ _URLS: Final = {
 }
 
 
-def system_of(root: str) -> str | None:
+def system_of(oid_or_uuid: str) -> str | None:
     """Return the FHIR URI for an OID or UUID, or None if the text is neither."""
-    return _URLS.get(root) or urn_of(root)
+    return _URLS.get(oid_or_uuid) or urn_of(oid_or_uuid)
 
 
-def urn_of(root: str) -> str | None:
+def urn_of(oid_or_uuid: str) -> str | None:
     """Return an OID or UUID as a URN, or None if the text is neither."""
-    if _UUID.fullmatch(root):
-        return f"urn:uuid:{root.lower()}"
-    return f"urn:oid:{root}" if _OID.fullmatch(root) else None
+    if _UUID.fullmatch(oid_or_uuid):
+        return f"urn:uuid:{oid_or_uuid.lower()}"
+    return f"urn:oid:{oid_or_uuid}" if _OID.fullmatch(oid_or_uuid) else None

@@ -66,15 +66,17 @@ def _boolean(value: Any) -> str | None:
     return None if isinstance(value, bool) else "is not a boolean (true or false, without quotes)"
 
 
-def _integer_validator(name: str) -> Callable[[Any], str | None]:
-    low, high = _INTEGERS[name]
+def _integer_validator(type_name: str) -> Callable[[Any], str | None]:
+    low, high = _INTEGERS[type_name]
 
-    def reason(value: Any) -> str | None:
+    def validate(value: Any) -> str | None:
         if isinstance(value, bool) or not isinstance(value, int):
-            return f"is not a valid {name} (a JSON number without fraction or exponent)"
-        return None if low <= value <= high else f"is not a valid {name}: it must be from {low} to {high}"
+            return f"is not a valid {type_name} (a JSON number without fraction or exponent)"
+        return (
+            None if low <= value <= high else f"is not a valid {type_name}: it must be from {low} to {high}"
+        )
 
-    return reason
+    return validate
 
 
 def _decimal(value: Any) -> str | None:
@@ -82,9 +84,9 @@ def _decimal(value: Any) -> str | None:
     return None if is_number else "is not a decimal (a JSON number)"
 
 
-def _text(name: str, value: Any) -> str | None:
+def _text_error(type_name: str, value: Any) -> str | None:
     if not isinstance(value, str):
-        return f"is not a valid {name} (a JSON string)"
+        return f"is not a valid {type_name} (a JSON string)"
     if not value:
         return "is an empty string"
     if len(value) > STRING_CHARS_MAX:
@@ -95,35 +97,36 @@ def _text(name: str, value: Any) -> str | None:
 def _string(value: Any) -> str | None:
     if isinstance(value, str) and 0 < len(value) <= STRING_CHARS_MAX:
         return None
-    return _text("string", value)
+    return _text_error("string", value)
 
 
 def _markdown(value: Any) -> str | None:
-    return _text("markdown", value)
+    return _text_error("markdown", value)
 
 
-def _format_validator(name: str) -> Callable[[Any], str | None]:
-    fullmatch = _FORMATS[name].fullmatch
+def _format_validator(type_name: str) -> Callable[[Any], str | None]:
+    fullmatch = _FORMATS[type_name].fullmatch
 
-    def reason(value: Any) -> str | None:
+    def validate(value: Any) -> str | None:
         if isinstance(value, str) and fullmatch(value) and len(value) <= STRING_CHARS_MAX:
             return None
         return (
-            _text(name, value) or f"does not have the format of {'an' if name[0] in 'aiou' else 'a'} {name}"
+            _text_error(type_name, value)
+            or f"does not have the format of {'an' if type_name[0] in 'aiou' else 'a'} {type_name}"
         )
 
-    return reason
+    return validate
 
 
-def _date_validator(name: str) -> Callable[[Any], str | None]:
-    fullmatch = _CALENDAR[name].fullmatch
+def _date_validator(type_name: str) -> Callable[[Any], str | None]:
+    fullmatch = _CALENDAR[type_name].fullmatch
 
-    def reason(value: Any) -> str | None:
+    def validate(value: Any) -> str | None:
         if not isinstance(value, str):
-            return f"is not a valid {name} (a JSON string)"
+            return f"is not a valid {type_name} (a JSON string)"
         date_match = fullmatch(value)
         if date_match is None:
-            return f"does not have the format of {'an' if name == 'instant' else 'a'} {name}"
+            return f"does not have the format of {'an' if type_name == 'instant' else 'a'} {type_name}"
         year, month, day = date_match.group("year", "month", "day")
         if year == "0000":
             return "is in the year 0000, which FHIR does not allow"
@@ -131,7 +134,7 @@ def _date_validator(name: str) -> Callable[[Any], str | None]:
             return "is not a valid calendar date"
         return None
 
-    return reason
+    return validate
 
 
 def _base64(value: Any) -> str | None:
@@ -150,7 +153,7 @@ def _base64(value: Any) -> str | None:
 
 
 def _xhtml(value: Any) -> str | None:
-    reason = _text("xhtml", value)
+    reason = _text_error("xhtml", value)
     if reason is None and not _DIV.fullmatch(value):
         return "is not XHTML with a div as its root"
     return reason

@@ -18,29 +18,33 @@ class UrnTargets:
         self._targets: dict[str, dict[str, str]] = {}
         self._first_recorded_ms: dict[str, int] = {}
 
-    def add(self, bundle: bytes, urn: str, target: str, resource: str, recorded_ms: int) -> None:
-        """Record the target of a bundle entry's URN. Versions of one resource share `resource`, and the last one added
-        wins.
+    def add(self, bundle_id: bytes, urn: str, target: str, resource_key: str, recorded_ms: int) -> None:
+        """Record the target of a bundle entry's URN. Versions of one resource share `resource_key`, and the last one
+        added wins.
         """
-        self._resources.setdefault((bundle, urn), set()).add(resource)
-        self._targets.setdefault(urn, {})[resource] = target
-        self._first_recorded_ms[resource] = min(
-            recorded_ms, self._first_recorded_ms.get(resource, recorded_ms)
+        self._resources.setdefault((bundle_id, urn), set()).add(resource_key)
+        self._targets.setdefault(urn, {})[resource_key] = target
+        self._first_recorded_ms[resource_key] = min(
+            recorded_ms, self._first_recorded_ms.get(resource_key, recorded_ms)
         )
 
-    def resolve(self, urn: str, bundles: Iterable[bytes], recorded_ms: int) -> str | None:
-        """Return the target of a URN that occurs in a record written at `recorded_ms`. The first of `bundles` that has
+    def resolve(self, urn: str, bundle_ids: Iterable[bytes], recorded_ms: int) -> str | None:
+        """Return the target of a URN that occurs in a record written at `recorded_ms`. The first of `bundle_ids` that has
         the URN decides.
 
         An entry that the chart already had is not recorded again. If none of the bundles has the URN, the resources
         that had it at that time are therefore used. If several resources match, the result is None, because a guess
         could change the drug of an order.
         """
-        targets = self._targets.get(urn, {})
-        resources = next(filter(None, (self._resources.get((bundle, urn)) for bundle in bundles)), None)
-        if resources is None:
-            earlier_resources = {
-                resource for resource in targets if self._first_recorded_ms[resource] <= recorded_ms
+        targets_by_resource = self._targets.get(urn, {})
+        resource_keys = next(
+            filter(None, (self._resources.get((bundle_id, urn)) for bundle_id in bundle_ids)), None
+        )
+        if resource_keys is None:
+            earlier_keys = {
+                resource_key
+                for resource_key in targets_by_resource
+                if self._first_recorded_ms[resource_key] <= recorded_ms
             }
-            resources = earlier_resources or set(targets)
-        return targets[next(iter(resources))] if len(resources) == 1 else None
+            resource_keys = earlier_keys or set(targets_by_resource)
+        return targets_by_resource[next(iter(resource_keys))] if len(resource_keys) == 1 else None

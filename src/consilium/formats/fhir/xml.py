@@ -35,7 +35,7 @@ _NUMBERS: Final = frozenset({"decimal", "integer", "positiveInt", "unsignedInt"}
 _json: Final = msgspec.json.Encoder()
 
 
-def json_of(text: bytes, elements_max: int, depth_max: int, *, strict: bool = False) -> bytes:
+def json_of(xml_bytes: bytes, elements_max: int, depth_max: int, *, strict: bool = False) -> bytes:
     """Convert UTF-8 FHIR XML to JSON. Unknown elements are included, so that validation can report them.
 
     If `strict` is set, text outside a narrative is an error. FHIR has values only in attributes.
@@ -43,7 +43,7 @@ def json_of(text: bytes, elements_max: int, depth_max: int, *, strict: bool = Fa
     Raises:
         Refused: `bundle.not_xml`, `bundle.too_deep` or `bundle.oversized`.
     """
-    return _json.encode(_resource(_Tree(text, elements_max, depth_max, strict).root()))
+    return _json.encode(_resource(_Tree(xml_bytes, elements_max, depth_max, strict).root()))
 
 
 def xml_of(resource: dict[str, Any]) -> str:
@@ -208,7 +208,14 @@ def _primitives(name: str, children: list[_Element], type_name: str, is_list: bo
     companions = []
     for child in children:
         companion_element = _Element(
-            child.name, {k: v for k, v in child.attributes.items() if k == "id"}, child.line, child.children
+            child.name,
+            {
+                attribute_name: attribute_value
+                for attribute_name, attribute_value in child.attributes.items()
+                if attribute_name == "id"
+            },
+            child.line,
+            child.children,
         )
         companions.append(_members(companion_element, types()["Element"]) or None)
     members: dict[str, Any] = {}

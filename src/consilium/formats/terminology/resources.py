@@ -27,15 +27,16 @@ class References:
 
     def resolve(self, reference: Any, within: Resource) -> Resource | None:
         """Return the target of a Reference in the resource `within`, or None if it is missing or ambiguous."""
-        target = values.text(reference.get("reference")) if isinstance(reference, dict) else ""
-        if target.startswith("#"):
+        reference_text = values.text(reference.get("reference")) if isinstance(reference, dict) else ""
+        if reference_text.startswith("#"):
             contained_resources = values.parts(within.get("contained"))
             return next(
-                (resource for resource in contained_resources if resource.get("id") == target[1:]), None
+                (resource for resource in contained_resources if resource.get("id") == reference_text[1:]),
+                None,
             )
-        target = target.partition("/_history/")[0]
-        relative_reference = "/".join(target.split("/")[-2:])
-        return self._targets.get(target) or self._targets.get(relative_reference)
+        reference_text = reference_text.partition("/_history/")[0]
+        relative_reference = "/".join(reference_text.split("/")[-2:])
+        return self._targets.get(reference_text) or self._targets.get(relative_reference)
 
     def _add(self, resource: Resource, full_url: str) -> None:
         names = [full_url] if full_url else []

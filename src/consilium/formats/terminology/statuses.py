@@ -109,9 +109,9 @@ def _has_ended(resource: Resource, today: date) -> Iterator[Truth]:
     if resource.get("resourceType") == "MedicationStatement":
         periods += values.parts(resource.get("effectivePeriod"))
     dosages = values.parts(resource.get("dosageInstruction") or resource.get("dosage"))
-    courses = [_bounds(dosage) for dosage in dosages]
-    if courses and all(course.get("end") for course in courses):
-        periods.append({"end": max(str(course["end"]) for course in courses)})
+    dosage_periods = [_bounds(dosage) for dosage in dosages]
+    if dosage_periods and all(course.get("end") for course in dosage_periods):
+        periods.append({"end": max(str(course["end"]) for course in dosage_periods)})
     for end in filter(None, (resource.get("abatementDateTime"), *(period.get("end") for period in periods))):
         try:
             span = dates.parse(str(end))
@@ -125,7 +125,7 @@ def _has_ended(resource: Resource, today: date) -> Iterator[Truth]:
                 if span.start.date() >= today
                 else Truth.UNKNOWN
             )
-    if any(resource.get(f"abatement{kind}") for kind in ("Age", "Range", "String", "Boolean")):
+    if any(resource.get(f"abatement{type_suffix}") for type_suffix in ("Age", "Range", "String", "Boolean")):
         yield Truth.YES
 
 

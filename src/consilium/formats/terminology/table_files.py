@@ -70,16 +70,16 @@ def read_tables(raw: bytes, file: str, name: str = "", system: str = "") -> list
         raise Refused(error.code, f"{file}: {error.detail}") from None
 
 
-def _tables(raw: bytes, file: str, name: str, system: str) -> list[Table]:
+def _tables(raw: bytes, file_name: str, table_name: str, default_system: str) -> list[Table]:
     recognition.refuse_other_formats(raw, expected="a FHIR ValueSet or a CSV table")
-    default_name = file.rpartition(".")[0] or file
+    default_name = file_name.rpartition(".")[0] or file_name
     tables: list[Table]
     if as_utf8(raw).lstrip().startswith((b"{", b"<")):
         resources = Document(raw, BAD_TABLE).require("ValueSet")
-        tables = [_value_set(resource.value, name, default_name) for resource in resources]
+        tables = [_value_set(resource.value, table_name, default_name) for resource in resources]
     else:
         try:
-            tables = [_csv_table(raw, name or default_name, system)]
+            tables = [_csv_table(raw, table_name or default_name, default_system)]
         except ValueError as error:
             raise BAD_TABLE(str(error)) from None
     if len({table.name.casefold() for table in tables}) < len(tables):
@@ -184,9 +184,9 @@ def _csv_table(raw: bytes, name: str, system: str) -> Table:
         if (index := table.column(code_system)) is not None
     }
     if "code" not in index_by_column and not index_by_system:
-        raise ValueError("it has no column `code`")
+        raise ValueError("the table has no column `code`")
     if not table.rows:
-        raise ValueError("it has no rows")
+        raise ValueError("the table has no rows")
     is_drug_table = not index_by_column.keys().isdisjoint(_DRUG_COLUMNS)
     if is_drug_table:
         index_by_column.pop("descendants", None)
@@ -195,14 +195,14 @@ def _csv_table(raw: bytes, name: str, system: str) -> Table:
             strict.skipped(f"column {column}")
     drugs: dict[Code, tuple[int, Drug]] = {}
     members: dict[bool, list[Pair]] = {False: [], True: []}
-    for line, cells in table.rows:
+    for line_number, cells in table.rows:
         row = dict.fromkeys(_COLUMNS, "") | {key: cells[index] for key, index in index_by_column.items()}
         try:
             pairs = _codes(
                 row, {code_system: cells[index] for code_system, index in index_by_system.items()}, system
             )
             if is_drug_table:
-                _add_drugs(drugs, line, pairs, row)
+                _add_drugs(drugs, line_number, pairs, row)
             elif (has_descendants := _YES_NO.get(row["descendants"].casefold())) is None:
                 raise ValueError("descendants must be yes or no")
             elif has_descendants and any(
@@ -212,7 +212,7 @@ def _csv_table(raw: bytes, name: str, system: str) -> Table:
             else:
                 members[has_descendants] += pairs
         except ValueError as error:
-            raise ValueError(f"line {line}: {error}") from None
+            raise ValueError(f"line {line_number}: {error}") from None
     if is_drug_table:
         return DrugTable(name, tuple(drug for _, drug in drugs.values()))
     return ValueSet(name, "", tuple(members[False]), tuple(members[True]))
@@ -235,15 +235,15 @@ def _codes(row: Mapping[str, str], codes_by_system: Mapping[str, str], system: s
 
 
 def _add_drugs(
-    drugs: dict[Code, tuple[int, Drug]], line: int, pairs: list[Pair], row: Mapping[str, str]
+    drugs: dict[Code, tuple[int, Drug]], line_number: int, pairs: list[Pair], row: Mapping[str, str]
 ) -> None:
     ingredients, atc_codes = _items(row["ingredients"]), _items(row["atc"].upper().replace(",", ";"))
     if invalid_code := next((code for code in atc_codes if not _ATC.fullmatch(code)), None):
         raise ValueError(f"{invalid_code[:20]!r} is not an ATC code")
-    facts = (ingredients, row["strength"], row["form"], atc_codes, _schedule(row["schedule"]))
+    drug_fields = (ingredients, row["strength"], row["form"], atc_codes, _schedule(row["schedule"]))
     for pair in pairs:
         first_line, first_drug = drugs.setdefault(
-            Code.of(*pair), (line, Drug(pair[0], pair[1], row["name"], *facts))
+            Code.of(*pair), (line_number, Drug(pair[0], pair[1], row["name"], *drug_fields))
         )
         if (
             first_drug.ingredients,
@@ -251,9 +251,9 @@ def _add_drugs(
             first_drug.form,
             first_drug.atc,
             first_drug.schedule,
-        ) != facts:
+        ) != drug_fields:
             raise ValueError(
-                f"it contradicts line {first_line}, which has the same code: use one row for each code"
+                f"this row contradicts line {first_line}, which has the same code: use one row for each code"
             )
 
 

@@ -53,7 +53,9 @@ class ValueSet(msgspec.Struct, frozen=True, dict=True, tag="value set"):
     excluded: tuple[tuple[str, str], ...] = ()
 
     def contains(self, codes: Iterable[Code]) -> Truth:
-        """Return whether one of a concept's codes is a member. It is unknown if the set uses none of their systems."""
+        """Return whether one of a concept's codes is a member. The result is unknown if the set uses none of their
+        systems.
+        """
         members, subtrees, excluded, ancestors, systems = self._index
         codes = tuple(codes)
         included_codes = [code for code in codes if code not in excluded]

@@ -71,10 +71,10 @@ def alternatives(term: str) -> tuple[str, ...]:
     return tuple(code for part in parts for code in part) if parts and all(parts) else (term,)
 
 
-def codes_of(term: str, kinds: Collection[str] = ()) -> list[Code]:
+def codes_of(term: str, resource_types: Collection[str] = ()) -> list[Code]:
     """Return the codes that a term may stand for, without those that resources of these types cannot have."""
     codes = [code for simple_term in alternatives(term) for code in qualified(Code.parse(simple_term))]
-    foreign_system_sets = [_foreign_systems(kind) for kind in kinds]
+    foreign_system_sets = [_foreign_systems(resource_type) for resource_type in resource_types]
     return [
         code
         for code in codes
@@ -87,10 +87,10 @@ def applies_to(term: str, kinds: Collection[str]) -> bool:
     return bool(value_set_name(term) or codes_of(term, kinds)) or not codes_of(term)
 
 
-def _foreign_systems(kind: str) -> frozenset[str]:
-    if kind == "Condition":
+def _foreign_systems(resource_type: str) -> frozenset[str]:
+    if resource_type == "Condition":
         return _DRUG_SYSTEMS
-    return _DIAGNOSIS_SYSTEMS if kind.startswith("Medication") else frozenset()
+    return _DIAGNOSIS_SYSTEMS if resource_type.startswith("Medication") else frozenset()
 
 
 def _simple_codes(text: str) -> list[str]:

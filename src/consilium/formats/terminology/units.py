@@ -119,36 +119,40 @@ def convert(value: Decimal | float, unit: str, to: str, analyte: str | None = No
 
 
 @lru_cache(_CACHED_CONVERSIONS)
-def _coefficients(source: str, target: str, analyte: str | None) -> tuple[float, float] | None:
+def _coefficients(source_unit: str, target_unit: str, analyte: str | None) -> tuple[float, float] | None:
     """Return the factor and the offset of a conversion."""
-    if analyte == HBA1C and (source, target) == ("%", "mmol/mol"):
+    if analyte == HBA1C and (source_unit, target_unit) == ("%", "mmol/mol"):
         return _IFCC_SLOPE, -_IFCC_SLOPE * _IFCC_OFFSET
-    if analyte == HBA1C and (source, target) == ("mmol/mol", "%"):
+    if analyte == HBA1C and (source_unit, target_unit) == ("mmol/mol", "%"):
         return 1 / _IFCC_SLOPE, _IFCC_OFFSET
-    source, target = (_COUNTED.sub("1", unit) for unit in (source, target))
+    source_unit, target_unit = (_COUNTED.sub("1", unit) for unit in (source_unit, target_unit))
     # The library drops annotations and treats all arbitrary units as the number 1.
-    if any(pattern.findall(source) != pattern.findall(target) for pattern in (_ANNOTATION, _ARBITRARY)):
+    if any(
+        pattern.findall(source_unit) != pattern.findall(target_unit) for pattern in (_ANNOTATION, _ARBITRARY)
+    ):
         return None
-    if any(_UNSAFE.search(_ANNOTATION.sub("", unit)) for unit in (source, target)):
+    if any(_UNSAFE.search(_ANNOTATION.sub("", unit)) for unit in (source_unit, target_unit)):
         return None
     analyte_properties = ANALYTES.get(analyte or "")
     charge = 1.0
-    if ("eq" in source) != ("eq" in target):
+    if ("eq" in source_unit) != ("eq" in target_unit):
         if analyte_properties is None or not analyte_properties.charge:
             return None
-        charge = analyte_properties.charge if "eq" in target else 1 / analyte_properties.charge
+        charge = analyte_properties.charge if "eq" in target_unit else 1 / analyte_properties.charge
     coefficients = _library_coefficients(
-        source, target, analyte_properties.molar_mass if analyte_properties else 0
+        source_unit, target_unit, analyte_properties.molar_mass if analyte_properties else 0
     )
     return None if coefficients is None else (coefficients[0] * charge, coefficients[1])
 
 
-def _library_coefficients(source: str, target: str, molar_mass: float) -> tuple[float, float] | None:
+def _library_coefficients(
+    source_unit: str, target_unit: str, molar_mass: float
+) -> tuple[float, float] | None:
     from lark.exceptions import LarkError
     from pint import PintError
 
     try:
-        source_quantity, target_quantity = _parser()(source), _parser()(target)
+        source_quantity, target_quantity = _parser()(source_unit), _parser()(target_unit)
         if source_quantity.dimensionality != target_quantity.dimensionality and molar_mass:
             mass = type(source_quantity)(molar_mass, "g/mol")
             source_quantity = (
@@ -156,7 +160,7 @@ def _library_coefficients(source: str, target: str, molar_mass: float) -> tuple[
                 if (source_quantity / mass).dimensionality == target_quantity.dimensionality
                 else source_quantity * mass
             )
-        elif source_quantity.dimensionless and source.count("mol") != target.count("mol"):
+        elif source_quantity.dimensionless and source_unit.count("mol") != target_unit.count("mol"):
             return None  # A molar ratio is not a mass ratio or a percentage.
         at_0, at_1000, at_2000 = (
             type(source_quantity)(source_quantity.magnitude * step, source_quantity.units)

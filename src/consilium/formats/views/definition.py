@@ -165,26 +165,28 @@ class _Reader:
     def __init__(self, constants: Mapping[str, Item]) -> None:
         self._constants, self._part_count = constants, 0
 
-    def expression(self, text: object, element: str) -> Expression:
-        self._count(element)
+    def expression(self, text: object, element_path: str) -> Expression:
+        self._count_part(element_path)
         if not isinstance(text, str):
-            raise _invalid(element, "expected a FHIRPath expression as a string")
+            raise _invalid(element_path, "expected a FHIRPath expression as a string")
         try:
-            return Expression(element, fhirpath.prepare(text, self._constants))
+            return Expression(element_path, fhirpath.prepare(text, self._constants))
         except ValueError as error:
-            raise _invalid(element, str(error)) from None
+            raise _invalid(element_path, str(error)) from None
 
-    def select(self, value: object, element: str, depth: int) -> Select:
-        self._count(element)
+    def select(self, raw_select: object, element_path: str, depth: int) -> Select:
+        self._count_part(element_path)
         if depth > limits.SELECT_DEPTH_MAX:
-            raise _invalid(element, f"selections are nested more than {limits.SELECT_DEPTH_MAX} levels deep")
+            raise _invalid(
+                element_path, f"selections are nested more than {limits.SELECT_DEPTH_MAX} levels deep"
+            )
         select, prefix = (
-            _object(value, element, ("column", "select", "unionAll", *_ITERATIONS)),
-            f"{element}.",
+            _object(raw_select, element_path, ("column", "select", "unionAll", *_ITERATIONS)),
+            f"{element_path}.",
         )
         iteration, *other_iterations = [name for name in _ITERATIONS if name in select] or [""]
         if other_iterations:
-            raise _invalid(element, "use only one of forEach, forEachOrNull and repeat")
+            raise _invalid(element_path, "use only one of forEach, forEachOrNull and repeat")
         if iteration == "repeat":
             paths = tuple(
                 self.expression(expression_text, entry_path)
@@ -211,38 +213,40 @@ class _Reader:
                 )
         return Select(columns, selects, union, iteration, paths)
 
-    def _column(self, value: object, element: str) -> Column:
-        column = _object(value, element, ("name", "path", "description", "collection", "type", "tag", "tags"))
+    def _column(self, raw_column: object, element_path: str) -> Column:
+        column = _object(
+            raw_column, element_path, ("name", "path", "description", "collection", "type", "tag", "tags")
+        )
         is_collection, type_name = column.get("collection", False), column.get("type", "")
         if not isinstance(is_collection, bool):
-            raise _invalid(f"{element}.collection", "expected true or false")
+            raise _invalid(f"{element_path}.collection", "expected true or false")
         if not isinstance(type_name, str):
-            raise _invalid(f"{element}.type", "expected a FHIR type, such as string")
-        path = self.expression(column.get("path"), f"{element}.path")
-        return Column(_name(column, element), path, type_name.removeprefix(_TYPE_PREFIX), is_collection)
+            raise _invalid(f"{element_path}.type", "expected a FHIR type, such as string")
+        path = self.expression(column.get("path"), f"{element_path}.path")
+        return Column(_name(column, element_path), path, type_name.removeprefix(_TYPE_PREFIX), is_collection)
 
-    def _count(self, element: str) -> None:
+    def _count_part(self, element_path: str) -> None:
         self._part_count += 1
         if self._part_count > limits.EXPRESSIONS_MAX:
             raise _invalid(
-                element, f"the view has more than {limits.EXPRESSIONS_MAX:,} expressions and selections"
+                element_path, f"the view has more than {limits.EXPRESSIONS_MAX:,} expressions and selections"
             )
 
 
 def _constants(view: Mapping[str, Any]) -> dict[str, Item]:
     constants: dict[str, Item] = {}
-    for element, value in _entries(view, "constant", ""):
-        constant = _object(value, element, {"name", *_CONSTANT_TYPES})
-        name, keys = _name(constant, element), [key for key in constant if key in _CONSTANT_TYPES]
+    for element_path, value in _entries(view, "constant", ""):
+        constant = _object(value, element_path, {"name", *_CONSTANT_TYPES})
+        name, keys = _name(constant, element_path), [key for key in constant if key in _CONSTANT_TYPES]
         if name in constants or name == "rowIndex":
-            raise _invalid(f"{element}.name", f"%{name} is already defined")
+            raise _invalid(f"{element_path}.name", f"%{name} is already defined")
         if len(keys) != 1:
-            raise _invalid(element, "a constant needs exactly one value, such as valueString")
-        constants[name] = _constant(constant[keys[0]], _CONSTANT_TYPES[keys[0]], f"{element}.{keys[0]}")
+            raise _invalid(element_path, "a constant needs exactly one value, such as valueString")
+        constants[name] = _constant(constant[keys[0]], _CONSTANT_TYPES[keys[0]], f"{element_path}.{keys[0]}")
     return constants
 
 
-def _constant(value: Any, type_name: str, element: str) -> Item:
+def _constant(value: Any, type_name: str, element_path: str) -> Item:
     if type_name == "integer64" and isinstance(value, str) and re.fullmatch(r"[+-]?[0-9]{1,19}", value):
         value = int(value)
     item = items.item_of(value, type_name)
@@ -254,24 +258,26 @@ def _constant(value: Any, type_name: str, element: str) -> Item:
     else:
         is_valid = isinstance(value, bool if type_name == "boolean" else str)
     if not is_valid:
-        raise _invalid(element, f"the value is not a valid {type_name}")
+        raise _invalid(element_path, f"the value is not a valid {type_name}")
     return item
 
 
-def _name(parent: Mapping[str, Any], element: str) -> str:
+def _name(parent: Mapping[str, Any], element_path: str) -> str:
     name = parent.get("name")
     if not isinstance(name, str) or not _NAME.fullmatch(name):
-        raise _invalid(f"{element}.name", "expected a letter followed by letters, digits or underscores")
+        raise _invalid(f"{element_path}.name", "expected a letter followed by letters, digits or underscores")
     return name
 
 
-def _object(value: object, element: str, allowed_keys: Collection[str]) -> Mapping[str, Any]:
-    """Reject unknown elements, because a misspelt `where` would silently change the table."""
+def _object(value: object, element_path: str, allowed_keys: Collection[str]) -> Mapping[str, Any]:
+    """Return the value as an object, and reject unknown keys, because a misspelt `where` would silently change the
+    table.
+    """
     if not isinstance(value, Mapping):
-        raise _invalid(element, "expected an object")
+        raise _invalid(element_path, "expected an object")
     for key in value:
         if key.removeprefix("_") not in allowed_keys and key not in _ANNOTATIONS:
-            raise _invalid(f"{element}.{key[:64]}", "the element is unknown or not supported")
+            raise _invalid(f"{element_path}.{key[:64]}", "the element is unknown or not supported")
     return value
 
 
@@ -282,5 +288,5 @@ def _entries(parent: Mapping[str, Any], key: str, prefix: str) -> Iterator[tuple
     return ((f"{prefix}{key}[{position}]", entry) for position, entry in enumerate(entries))
 
 
-def _invalid(element: str, problem: str) -> Refused:
-    return Refused("views.invalid", f"{element}: {problem}")
+def _invalid(element_path: str, problem: str) -> Refused:
+    return Refused("views.invalid", f"{element_path}: {problem}")

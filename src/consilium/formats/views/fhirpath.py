@@ -76,16 +76,16 @@ def _check_arguments(node: Node) -> None:
         raise ValueError(f"{node.name}() takes {expected} argument{'' if expected == '1' else 's'}")
 
 
-def _type_name(node: Node, function: str) -> str:
+def _type_name(node: Node, function_name: str) -> str:
     name = ""
     if node.kind == "member" and node.children[0].name in ("", "FHIR", "System"):
         name = items.SYSTEM_TYPES.get(node.name, node.name)
-    elif node.kind == "literal" and node.items and function == "getReferenceKey":
+    elif node.kind == "literal" and node.items and function_name == "getReferenceKey":
         name = str(node.items[0].value)
-    if function == "getReferenceKey" and name not in definitions.resource_types():
+    if function_name == "getReferenceKey" and name not in definitions.resource_types():
         raise ValueError("the argument of getReferenceKey() must be a resource type, such as Patient")
     if not items.is_known_type(name):
-        raise ValueError(f"{function}() needs a FHIR type, such as Quantity or dateTime")
+        raise ValueError(f"{function_name}() needs a FHIR type, such as Quantity or dateTime")
     return name
 
 
@@ -136,16 +136,16 @@ def _members(node: Node, focus: list[Item], budget: Budget) -> list[Item]:
 
 
 def _call(node: Node, this_items: list[Item], scope: Scope, index: int) -> list[Item]:
-    name, arguments = node.name, node.children[1:]
+    function_name, arguments = node.name, node.children[1:]
     focus = evaluate(node.children[0], this_items, scope, index)
-    if name == "getResourceKey" and scope.key and len(focus) == 1 and focus[0] is scope.resource:
+    if function_name == "getResourceKey" and scope.key and len(focus) == 1 and focus[0] is scope.resource:
         return [Item(scope.key, "id")]
-    if name in FUNCTIONS:
+    if function_name in FUNCTIONS:
         argument_values = [evaluate(argument, this_items, scope, index) for argument in arguments]
-        return FUNCTIONS[name].run(Call(f"{name}()", focus, argument_values, scope.budget))
-    if name in _WITH_TYPE:
-        return _typed_call(name, focus, arguments[0].name if arguments else None, scope)
-    if name == "iif":
+        return FUNCTIONS[function_name].run(Call(f"{function_name}()", focus, argument_values, scope.budget))
+    if function_name in _WITH_TYPE:
+        return _typed_call(function_name, focus, arguments[0].name if arguments else None, scope)
+    if function_name == "iif":
         branch = (
             arguments[1:2] if truth(evaluate(arguments[0], focus, scope, index), "iif()") else arguments[2:]
         )
@@ -153,24 +153,26 @@ def _call(node: Node, this_items: list[Item], scope: Scope, index: int) -> list[
     if not arguments:
         return boolean(bool(focus))
     results = [evaluate(arguments[0], [item], scope, position) for position, item in enumerate(focus)]
-    if name == "select":
+    if function_name == "select":
         return [item for result in results for item in result]
-    matching_items = [item for item, result in zip(focus, results, strict=True) if truth(result, f"{name}()")]
+    matching_items = [
+        item for item, result in zip(focus, results, strict=True) if truth(result, f"{function_name}()")
+    ]
     return (
         matching_items
-        if name == "where"
-        else boolean(len(matching_items) == len(focus) if name == "all" else bool(matching_items))
+        if function_name == "where"
+        else boolean(len(matching_items) == len(focus) if function_name == "all" else bool(matching_items))
     )
 
 
-def _typed_call(name: str, focus: list[Item], type_name: str | None, scope: Scope) -> list[Item]:
-    if name == "getReferenceKey":
+def _typed_call(function_name: str, focus: list[Item], type_name: str | None, scope: Scope) -> list[Item]:
+    if function_name == "getReferenceKey":
         targets = (target_of(item.value, scope.addresses) for item in focus if isinstance(item.value, dict))
         return [
             Item(key, "string") for target_type, key in targets if key and type_name in (None, target_type)
         ]
     matching_items = [item for item in focus if items.has_type(item, str(type_name))]
-    if name == "is":
+    if function_name == "is":
         return [] if items.single(focus, "is") is None else boolean(bool(matching_items))
     # FHIR treats primitive types as independent here, so `value.ofType(string)` does not select a `valueCode`.
     return (

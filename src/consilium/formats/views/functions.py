@@ -31,11 +31,11 @@ class Call(NamedTuple):
     arguments: list[list[Item]]
     budget: Budget
 
-    def argument(self, position: int, kind: type) -> Any:
+    def argument(self, position: int, expected_type: type) -> Any:
         """Return an argument's value, or None if it is absent or empty."""
         item = single(self.arguments[position], self.name) if position < len(self.arguments) else None
-        if item is not None and type(item.value) is not kind:
-            expected = "a string" if kind is str else "an integer"
+        if item is not None and type(item.value) is not expected_type:
+            expected = "a string" if expected_type is str else "an integer"
             raise EvaluationError(f"argument {position + 1} of {self.name} must be {expected}")
         return None if item is None else item.value
 
@@ -116,16 +116,16 @@ def _substring(call: Call) -> list[Item]:
     return [Item(text[start:] if length is None else text[start : start + max(0, length)], "string")]
 
 
-def _convert(kind: str, call: Call) -> list[Item]:
+def _convert(target_type: str, call: Call) -> list[Item]:
     item = single(call.focus, call.name)
     if item is None or isinstance(item.value, dict | list):
         return []
-    if kind == "string":
-        return [Item(text_of(item.value), kind)]
+    if target_type == "string":
+        return [Item(text_of(item.value), target_type)]
     text = text_of(int(item.value) if isinstance(item.value, bool) else item.value)
-    if kind == "integer":
-        return [Item(int(text), kind)] if _INTEGER.fullmatch(text) else []
-    return [Item(Decimal(text), kind)] if _DECIMAL.fullmatch(text) else []
+    if target_type == "integer":
+        return [Item(int(text), target_type)] if _INTEGER.fullmatch(text) else []
+    return [Item(Decimal(text), target_type)] if _DECIMAL.fullmatch(text) else []
 
 
 def _to_boolean(call: Call) -> list[Item]:
@@ -136,11 +136,11 @@ def _to_boolean(call: Call) -> list[Item]:
     return boolean(_BOOLEANS.get(text.lower()))
 
 
-def _to_moment(kind: str, call: Call) -> list[Item]:
+def _to_moment(target_type: str, call: Call) -> list[Item]:
     item = single(call.focus, call.name)
     if item is None or temporal.parse(item.value, "dateTime") is None:
         return []
-    return [Item(item.value.partition("T")[0] if kind == "date" else item.value, kind)]
+    return [Item(item.value.partition("T")[0] if target_type == "date" else item.value, target_type)]
 
 
 def _intersect_or_exclude(is_shared: bool, call: Call) -> list[Item]:

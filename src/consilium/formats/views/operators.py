@@ -70,10 +70,10 @@ def _same_json(left: Any, right: Any, budget: Budget) -> bool:
 
 def _moments(left: Item, right: Item) -> tuple[temporal.Moment, temporal.Moment] | None:
     """Parse both items if one is a date or time. Views often compare a date with a string, so that is allowed."""
-    kind = left.type if left.type in temporal.TYPES else right.type
-    if kind not in temporal.TYPES:
+    type_name = left.type if left.type in temporal.TYPES else right.type
+    if type_name not in temporal.TYPES:
         return None
-    first, second = temporal.parse(left.value, kind), temporal.parse(right.value, kind)
+    first, second = temporal.parse(left.value, type_name), temporal.parse(right.value, type_name)
     return None if first is None or second is None else (first, second)
 
 
@@ -117,38 +117,38 @@ def _alike(left: Item, right: Item, budget: Budget) -> bool:
     return bool(equal(left, right, budget))
 
 
-def _order(name: str, left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
-    first, second = single(left, name), single(right, name)
+def _order(operator_name: str, left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
+    first, second = single(left, operator_name), single(right, operator_name)
     if first is None or second is None:
         return []
     if (moments := _moments(first, second)) is not None:
         order = temporal.compare(*moments)
-        return boolean(None if order is None else _ORDERS[name](order, 0))
+        return boolean(None if order is None else _ORDERS[operator_name](order, 0))
     are_texts = all(
         isinstance(operand.value, str) and operand.type not in temporal.TYPES for operand in (first, second)
     )
     if not are_texts and not (is_number(first.value) and is_number(second.value)):
-        raise EvaluationError(f"{name} needs two numbers, two strings, two dates or two times")
+        raise EvaluationError(f"{operator_name} needs two numbers, two strings, two dates or two times")
     budget.spend_text(len(first.value) if are_texts else 0)
-    return boolean(_ORDERS[name](first.value, second.value))
+    return boolean(_ORDERS[operator_name](first.value, second.value))
 
 
-def _arithmetic(name: str, left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
-    first, second = single(left, name), single(right, name)
+def _arithmetic(operator_name: str, left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
+    first, second = single(left, operator_name), single(right, operator_name)
     if first is None or second is None:
         return []
-    if name == "+" and isinstance(first.value, str) and isinstance(second.value, str):
+    if operator_name == "+" and isinstance(first.value, str) and isinstance(second.value, str):
         return _concatenate(left, right, budget)
     if not (is_number(first.value) and is_number(second.value)):
-        raise EvaluationError(f"{name} needs two numbers")
+        raise EvaluationError(f"{operator_name} needs two numbers")
     are_integers = all(
         isinstance(operand.value, int) and operand.type != "decimal" for operand in (first, second)
     )
     try:
-        result = _ARITHMETIC[name](Decimal(first.value), Decimal(second.value))
+        result = _ARITHMETIC[operator_name](Decimal(first.value), Decimal(second.value))
     except ArithmeticError:  # FHIRPath defines a division by zero as empty.
         return []
-    return number(result, name == "div" or (are_integers and name != "/"))
+    return number(result, operator_name == "div" or (are_integers and operator_name != "/"))
 
 
 def _concatenate(left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
@@ -159,13 +159,13 @@ def _concatenate(left: list[Item], right: list[Item], budget: Budget) -> list[It
     return [Item("".join(texts), "string")]
 
 
-def _logic(name: str, left: list[Item], right: list[Item], _budget: Budget) -> list[Item]:
-    first, second = truth(left, name), truth(right, name)
-    if name == "implies":
+def _logic(operator_name: str, left: list[Item], right: list[Item], _budget: Budget) -> list[Item]:
+    first, second = truth(left, operator_name), truth(right, operator_name)
+    if operator_name == "implies":
         first = None if first is None else not first
-    if name == "xor":
+    if operator_name == "xor":
         return boolean(None if first is None or second is None else first != second)
-    deciding_value = name != "and"
+    deciding_value = operator_name != "and"
     return boolean(
         deciding_value
         if deciding_value in (first, second)
@@ -177,7 +177,7 @@ def _logic(name: str, left: list[Item], right: list[Item], _budget: Budget) -> l
 
 def _member(left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
     item = single(left, "a test of membership")
-    return [] if item is None else boolean(any(equal(item, other, budget) for other in right))
+    return [] if item is None else boolean(any(equal(item, other_item, budget) for other_item in right))
 
 
 def _index(left: list[Item], right: list[Item], _budget: Budget) -> list[Item]:

@@ -115,11 +115,11 @@ def _literal(token: _Token) -> Item | None:
     if token.kind == "string":
         return Item(_unquoted(text), "string")
     if token.kind in ("date", "time"):
-        kind = "time" if token.kind == "time" else "dateTime" if "T" in text else "date"
+        type_name = "time" if token.kind == "time" else "dateTime" if "T" in text else "date"
         value = text[1:].strip("T")
-        if temporal.parse(value, kind) is None:
-            raise ValueError(f"{text} is not a valid {kind}")
-        return Item(value, kind)
+        if temporal.parse(value, type_name) is None:
+            raise ValueError(f"{text} is not a valid {type_name}")
+        return Item(value, type_name)
     return Item(text == "true", "boolean") if token.kind == "name" and text in ("true", "false") else None
 
 

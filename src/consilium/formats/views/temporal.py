@@ -71,18 +71,18 @@ def _comparable(moment: Moment, in_utc: bool) -> list[int | Decimal]:
     return fields
 
 
-def boundary(moment: Moment, kind: str, is_high: bool, precision: int | None) -> str | None:
+def boundary(moment: Moment, type_name: str, is_high: bool, precision: int | None) -> str | None:
     """Return the earliest or latest value that a moment can mean, or None if the precision is not valid for it."""
     filler = (0, 12, 0, 23, 59, 59) if is_high else _LOWEST
     year, month, day, hour, minute, second = (*moment.fields, *filler[len(moment.fields) :])
     fraction = moment.fraction.ljust(3, "9" if is_high else "0")[:3]
     clock = f"{hour:02}:{minute:02}:{second:02}.{fraction}"
-    if kind == "time":
+    if type_name == "time":
         chars = _TIME_CHARS_BY_PRECISION.get(9 if precision is None else precision)
         return None if chars is None else clock[:chars]
     date = f"{year:04}-{month:02}-{day or monthrange(year, month)[1]:02}"
-    chars = _CHARS_BY_PRECISION.get((8 if kind == "date" else 17) if precision is None else precision)
-    if chars is None or (kind == "date" and chars > len(date)):
+    chars = _CHARS_BY_PRECISION.get((8 if type_name == "date" else 17) if precision is None else precision)
+    if chars is None or (type_name == "date" and chars > len(date)):
         return None
     zone = moment.zone or ("-12:00" if is_high else "+14:00")
     return f"{date}T{clock}"[:chars] + (zone if chars > len(date) else "")

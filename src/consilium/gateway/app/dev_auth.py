@@ -49,16 +49,16 @@ class DevAuthenticator:
         return self._requester if await self.is_authorised(subscriber) else None
 
 
-async def begin(institution: Session, practitioner: bytes) -> DevAuthenticator:
+async def begin(institution_session: Session, practitioner: bytes) -> DevAuthenticator:
     """Start a session for one of the institution's practitioners, and create its token."""
     session_wallet = Wallet.create("gateway", "practitioner")
-    until_ms = await institution.tip_ms() + SESSION_MS_MAX - SPARE_MS
-    await sessions.begin(institution, practitioner, session_wallet, until_ms)
+    until_ms = await institution_session.tip_ms() + SESSION_MS_MAX - SPARE_MS
+    await sessions.begin(institution_session, practitioner, session_wallet, until_ms)
     session = Session(
-        institution.rpc,
-        institution.genesis,
+        institution_session.rpc,
+        institution_session.genesis,
         session_wallet,
-        clock_ms=lambda: institution.clock_ms,
+        clock_ms=lambda: institution_session.clock_ms,
         sender=practitioner,
     )
     return DevAuthenticator(FhirRequester(session), secrets.token_urlsafe(TOKEN_BYTES))

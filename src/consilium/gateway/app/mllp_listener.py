@@ -84,23 +84,26 @@ def _certificate(config: Config) -> Certificate | None:
     section = config.gateway
     if not section.tls_certificate:
         return None
-    clients = str(config.folder / section.mllp_clients) if section.mllp_clients else ""
+    client_ca_path = str(config.folder / section.mllp_clients) if section.mllp_clients else ""
     return Certificate(
-        str(config.folder / section.tls_certificate), str(config.folder / section.tls_key), "gateway", clients
+        str(config.folder / section.tls_certificate),
+        str(config.folder / section.tls_key),
+        "gateway",
+        client_ca_path,
     )
 
 
 def _log_merge_assertion(config: Config, journal: IntakeJournal, assertion: MergeAssertion) -> None:
     """Log a merge or link assertion, with the command that the operator can run after verifying it."""
-    sides = [
+    accounts_per_side = [
         find_accounts(journal, numbers, config.intake.record_number_systems)
         for numbers in (assertion.patient, assertion.other)
     ]
     command_line = build_command(
-        assertion, sides, str(config.folder), config.folder / config.intake.patients_folder
+        assertion, accounts_per_side, str(config.folder), config.folder / config.intake.patients_folder
     )
     _log.warning(
         "mllp.two_patients",
         says=ASSERTION_DESCRIPTIONS[assertion.says],
-        remedy=describe_action(assertion, sides, command_line),
+        remedy=describe_action(assertion, accounts_per_side, command_line),
     )

@@ -115,7 +115,7 @@ def _read_updates(forward_update: Callable[[object], None]) -> None:
 def _apply(update: RecorderUpdate, wallet: HeldWallet, connection: PipelineConnection) -> None:
     institution, recorders = connection.institution, connection.pipeline.recorders
     if update.wallet:
-        wallet.take(Wallet.decoded(update.wallet))
+        wallet.adopt_keys(Wallet.decoded(update.wallet))
     for practitioner, encoded_wallet in update.sessions.items():
         session = recorders.find(practitioner)
         if session is None or session.wallet.encoded() != encoded_wallet:

@@ -105,20 +105,20 @@ class RecorderSupervisor:
 
     async def run(self) -> None:
         """Supervise until cancelled, and then stop the process."""
-        failures = 0
+        failure_count = 0
         try:
             while True:
                 began_s = monotonic_s()
                 try:
-                    reason = f"it ended with status {await self._run_process()}"
+                    reason = f"the recorder ended with status {await self._run_process()}"
                 except TimeoutError:
-                    reason = f"it did not respond for {SILENCE_TIMEOUT_S:g} s"
+                    reason = f"the recorder did not respond for {SILENCE_TIMEOUT_S:g} s"
                 except OSError as error:
-                    reason = f"it cannot be started: {error}"
-                failures = 1 if monotonic_s() - began_s > STABLE_S else failures + 1
+                    reason = f"the recorder cannot be started: {error}"
+                failure_count = 1 if monotonic_s() - began_s > STABLE_S else failure_count + 1
                 self.restarts += 1
                 _log.error("receiving.recorder_lost", reason=reason, restarts=self.restarts)
-                await asyncio.sleep(RESTART.delay_s(failures))
+                await asyncio.sleep(RESTART.delay_s(failure_count))
         finally:
             with contextlib.suppress(Refused):  # The leases then expire automatically.
                 await asyncio.to_thread(self._pipeline.leases.release_all)

@@ -53,10 +53,10 @@ class EndpointStores:
             self.shared_charts = SharedCharts(database, "charts", charts, clock_ms)
             self.shared_accountings = SharedCharts(database, "accountings", accountings, clock_ms)
         self.charts: Charts = charts if self.shared_charts is None else self.shared_charts
-        writes = PendingWrites(
+        pending_writes = PendingWrites(
             WriteStore(database), queue, self.charts, session.chain_id, session.identity, clock_ms
         )
-        self.senders = SenderIds(writes)
+        self.senders = SenderIds(pending_writes)
         finder = TargetFinder(self.senders, hospital.known_patients, hospital.systems)
         self.writer = ResourceWriter(self.senders, finder, is_shared=self.shared_charts is not None)
 

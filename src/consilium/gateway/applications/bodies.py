@@ -23,7 +23,9 @@ _LOCATION: Final = re.compile(r" - at `\$\.?(.*)`$")
 _T = TypeVar("_T")
 
 
-async def parse(request: web.Request, route: Route | FhirOperation, path: Mapping[str, str]) -> Request:
+async def parse(
+    request: web.Request, route: Route | FhirOperation, path_parameters: Mapping[str, str]
+) -> Request:
     """Read and decode a request. Raises Refused `gateway.bad_request`, `.too_large` or `.unsupported_media`."""
     query = {name: request.query.getall(name) for name in request.query}
     parameters = decoded_body = None
@@ -42,12 +44,14 @@ async def parse(request: web.Request, route: Route | FhirOperation, path: Mappin
         for name, header_value in request.headers.items()
         if name.lower() not in _CREDENTIALS
     }
-    return Request(request.method, path, query, headers, body, decoded_body, parameters, request.content_type)
+    return Request(
+        request.method, path_parameters, query, headers, body, decoded_body, parameters, request.content_type
+    )
 
 
-def encode(result: Any, route: Route | FhirOperation) -> Reply:
+def encode(handler_result: Any, route: Route | FhirOperation) -> Reply:
     """Encode what a handler has returned."""
-    response = result if isinstance(result, Response) else Response(result)
+    response = handler_result if isinstance(handler_result, Response) else Response(handler_result)
     body = response.body
     content_type = response.content_type or ("" if isinstance(route, FhirOperation) else route.produces)
     if not isinstance(body, bytes):
@@ -87,12 +91,12 @@ async def _resource(request: web.Request, route: FhirOperation) -> tuple[bytes, 
 
 
 def _require_media_type(request: web.Request, route: Route) -> None:
-    kind = request.content_type
-    if not request.body_exists or "*/*" in route.accepts or kind in route.accepts:
+    media_type = request.content_type
+    if not request.body_exists or "*/*" in route.accepts or media_type in route.accepts:
         return
-    if route.accepts or (route.body is not None and not kind.endswith(("/json", "+json"))):
+    if route.accepts or (route.body is not None and not media_type.endswith(("/json", "+json"))):
         expected = " or ".join(route.accepts) or "application/json"
-        raise Refused("gateway.unsupported_media", f"Content-Type: {kind[:100]}; expected {expected}")
+        raise Refused("gateway.unsupported_media", f"Content-Type: {media_type[:100]}; expected {expected}")
 
 
 async def _read(request: web.Request, bytes_max: int) -> bytes:
@@ -112,8 +116,8 @@ async def _read(request: web.Request, bytes_max: int) -> bytes:
 
 
 @cache
-def _json_decoder(kind: Any) -> msgspec.json.Decoder[Any]:
-    return msgspec.json.Decoder(kind)
+def _json_decoder(body_type: Any) -> msgspec.json.Decoder[Any]:
+    return msgspec.json.Decoder(body_type)
 
 
 async def _decoded(raw: bytes, decode: Callable[[bytes], _T]) -> _T:
@@ -125,15 +129,15 @@ async def _decoded(raw: bytes, decode: Callable[[bytes], _T]) -> _T:
         raise Refused("gateway.bad_request", f"the body is not valid UTF-8 JSON: {error}") from None
 
 
-def _parameters(query: Mapping[str, list[str]], kind: type[msgspec.Struct]) -> msgspec.Struct:
+def _parameters(query: Mapping[str, list[str]], query_type: type[msgspec.Struct]) -> msgspec.Struct:
     arguments: dict[str, Any] = {}
     for name, values in query.items():
-        is_list = name in _list_fields(kind)
+        is_list = name in _list_fields(query_type)
         if len(values) > 1 and not is_list:
             raise RouteError(Refused("gateway.bad_request", "may be given only once"), field=name[:100])
         arguments[name] = values if is_list else values[0]
     try:
-        return msgspec.convert(arguments, kind, strict=False)
+        return msgspec.convert(arguments, query_type, strict=False)
     except msgspec.ValidationError as error:
         raise _invalid(error) from None
     except UnicodeError:
@@ -141,7 +145,7 @@ def _parameters(query: Mapping[str, list[str]], kind: type[msgspec.Struct]) -> m
 
 
 @cache
-def _list_fields(kind: type[msgspec.Struct]) -> frozenset[str]:
+def _list_fields(query_type: type[msgspec.Struct]) -> frozenset[str]:
     def is_list(info: Any) -> bool:
         if isinstance(info, msgspec.inspect.Metadata):
             return is_list(info.type)
@@ -149,7 +153,7 @@ def _list_fields(kind: type[msgspec.Struct]) -> frozenset[str]:
             return any(map(is_list, info.types))
         return isinstance(info, msgspec.inspect.CollectionType)
 
-    struct: Any = msgspec.inspect.type_info(kind)
+    struct: Any = msgspec.inspect.type_info(query_type)
     return frozenset(field.encode_name for field in struct.fields if is_list(field.type))
 
 

@@ -196,8 +196,8 @@ class RouteContext(ApplicationContext):
         """Return the current resources that the gate releases to the caller."""
         requester = self._requester
         require_patient(requester, patient)
-        for kind in types:
-            require_scope(requester, "r", kind)
+        for resource_type in types:
+            require_scope(requester, "r", resource_type)
         if not await self.visible([patient]):
             raise Refused("gateway.denied")
         chart = await self.services.senders.writes.open(requester, patient)

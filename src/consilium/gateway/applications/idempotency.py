@@ -92,13 +92,15 @@ class Attempt:
 
 
 class _StoredAttempt(Attempt):
-    def __init__(self, database: Database, request: bytes, holder: str, seed: bytes, until_ms: int) -> None:
+    def __init__(
+        self, database: Database, request_id: bytes, holder_id: str, seed: bytes, until_ms: int
+    ) -> None:
         super().__init__(seed)
         self._database = database
-        self._request = request
-        self._holder = holder
+        self._request_id = request_id
+        self._holder = holder_id
         self._until_ms = until_ms
-        self._is_held = sa.and_(REQUESTS.c.id == request, REQUESTS.c.holder == holder)
+        self._is_held = sa.and_(REQUESTS.c.id == request_id, REQUESTS.c.holder == holder_id)
         self._is_finished = False
 
     async def finish(self, reply: Reply) -> None:
@@ -109,18 +111,18 @@ class _StoredAttempt(Attempt):
     async def leased(self) -> AsyncIterator[None]:
         """Keep the lease while the handler runs, and release it for a retry unless the response is stored."""
         try:
-            async with _LEASES.renewing(self._database, self._request, self._holder):
+            async with _LEASES.renewing(self._database, self._request_id, self._holder):
                 yield
         finally:
             if not self._is_finished:
                 with suppress(Refused):  # The lease then expires.
-                    await self._database.run(_LEASES.release, self._database, self._request, self._holder)
+                    await self._database.run(_LEASES.release, self._database, self._request_id, self._holder)
 
     async def _load(self, step: str) -> bytes | None:
         def load() -> bytes | None:
             is_step = STEPS.c.step == self._database.lookup("routes.step", step)
             with self._database.read() as transaction:
-                row = rows.first(transaction, STEPS, STEPS.c.request == self._request, is_step)
+                row = rows.first(transaction, STEPS, STEPS.c.request == self._request_id, is_step)
                 return None if row is None else transaction.decrypt(row.value)
 
         return await self._database.query(load)
@@ -129,7 +131,7 @@ class _StoredAttempt(Attempt):
         def save() -> None:
             with self._database.write() as transaction:
                 self._require_held(transaction)
-                key = {"request": self._request, "step": self._database.lookup("routes.step", step)}
+                key = {"request": self._request_id, "step": self._database.lookup("routes.step", step)}
                 ciphertext = transaction.encrypt(None, signed_transaction)
                 transaction.upsert(STEPS, {**key, "value": ciphertext, "until_ms": self._until_ms})
 
@@ -141,8 +143,8 @@ class _StoredAttempt(Attempt):
             response = transaction.pack(None, reply) if should_store else None
             values = {"seed": None, "response": response, "names_patients": bool(reply.patients)}
             transaction.execute(REQUESTS.update().where(self._is_held).values(values))
-            transaction.execute(STEPS.delete().where(STEPS.c.request == self._request))
-            mention = {"request": self._request, "until_ms": self._until_ms}
+            transaction.execute(STEPS.delete().where(STEPS.c.request == self._request_id))
+            mention = {"request": self._request_id, "until_ms": self._until_ms}
             patients = {self._database.patient_ref(patient) for patient in reply.patients if should_store}
             transaction.insert_new(MENTIONS, [{**mention, "patient": patient} for patient in patients])
 
@@ -168,10 +170,10 @@ class IdempotentRequests:
         Raises:
             Refused: `gateway.key_reused`, `gateway.in_progress`, `gateway.response_gone`, or as `handle`.
         """
-        request = self._database.lookup("routes.request", key)
+        request_id = self._database.lookup("routes.request", key)
         fingerprint = self._database.lookup("routes.fingerprint", fingerprint)
         async for _ in _WAITING.schedule():
-            reply_or_attempt = await self._database.run(self._begin, request, fingerprint)
+            reply_or_attempt = await self._database.run(self._begin, request_id, fingerprint)
             if isinstance(reply_or_attempt, Reply):
                 return reply_or_attempt, True
             if reply_or_attempt is not None:
@@ -187,29 +189,29 @@ class IdempotentRequests:
         for table in (REQUESTS, STEPS, MENTIONS):
             rows.delete_expired(self._database, table, wall_ms())
 
-    def _begin(self, request: bytes, fingerprint: bytes) -> Reply | _StoredAttempt | None:
+    def _begin(self, request_id: bytes, fingerprint: bytes) -> Reply | _StoredAttempt | None:
         """Return the stored response, or take the lease. Return None if another attempt has the lease."""
         with self._database.write() as transaction:
-            now_ms, holder = wall_ms(), new_holder()
-            row = rows.first(transaction, REQUESTS, REQUESTS.c.id == request, REQUESTS.c.until_ms > now_ms)
+            now_ms, holder_id = wall_ms(), new_holder()
+            row = rows.first(transaction, REQUESTS, REQUESTS.c.id == request_id, REQUESTS.c.until_ms > now_ms)
             if row is None:
                 seed, until_ms = secrets.token_bytes(SEED_BYTES), now_ms + KEY_RETENTION_MS
                 for table in (STEPS, MENTIONS):
-                    transaction.execute(table.delete().where(table.c.request == request))
+                    transaction.execute(table.delete().where(table.c.request == request_id))
             elif row.fingerprint != fingerprint:
                 raise Refused("gateway.key_reused")
             elif row.seed is None:
                 if row.response is None:
                     raise Refused("gateway.response_gone")
                 return transaction.unpack(row.response, Reply)
-            elif _LEASES.holder_of(transaction, request) is not None:
+            elif _LEASES.holder_of(transaction, request_id) is not None:
                 return None
             else:
                 seed, until_ms = transaction.decrypt(row.seed), row.until_ms
             values = {
-                "id": request,
+                "id": request_id,
                 "fingerprint": fingerprint,
-                **_LEASES.columns(holder),
+                **_LEASES.columns(holder_id),
                 "seed": transaction.encrypt(None, seed),
                 "response": None,
                 "names_patients": False,
@@ -217,4 +219,4 @@ class IdempotentRequests:
                 "until_ms": until_ms,
             }
             transaction.upsert(REQUESTS, values)
-        return _StoredAttempt(self._database, request, holder, seed, until_ms)
+        return _StoredAttempt(self._database, request_id, holder_id, seed, until_ms)

@@ -32,7 +32,7 @@ def describe(applications: Mapping[str, Routes], origin: str) -> dict[str, Any]:
     schemas: dict[str, Any] = {}
     for application, application_routes in applications.items():
         routes = [route for route in application_routes.routes if isinstance(route, Route)]
-        types = [kind for route in routes for kind in (route.body, route.query, route.returns)]
+        types = [route_type for route in routes for route_type in (route.body, route.query, route.returns)]
         # Each application has its own namespace, because two of them may use the same name for a type.
         type_schemas, components = msgspec.json.schema_components(
             types, ref_template=f"{_SCHEMAS}{application}.{{name}}"
@@ -71,19 +71,23 @@ def _with_ecma_patterns(schema: Any) -> Any:
 
 
 def _operation(
-    application: str, route: Route, body: dict[str, Any], query: dict[str, Any], returns: dict[str, Any]
+    application: str,
+    route: Route,
+    body_schema: dict[str, Any],
+    query_schema: dict[str, Any],
+    response_schema: dict[str, Any],
 ) -> dict[str, Any]:
     parameters: list[dict[str, Any]] = [
         {"name": name, "in": "path", "required": True, "schema": {"type": "string"}}
         for name in re.findall(r"\{(\w+)\}", route.path)
     ]
     parameters += [
-        {"name": name, "in": "query", "required": name in query.get("required", ()), "schema": schema}
-        for name, schema in query.get("properties", {}).items()
+        {"name": name, "in": "query", "required": name in query_schema.get("required", ()), "schema": schema}
+        for name, schema in query_schema.get("properties", {}).items()
     ]
     success: dict[str, Any] = {"description": "The request succeeded."}
     if route.status != 204:
-        success["content"] = {route.produces: {"schema": returns} if returns else {}}
+        success["content"] = {route.produces: {"schema": response_schema} if response_schema else {}}
     error: dict[str, Any] = {"description": "The request failed."}
     if route.render_error is None:
         error = {
@@ -101,9 +105,9 @@ def _operation(
         "responses": {str(route.status): success, "default": error},
         "security": [{"smart": [scope]} for scope in scopes],
     }
-    content: dict[str, Any] = {kind: {} for kind in route.accepts}
+    content: dict[str, Any] = {media_type: {} for media_type in route.accepts}
     if route.body is not None:
-        content["application/json"] = {"schema": body}
+        content["application/json"] = {"schema": body_schema}
     if content:
         limit = f"At most {route.bytes_max} bytes."
         operation["requestBody"] = {"description": limit, "required": True, "content": content}

@@ -34,10 +34,10 @@ class StaffRoles:
         The row stays after the last role is removed. Otherwise the practitioner would regain the access of a person who
         never had a role.
         """
-        key, names = self._key(practitioner), sorted(set(roles))
+        key, role_names = self._key(practitioner), sorted(set(roles))
         with self.database.write() as transaction:
-            if names or rows.first(transaction, ROLES, ROLES.c.practitioner == key) is not None:
-                transaction.upsert(ROLES, {"practitioner": key, "value": transaction.pack(None, names)})
+            if role_names or rows.first(transaction, ROLES, ROLES.c.practitioner == key) is not None:
+                transaction.upsert(ROLES, {"practitioner": key, "value": transaction.pack(None, role_names)})
 
     def _key(self, practitioner: bytes) -> bytes:
         return self.database.lookup("routes.practitioner", practitioner)

@@ -52,10 +52,10 @@ MENTIONS: Final = SCHEMA.table(
 @SCHEMA.before_erasure
 def _delete_responses(transaction: DatabaseTransaction, patient: bytes) -> None:
     """Delete every response that may be about the patient. The keys remain, so that a retry has no second effect."""
-    ref = transaction.database.patient_ref(patient)
-    mentioning_requests = sa.select(MENTIONS.c.request).where(MENTIONS.c.patient == ref)
-    erase = REQUESTS.update().values(response=None, is_erased=True)
-    transaction.execute(erase.where(REQUESTS.c.id.in_(mentioning_requests)))
+    patient_ref = transaction.database.patient_ref(patient)
+    mentioning_requests = sa.select(MENTIONS.c.request).where(MENTIONS.c.patient == patient_ref)
+    erase_statement = REQUESTS.update().values(response=None, is_erased=True)
+    transaction.execute(erase_statement.where(REQUESTS.c.id.in_(mentioning_requests)))
     transaction.execute(
-        erase.where(REQUESTS.c.names_patients == sa.false(), REQUESTS.c.is_erased == sa.false())
+        erase_statement.where(REQUESTS.c.names_patients == sa.false(), REQUESTS.c.is_erased == sa.false())
     )

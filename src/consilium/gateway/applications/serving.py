@@ -107,7 +107,7 @@ class RouteHandler:
 
     async def _reply(self, request: web.Request) -> Reply:
         shared, route = self._shared, self._route
-        path = {name: value for name, value in request.match_info.items() if name != "slash"}
+        path_parameters = {name: value for name, value in request.match_info.items() if name != "slash"}
         requester, permissions = None, frozenset[str]()
         if route.permission == PUBLIC:
             request[HAS_NO_DATA] = True
@@ -138,19 +138,19 @@ class RouteHandler:
             Attempt(),
         )
         if requester is None:
-            return await self._run(context, await bodies.parse(request, route, path))
+            return await self._run(context, await bodies.parse(request, route, path_parameters))
         if isinstance(route, FhirOperation) and route.path.startswith("Patient/{id}/"):
             patient = patient_of(request.match_info["id"])  # Authentication has resolved the sender's own id.
             require_patient(requester, patient)
             request_facts.report(patients=[patient])
             if not await context.visible([patient]):
                 raise Refused("gateway.denied")
-            path["id"] = patient.hex()
-        key = _key_of(request) if is_write(route) else ""
-        parsed_request = await bodies.parse(request, route, path)
+            path_parameters["id"] = patient.hex()
+        idempotency_key = _key_of(request) if is_write(route) else ""
+        parsed_request = await bodies.parse(request, route, path_parameters)
         reply = await (
-            self._run_once(requester, key, context, parsed_request)
-            if key
+            self._run_once(requester, idempotency_key, context, parsed_request)
+            if idempotency_key
             else self._run(context, parsed_request)
         )
         return await self._gated(context, reply)
@@ -159,9 +159,15 @@ class RouteHandler:
         return bodies.encode(await self._route.handler(context, request), self._route)
 
     async def _run_once(
-        self, requester: FhirRequester, key: str, context: RouteContext, request: Request
+        self, requester: FhirRequester, idempotency_key: str, context: RouteContext, request: Request
     ) -> Reply:
-        caller = (self._application, requester.client, requester.session.identity, requester.patient, key)
+        caller = (
+            self._application,
+            requester.client,
+            requester.session.identity,
+            requester.patient,
+            idempotency_key,
+        )
         query = sorted((name, list(values)) for name, values in request.query.items())
         target = repr((request.method, self._route.path, sorted(request.path.items()), query))
         digest = await asyncio.to_thread(lambda: hashlib.sha256(request.body).digest())
@@ -191,9 +197,9 @@ class RouteHandler:
             status, field, issue = error.status, error.field, error.issue
         if not status:
             return error
-        kind = ErrorStatus(status, issue or _ISSUES.get(status, "invalid"))
+        error_status = ErrorStatus(status, issue or _ISSUES.get(status, "invalid"))
         element_problems = [ElementProblem(field, error.words)] if field else []
-        return HttpError(error.code, error.detail, kind, element_problems, entry=error.entry)
+        return HttpError(error.code, error.detail, error_status, element_problems, entry=error.entry)
 
 
 def _key_of(request: web.Request) -> str:

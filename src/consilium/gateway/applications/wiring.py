@@ -64,7 +64,7 @@ class ApplicationRoutes:
         self._built_in = frozenset(built_in)
         self._session = services.session
         self._running: frozenset[str] | None = None
-        self._checked_s = 0.0
+        self._last_check_s = 0.0
         self._shared = Shared(
             services,
             tokens,
@@ -82,13 +82,13 @@ class ApplicationRoutes:
             web.get(f"{APPS}/permissions", self._permissions),
             web.get(f"{APPS}/openapi.json", self._openapi),
         ]
-        for name, application_routes in applications.items():
-            self._mount(name, application_routes)
+        for application_name, application_routes in applications.items():
+            self._mount(application_name, application_routes)
 
     async def running(self) -> frozenset[str]:
         """Return the installed applications that the network runs, or the last known ones if the node is down."""
-        if self._running is None or monotonic_s() - self._checked_s > RULES_FRESH_S:
-            self._checked_s = monotonic_s()
+        if self._running is None or monotonic_s() - self._last_check_s > RULES_FRESH_S:
+            self._last_check_s = monotonic_s()
             try:
                 async with asyncio.timeout(RULES_TIMEOUT_S):
                     at_ms = await self._session.tip_ms()

@@ -52,9 +52,9 @@ class Activity(NamedTuple):
     records: Collection[bytes] = ()
 
 
-def outcome_of(code: str) -> str:
+def outcome_of(error_code: str) -> str:
     """Return the outcome for an error code, or that of a success for an empty string."""
-    return "0" if not code else "4" if code.startswith(_SENDER_FAULTS) else "8"
+    return "0" if not error_code else "4" if error_code.startswith(_SENDER_FAULTS) else "8"
 
 
 def activity_events(activity: Activity, institution: bytes, at_ms: int) -> Iterator[dict[str, Any]]:
@@ -131,9 +131,12 @@ def user_in(event: Mapping[str, Any]) -> bytes | None:
     )
 
 
-def entity(kind: str, role: str) -> dict[str, Any]:
+def entity(type_code: str, role_code: str) -> dict[str, Any]:
     """Return an entity with only the codes of its type and role."""
-    return {"type": coding(TERMS + "audit-entity-type", kind), "role": coding(TERMS + "object-role", role)}
+    return {
+        "type": coding(TERMS + "audit-entity-type", type_code),
+        "role": coding(TERMS + "object-role", role_code),
+    }
 
 
 def patient_entity(patient: bytes) -> dict[str, Any]:
@@ -142,19 +145,19 @@ def patient_entity(patient: bytes) -> dict[str, Any]:
     return {"what": reference, **entity("1", "1")}
 
 
-def record_entity(record: bytes, role: str = "4") -> dict[str, Any]:
+def record_entity(record_id: bytes, role: str = "4") -> dict[str, Any]:
     """Return the entity for a record. The default role is a domain resource."""
     return {
-        "what": {"identifier": {"system": "urn:consilium:record", "value": record.hex()}},
+        "what": {"identifier": {"system": "urn:consilium:record", "value": record_id.hex()}},
         **entity("2", role),
     }
 
 
-def identity_reference(identity: bytes, kind: str = "") -> dict[str, Any]:
+def identity_reference(identity_id: bytes, resource_type: str = "") -> dict[str, Any]:
     """Return a reference to an identity on the ledger."""
     return {
-        **({"type": kind} if kind else {}),
-        "identifier": {"system": IDENTITY_SYSTEM, "value": identity.hex()},
+        **({"type": resource_type} if resource_type else {}),
+        "identifier": {"system": IDENTITY_SYSTEM, "value": identity_id.hex()},
     }
 
 

@@ -74,11 +74,11 @@ class AuditLog:
             ]
             transaction.insert(EVENTS, event_rows)
 
-    def find(self, identifier: str) -> dict[str, Any] | None:
-        """Return an event, or None."""
+    def find(self, event_id: str) -> dict[str, Any] | None:
+        """Return the audit event with this id, or None."""
         with self.database.read() as transaction:
             return next(
-                iter(_events(transaction, EVENTS.select().where(EVENTS.c.id == identifier)).values()), None
+                iter(_read_events(transaction, EVENTS.select().where(EVENTS.c.id == event_id)).values()), None
             )
 
     def read(self, log_range: LogRange, after: Position | None, count: int) -> dict[Position, dict[str, Any]]:
@@ -111,7 +111,7 @@ class AuditLog:
                 rows.first(transaction, EVENTS, condition) for condition in user_conditions
             ):
                 statement = statement.where(sa.or_(*user_conditions))
-            return _events(transaction, statement.order_by(*order).limit(count))
+            return _read_events(transaction, statement.order_by(*order).limit(count))
 
     def delete_before(self, time_ms: int) -> bool:
         """Delete some of the events before a time, and return whether there may be more."""
@@ -123,11 +123,13 @@ class AuditLog:
                 transaction.execute(EVENTS.delete().where(EVENTS.c.id.in_(expired_ids)))
         return len(expired_ids) == DELETE_BATCH_SIZE
 
-    def _user_key(self, user: bytes) -> bytes:
-        return self.database.lookup("audit_log.user", user)
+    def _user_key(self, user_id: bytes) -> bytes:
+        return self.database.lookup("audit_log.user", user_id)
 
 
-def _events(transaction: DatabaseTransaction, statement: sa.Select[Any]) -> dict[Position, dict[str, Any]]:
+def _read_events(
+    transaction: DatabaseTransaction, statement: sa.Select[Any]
+) -> dict[Position, dict[str, Any]]:
     event_rows = transaction.execute(statement).all()
     return {
         Position(row.time_ms, row.id): transaction.unpack(row.event, dict[str, Any]) for row in event_rows

@@ -23,7 +23,7 @@ PRIORITY: Final = 85
 _BOM: Final = b"\xef\xbb\xbf"
 
 
-def message(timestamp: str, text: bytes) -> bytes:
+def message(timestamp: str, content: bytes) -> bytes:
     """Return a syslog message whose content is UTF-8 text."""
     host = socket.gethostname().encode("ascii", "ignore").replace(b" ", b"")[:255] or b"-"
     return b"<%d>1 %s %s consilium %d AuditEvent - %s" % (
@@ -31,7 +31,7 @@ def message(timestamp: str, text: bytes) -> bytes:
         timestamp.encode(),
         host,
         os.getpid(),
-        _BOM + text,
+        _BOM + content,
     )
 
 

@@ -79,20 +79,20 @@ def _matches_type(concept: Any, types: Sequence[str]) -> bool:
     return not types
 
 
-def _period(entry: Entry) -> Interval | None:
+def _period(document: Entry) -> Interval | None:
     """Return a document's care period, or else its date."""
-    context = next(iter(parts(entry.resource.get("context"))), {})
-    return data_period(context) or data_period(entry.resource)
+    context = next(iter(parts(document.resource.get("context"))), {})
+    return data_period(context) or data_period(document.resource)
 
 
-def _start_ms(entry: Entry) -> int:
-    period = _period(entry)
-    return entry.recorded_ms if period is None or period.start_ms is None else period.start_ms
+def _start_ms(document: Entry) -> int:
+    period = _period(document)
+    return document.recorded_ms if period is None or period.start_ms is None else period.start_ms
 
 
-def _covers(entry: Entry, start: Interval | None, end: Interval | None) -> bool:
+def _covers(document: Entry, start: Interval | None, end: Interval | None) -> bool:
     """Return whether a document's period overlaps the range. Undated documents always match."""
-    period = _period(entry)
+    period = _period(document)
     if period is None:
         return True
     ends_too_early = start is not None and _before(period.end_ms, start.start_ms)

@@ -66,25 +66,27 @@ class ChartSource:
         self._rules_lock = asyncio.Lock()
 
     async def find(
-        self, requester: FhirRequester, name: str, prefetched: Sequence[Mapping[str, Any]]
+        self, requester: FhirRequester, patient_reference: str, prefetched: Sequence[Mapping[str, Any]]
     ) -> bytes | None:
         """Return the only account that matches a Patient's id, `system|value` or prefetched identifiers, or None.
 
         A bare id is never treated as a record number, which could belong to another patient.
         """
-        identifier = name.removeprefix("Patient/")
-        if "|" not in name:
-            name = f"Patient/{await self._services.senders.chart_id(requester, 'Patient', identifier)}"
+        patient_id = patient_reference.removeprefix("Patient/")
+        if "|" not in patient_reference:
+            patient_reference = (
+                f"Patient/{await self._services.senders.chart_id(requester, 'Patient', patient_id)}"
+            )
         patient_resources = [
-            resource for resource in prefetched if resource.get("id", identifier) == identifier
+            resource for resource in prefetched if resource.get("id", patient_id) == patient_id
         ]
         identifiers = [
             patient_identifier
             for resource in patient_resources
             for patient_identifier in values.parts(resource.get("identifier"))
         ][:IDENTIFIERS_MAX]
-        names = [
-            name,
+        lookup_names = [
+            patient_reference,
             *(
                 f"{values.text(patient_identifier.get('system'))}|{values.text(patient_identifier.get('value'))}"
                 for patient_identifier in identifiers
@@ -93,7 +95,7 @@ class ChartSource:
         find_account = self._services.patients.find
         accounts = {
             await find_account(lookup_name.removeprefix(f"{IDENTITY_SYSTEM}|"))
-            for lookup_name in names
+            for lookup_name in lookup_names
             if lookup_name.isprintable()
         } - {None}
         account = accounts.pop() if len(accounts) == 1 else None

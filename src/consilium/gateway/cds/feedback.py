@@ -94,13 +94,18 @@ class Overrides:
         )
 
     async def remember(
-        self, requester: FhirRequester, user: str, patient: bytes, chart: ReadableChart, cards: Sequence[Card]
+        self,
+        requester: FhirRequester,
+        user_id: str,
+        patient: bytes,
+        chart: ReadableChart,
+        cards: Sequence[Card],
     ) -> list[dict[str, Any]]:
         """Return the cards as JSON with their ids. If they cannot be stored, they are returned without ids."""
         response_id = UUID(bytes=secrets.token_bytes(15) + b"\0", version=4)
         shown_cards = [_shown_card(card, chart.is_sensitive(card)) for card in cards]
         shown_response = ShownResponse(
-            requester.sender, user, requester.session.identity, patient, shown_cards
+            requester.sender, user_id, requester.session.identity, patient, shown_cards
         )
         until_ms = self._services.session.clock_ms + FEEDBACK_WINDOW_MS
         try:
@@ -157,11 +162,11 @@ def detected_issue(response: ShownResponse, card: ShownCard, outcome: Outcome) -
     reason_texts = (
         [override_reason.reason.display or override_reason.reason.code] if override_reason.reason else []
     )
-    text = (
+    reason_text = (
         one_line(". ".join(filter(None, (*reason_texts, override_reason.user_comment.strip()))))
         or "No reason was given"
     )
-    action: dict[str, Any] = {"text": f"Overridden: {text}"}
+    action: dict[str, Any] = {"text": f"Overridden: {reason_text}"}
     if override_reason.reason is not None:
         action["coding"] = [msgspec.to_builtins(override_reason.reason)]
     code: dict[str, Any] = {"text": f"Decision support alert ({card.kind})"}
@@ -203,15 +208,15 @@ def _shown_card(card: Card, is_sensitive: bool) -> ShownCard:
     )
 
 
-def _with_id(card: Card, identifier: UUID) -> dict[str, Any]:
-    card_json = {"uuid": str(identifier), **card.to_json()}
+def _with_id(card: Card, card_id: UUID) -> dict[str, Any]:
+    card_json = {"uuid": str(card_id), **card.to_json()}
     if card.kind not in ("no-alerts", "not-checked"):
         card_json["overrideReasons"] = OVERRIDE_REASONS
     if card.order and card.indicator == "critical":
         action = {"type": "delete", "description": "Remove this draft order.", "resourceId": card.order}
         suggestion = {
             "label": "Remove the order",
-            "uuid": str(uuid5(identifier, "remove")),
+            "uuid": str(uuid5(card_id, "remove")),
             "actions": [action],
         }
         card_json |= {"suggestions": [suggestion], "selectionBehavior": "at-most-one"}

@@ -233,9 +233,11 @@ class DecisionSupport:
         require_any_read_scope(requester)
         return requester
 
-    async def _as_user(self, request: web.Request, caller: FhirRequester, user: str) -> FhirRequester | None:
+    async def _as_user(
+        self, request: web.Request, caller: FhirRequester, user_id: str
+    ) -> FhirRequester | None:
         """Return the requester whose permissions apply, and whom the access log names."""
-        requester = await self._clients.for_user(caller, user) if self._clients else caller
+        requester = await self._clients.for_user(caller, user_id) if self._clients else caller
         if requester is not None and requester is not caller:
             await self._services.gate.admit(requester, is_read=False)
             request_facts.report(requester=requester)

@@ -251,9 +251,9 @@ class _ReferenceMap:
             resource_key = f"{part.type}/{identifier}"
         else:
             resource_key = (record.first_record or record.record).hex()
-        bundle = next(iter(record.bundles), b"")
+        bundle_id = next(iter(record.bundles), b"")
         self._urns[record.author].add(
-            bundle, record.full_url, chart_reference, resource_key, record.recorded_ms
+            bundle_id, record.full_url, chart_reference, resource_key, record.recorded_ms
         )
 
     def resolve(self, record: ChartRecord, reference: str) -> str | None:
@@ -366,8 +366,8 @@ def _meta(record: ChartRecord, version_number: int, author_meta: Any, chain_id: 
         {"url": "original", "valueUrl": f"Binary/{record.record.hex()}"},
     ]
     if record.decision is not None:
-        transaction, operation = record.decision
-        origin.append({"url": "decision", "valueString": f"{transaction.hex()}/{operation}"})
+        transaction_id, operation_index = record.decision
+        origin.append({"url": "decision", "valueString": f"{transaction_id.hex()}/{operation_index}"})
     if record.notice is not None:
         origin.append({"url": "notice", "valueString": record.notice})
     # A client that reads and then updates a resource sends back the old origin extension, so replace it.

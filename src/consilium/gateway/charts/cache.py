@@ -55,7 +55,7 @@ class EvictionListener(Protocol):
 
     @property
     def has_others(self) -> bool:
-        """Whether it holds other institutions' records."""
+        """Whether the listener holds other institutions' records."""
         ...
 
     def close_ended(self) -> None:
@@ -131,7 +131,7 @@ class OpenCharts:
         return chart
 
     async def reload(self, requester: FhirRequester, patient: bytes, *, permitted_only: bool) -> ReadChart:
-        """Open a chart, or add what is new, newly permitted or failed before, and return it with its details.
+        """Open a chart, or add the records that are new, newly permitted or failed before. Return it with its details.
 
         With `permitted_only`, nothing is requested that the ledger would refuse.
 
@@ -370,7 +370,7 @@ class OpenCharts:
         for listener in self.listeners:
             listener.close_others()
 
-    def note_news(self, patient: bytes) -> None:
+    def mark_outdated(self, patient: bytes) -> None:
         """Mark a patient's cached charts as outdated after new records were committed."""
         self._outdated_keys.update(key for key in self._open_tasks if key[1] == patient)
         for key, cached_chart in self._charts_by_key.items():

@@ -36,35 +36,35 @@ class PollingDetector(Generic[_K]):
         self._counts_by_chart: dict[_K, Counter[bytes]] = {}
         self._polled_by_chart: OrderedDict[_K, frozenset[bytes]] = OrderedDict()
 
-    def count_request(self, chart: _K) -> None:
+    def count_request(self, chart_key: _K) -> None:
         """Count the current request against an open chart."""
-        counts = self._counts_by_chart.setdefault(chart, Counter())
+        counts = self._counts_by_chart.setdefault(chart_key, Counter())
         request_digest = _digest(REQUEST_KEY.get())
         if request_digest and (request_digest in counts or len(counts) < DISTINCT_REQUESTS_MAX):
             counts[request_digest] += 1
 
-    def reject_polling(self, chart: _K) -> None:
+    def reject_polling(self, chart_key: _K) -> None:
         """Raise Refused `gateway.ended` if the current request was polling this chart when it expired."""
         request_digest = _digest(REQUEST_KEY.get())
-        if request_digest and request_digest in self._polled_by_chart.get(chart, ()):
+        if request_digest and request_digest in self._polled_by_chart.get(chart_key, ()):
             raise Refused("gateway.ended")
-        self._polled_by_chart.pop(chart, None)
+        self._polled_by_chart.pop(chart_key, None)
 
-    def record_expiry(self, chart: _K) -> None:
+    def record_expiry(self, chart_key: _K) -> None:
         """Remember which requests were polling a chart that has expired."""
         polled_requests = [
             request_digest
-            for request_digest, count in self._counts_by_chart.pop(chart, Counter()).items()
+            for request_digest, count in self._counts_by_chart.pop(chart_key, Counter()).items()
             if count >= POLLED_MIN
         ]
         if polled_requests:
-            self._polled_by_chart[chart] = frozenset(polled_requests)
+            self._polled_by_chart[chart_key] = frozenset(polled_requests)
         while len(self._polled_by_chart) > ENDED_MAX:
             self._polled_by_chart.popitem(last=False)
 
-    def forget(self, chart: _K) -> None:
+    def forget(self, chart_key: _K) -> None:
         """Drop the counts of a chart that was evicted before it expired."""
-        self._counts_by_chart.pop(chart, None)
+        self._counts_by_chart.pop(chart_key, None)
 
 
 def _digest(request_key: str) -> bytes:

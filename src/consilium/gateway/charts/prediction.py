@@ -27,7 +27,7 @@ from consilium.ledger.state import StateReader
 class AccessPredictor(Protocol):
     """The access predictions that event sources use before they open a chart."""
 
-    async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
+    async def records_in(self, patient: bytes, bundle_id: bytes) -> Sequence[bytes]:
         """Return the visible records of a bundle."""
         ...
 
@@ -50,10 +50,14 @@ class LedgerAccessPredictor:
     def __init__(self, rpc: RpcClient) -> None:
         self._rpc = rpc
 
-    async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
+    async def records_in(self, patient: bytes, bundle_id: bytes) -> Sequence[bytes]:
         """Return the visible records of a bundle."""
         record_lines = await records_of(self._rpc, patient)
-        return [line.record for line in record_lines if line.bundle == bundle and line.visible]
+        return [
+            record_line.record
+            for record_line in record_lines
+            if record_line.bundle == bundle_id and record_line.visible
+        ]
 
     async def successors(self, patient: bytes, record_ids: Collection[bytes]) -> dict[bytes, bytes | None]:
         """Map each of the records that is no longer current to its current version, or to None."""
@@ -67,8 +71,8 @@ class LedgerAccessPredictor:
         keys = [records.RECORDS.key(record_id) for record_id in record_ids]
         state = CertifiedState(self._rpc, dict(zip(keys, await self._rpc.states(keys), strict=True)))
 
-        def is_readable(record: bytes, view: StateReader) -> bool:
-            record_state = records.visible_record(view, record)
+        def is_readable(record_id: bytes, view: StateReader) -> bool:
+            record_state = records.visible_record(view, record_id)
             if record_state is None:
                 return False
             patient = records.patient_of(view, record_state)

@@ -36,33 +36,33 @@ class Institutions:
     names: Names = field(default_factory=dict)
     own_id: bytes = b""
 
-    def organization(self, identity: bytes) -> Entry:
+    def organization(self, institution_id: bytes) -> Entry:
         """Return a named institution as an Organization, which belongs to no patient."""
         resource = {
             "resourceType": ORGANIZATION,
-            "id": identity.hex(),
-            "identifier": [{"system": IDENTITY_SYSTEM, "value": identity.hex()}],
+            "id": institution_id.hex(),
+            "identifier": [{"system": IDENTITY_SYSTEM, "value": institution_id.hex()}],
             "active": True,
-            "name": self.names[identity],
+            "name": self.names[institution_id],
         }
-        return Entry(ORGANIZATION, identity.hex(), "1", resource, b"", b"", b"", 0)
+        return Entry(ORGANIZATION, institution_id.hex(), "1", resource, b"", b"", b"", 0)
 
     def organizations(self) -> list[Entry]:
         """Return all named institutions."""
         return [self.organization(identity) for identity in self.names]
 
-    def reference(self, identity: bytes) -> dict[str, Any]:
+    def reference(self, institution_id: bytes) -> dict[str, Any]:
         """Return a Reference to an institution. If its name is unknown, the Reference has only its ledger id."""
         logical_reference = {
             "type": ORGANIZATION,
-            "identifier": {"system": IDENTITY_SYSTEM, "value": identity.hex()},
+            "identifier": {"system": IDENTITY_SYSTEM, "value": institution_id.hex()},
         }
-        if identity not in self.names:
+        if institution_id not in self.names:
             return logical_reference
         return {
-            "reference": f"{ORGANIZATION}/{identity.hex()}",
+            "reference": f"{ORGANIZATION}/{institution_id.hex()}",
             **logical_reference,
-            "display": self.names[identity],
+            "display": self.names[institution_id],
         }
 
 
@@ -85,12 +85,12 @@ class Provenances:
         """Return the Provenances of current resources."""
         return [self._derive(entry, is_superseded=False) for entry in entries if self._has_provenance(entry)]
 
-    def versions(self, chart: OpenChart, identifier: str) -> list[Entry]:
+    def versions(self, chart: OpenChart, provenance_id: str) -> list[Entry]:
         """Return the versions of a derived Provenance, newest first, or an empty list if the chart lacks its record.
 
         After a correction, version 2 refers to the superseded version of the target.
         """
-        target = find_record(chart, identifier)
+        target = find_record(chart, provenance_id)
         if target is None or not self._has_provenance(target):
             return []
         is_current = chart.find(target.type, target.id) is target
@@ -135,7 +135,7 @@ class Provenances:
         )
 
 
-def find_record(chart: OpenChart, identifier: str) -> Entry | None:
+def find_record(chart: OpenChart, provenance_id: str) -> Entry | None:
     """Return the version of a resource that the derived Provenance with this id describes, or None."""
     entries_by_id: dict[str, Entry] | None = chart.index.get(PREFIX)
     if entries_by_id is None:
@@ -143,4 +143,4 @@ def find_record(chart: OpenChart, identifier: str) -> Entry | None:
         entries_by_id = chart.index[PREFIX] = {
             f"{PREFIX}{version.record.hex()}": version for version in (*older_versions, *chart)
         }
-    return entries_by_id.get(identifier)
+    return entries_by_id.get(provenance_id)

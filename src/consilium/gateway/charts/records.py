@@ -72,7 +72,7 @@ class ReadChart:
     bytes: int = field(init=False)
     """The estimated memory use."""
     has_others: bool = field(init=False)
-    """Whether it includes other institutions' records."""
+    """Whether the chart includes other institutions' records."""
 
     def __post_init__(self) -> None:
         size = CHART_BYTES_MIN + PARSED_FACTOR * sum(len(record.payload) for record, _ in self.read)
@@ -141,23 +141,27 @@ class ChartReader:
             Refused: `gateway.denied` or `gateway.unreachable`.
         """
         session = requester.session
-        lines, scope = await asyncio.gather(
+        record_lines, scope = await asyncio.gather(
             records_of(session.rpc, patient),
             scope_of(session, requester.purpose, patient, wait=is_receiving_events),
         )
-        uncertified_ids = await _uncertified_corrections(session, lines, institution, previous_chart)
+        uncertified_ids = await _uncertified_corrections(session, record_lines, institution, previous_chart)
         if uncertified_ids:
-            lines = [
-                replace(line, later=None) if line.later in uncertified_ids else line
-                for line in lines
-                if line.record not in uncertified_ids
+            record_lines = [
+                replace(record_line, later=None) if record_line.later in uncertified_ids else record_line
+                for record_line in record_lines
+                if record_line.record not in uncertified_ids
             ]
         shown_lines = [
-            line for line in lines if line.visible and (line.written is None or not line.written.is_hidden)
+            record_line
+            for record_line in record_lines
+            if record_line.visible and (record_line.written is None or not record_line.written.is_hidden)
         ]
-        shown_lines = [line for line in shown_lines if not line.is_placeholder]
+        shown_lines = [record_line for record_line in shown_lines if not record_line.is_placeholder]
         visible_ids = {
-            line.record for line in shown_lines if not (line.author == institution and scope.denies(line))
+            record_line.record
+            for record_line in shown_lines
+            if not (record_line.author == institution and scope.denies(record_line))
         }
         reused_reads = [
             record_read
@@ -167,15 +171,21 @@ class ChartReader:
         denied_ids = frozenset() if previous_chart is None else previous_chart.denied & visible_ids
         new_ids = visible_ids - {record.record for record, _ in reused_reads} - denied_ids
         own_ids = [
-            line.record for line in shown_lines if line.record in new_ids and line.author == institution
+            record_line.record
+            for record_line in shown_lines
+            if record_line.record in new_ids and record_line.author == institution
         ]
         external_lines = [
-            line for line in shown_lines if line.record in new_ids and line.author != institution
+            record_line
+            for record_line in shown_lines
+            if record_line.record in new_ids and record_line.author != institution
         ]
         requested_scope = (
             scope if permitted_only else replace(scope, permitted=scope.permitted.union(scope.general))
         )
-        requested_lines = [line for line in external_lines if requested_scope.permits(line)]
+        requested_lines = [
+            record_line for record_line in external_lines if requested_scope.permits(record_line)
+        ]
         # Without records of its own, only a decision can open the chart.
         compartments = sorted(requested_scope.permitted) if not own_ids and previous_chart is None else []
         own_opened, external_read = await asyncio.gather(
@@ -187,7 +197,7 @@ class ChartReader:
         is_behind = isinstance(external_read, Refused) or external_read.is_incomplete or bool(uncertified_ids)
         # A record outside the reader's scope must not show that it exists, even during an outage.
         unreached_ids = (
-            {line.record for line in external_lines if scope.permits(line)}
+            {record_line.record for record_line in external_lines if scope.permits(record_line)}
             if isinstance(external_read, Refused)
             else set()
         )
@@ -200,8 +210,8 @@ class ChartReader:
         reads = [*reused_reads, *((record, None) for record in own_opened), *external_read.reads]
 
         def assemble() -> tuple[AssembledChart, set[bytes]]:
-            current_ids = {line.record for line in newest_lines(lines, shown_lines)}
-            chart_records = _chart_records(lines, current_ids, reads)
+            current_ids = {record_line.record for record_line in newest_lines(record_lines, shown_lines)}
+            chart_records = _chart_records(record_lines, current_ids, reads)
             return assemble_chart(
                 session.chain_id, served_as or patient, institution, chart_records
             ), current_ids
@@ -218,7 +228,7 @@ class ChartReader:
         )
         until_ms = min(until_ms, external_read.until_ms or until_ms)
         large_ids = external_read.large | denied_ids.intersection(
-            line.record for line in (previous_chart.large if previous_chart else ())
+            record_line.record for record_line in (previous_chart.large if previous_chart else ())
         )
         is_incomplete = bool(failed_ids or unreached_ids or large_ids & current_ids)
         chart = OpenChart(
@@ -234,17 +244,25 @@ class ChartReader:
             reads,
             denied_ids
             | external_read.denied
-            | {line.record for line in external_lines if not requested_scope.permits(line)},
+            | {
+                record_line.record
+                for record_line in external_lines
+                if not requested_scope.permits(record_line)
+            },
             is_behind,
             scope,
             frozenset(failed_ids),
-            [line for line in newest_lines(lines, shown_lines) if line.record in large_ids]
+            [
+                record_line
+                for record_line in newest_lines(record_lines, shown_lines)
+                if record_line.record in large_ids
+            ]
             if large_ids
             else (),
             frozenset(
-                line.record
-                for line in shown_lines
-                if line.record in readable_ids and line.compartment in scope.sensitive
+                record_line.record
+                for record_line in shown_lines
+                if record_line.record in readable_ids and record_line.compartment in scope.sensitive
             ),
         )
 
@@ -354,24 +372,28 @@ async def read_own_records(
     patient has denied it to the reader.
     """
     session = requester.session
-    lines = await records_of(session.rpc, patient) if record_ids else []
+    record_lines = await records_of(session.rpc, patient) if record_ids else []
     shown_lines = [
-        line for line in lines if line.visible and (line.written is None or not line.written.is_hidden)
+        record_line
+        for record_line in record_lines
+        if record_line.visible and (record_line.written is None or not record_line.written.is_hidden)
     ]
-    shown_lines = [line for line in shown_lines if not line.is_placeholder]
-    successor_by_record = {line.record: line.later for line in lines}
+    shown_lines = [record_line for record_line in shown_lines if not record_line.is_placeholder]
+    successor_by_record = {record_line.record: record_line.later for record_line in record_lines}
     record_ids = {
         version for record_id in record_ids for version in _version_chain(record_id, successor_by_record)
     }
     own_ids = [
-        line.record for line in shown_lines if line.record in record_ids and line.author == institution
+        record_line.record
+        for record_line in shown_lines
+        if record_line.record in record_ids and record_line.author == institution
     ]
     reads = [(record, None) for record in await _read_own(requester, patient, own_ids)]
 
     def assemble() -> OpenChart:
-        current_ids = {line.record for line in newest_lines(lines, shown_lines)}
+        current_ids = {record_line.record for record_line in newest_lines(record_lines, shown_lines)}
         assembled_chart = assemble_chart(
-            session.chain_id, patient, institution, _chart_records(lines, current_ids, reads)
+            session.chain_id, patient, institution, _chart_records(record_lines, current_ids, reads)
         )
         unread_ids = current_ids.intersection(own_ids).difference(record.record for record, _ in reads)
         return OpenChart(
@@ -386,7 +408,7 @@ async def read_own_records(
 
 
 async def _uncertified_corrections(
-    session: Session, lines: Sequence[RecordLine], institution: bytes, previous_chart: ReadChart | None
+    session: Session, record_lines: Sequence[RecordLine], institution: bytes, previous_chart: ReadChart | None
 ) -> set[bytes]:
     """Return the records in the institution's correction bundles that cannot be opened yet, because they are not
     certified.
@@ -394,22 +416,27 @@ async def _uncertified_corrections(
     An event appears one block before its state is certified. Until then the chart keeps the old versions, so that a
     corrected record never disappears.
     """
-    unread_ids = {line.later for line in lines}.difference(
+    unread_ids = {record_line.later for record_line in record_lines}.difference(
         record.record for record, _ in (previous_chart.read if previous_chart else ())
     )
     corrections = [
-        line for line in lines if line.record in unread_ids and line.author == institution and line.visible
+        record_line
+        for record_line in record_lines
+        if record_line.record in unread_ids and record_line.author == institution and record_line.visible
     ]
     uncertified_bundles = set()
-    for bundle in dict.fromkeys(
-        line.bundle for line in sorted(corrections, key=lambda line: -line.anchored_ms)
+    for bundle_id in dict.fromkeys(
+        record_line.bundle
+        for record_line in sorted(corrections, key=lambda record_line: -record_line.anchored_ms)
     ):
-        certified_bundle = await session.state(BUNDLES, institution, bundle)
+        certified_bundle = await session.state(BUNDLES, institution, bundle_id)
         if certified_bundle is not None and certified_bundle.complete:
             break
-        uncertified_bundles.add(bundle)
+        uncertified_bundles.add(bundle_id)
     return {
-        line.record for line in lines if line.author == institution and line.bundle in uncertified_bundles
+        record_line.record
+        for record_line in record_lines
+        if record_line.author == institution and record_line.bundle in uncertified_bundles
     }
 
 
@@ -445,7 +472,7 @@ def _update_expiry(external_read: _ExternalRead, verdicts: Iterable[Verdict]) ->
 
 
 def _chart_records(
-    lines: Sequence[RecordLine],
+    record_lines: Sequence[RecordLine],
     current_ids: Collection[bytes],
     reads: Iterable[Read],
 ) -> list[ChartRecord]:
@@ -455,40 +482,45 @@ def _chart_records(
     numbers and ids would reveal records that the requester may not see.
     """
     reads_by_id = {opened_record.record: (opened_record, decision) for opened_record, decision in reads}
-    successor_by_record = {line.record: line.later for line in lines}
+    successor_by_record = {record_line.record: record_line.later for record_line in record_lines}
     predecessor_by_record = {
-        successor: record for record, successor in successor_by_record.items() if successor is not None
+        successor_id: record_id
+        for record_id, successor_id in successor_by_record.items()
+        if successor_id is not None
     }
-    bundles = {line.record: line.bundle for line in lines}
+    bundles = {record_line.record: record_line.bundle for record_line in record_lines}
     chart_records = []
-    for line in sorted(lines, key=lambda line: (line.anchored_ms, line.bundle, line.position)):
-        if line.record not in reads_by_id or _is_hidden_by(
-            line.record, successor_by_record, current_ids, reads_by_id
+    for record_line in sorted(
+        record_lines,
+        key=lambda record_line: (record_line.anchored_ms, record_line.bundle, record_line.position),
+    ):
+        if record_line.record not in reads_by_id or _is_hidden_by(
+            record_line.record, successor_by_record, current_ids, reads_by_id
         ):
             continue
-        opened_record, decision = reads_by_id[line.record]
+        opened_record, decision = reads_by_id[record_line.record]
         versions = [
             version
-            for version in _version_chain(line.record, predecessor_by_record)
+            for version in _version_chain(record_line.record, predecessor_by_record)
             if version in reads_by_id
         ]
         header = opened_record.header.fields
         chart_records.append(
             ChartRecord(
                 record=opened_record.record,
-                author=line.author,
-                recorded_ms=line.anchored_ms,
+                author=record_line.author,
+                recorded_ms=record_line.anchored_ms,
                 payload=opened_record.payload,
                 type=header.resource_type,
                 media_type=header.media_type,
                 full_url=header.full_url,
                 decision=decision,
-                confirmed=line.written is None or line.written.is_confirmed,
+                confirmed=record_line.written is None or record_line.written.is_confirmed,
                 first_record=versions[-1],
                 version_number=len(versions),
                 is_current=opened_record.record in current_ids,
                 notice=opened_record.notice,
-                is_patient_supplied=is_patient_supplied(line.written),
+                is_patient_supplied=is_patient_supplied(record_line.written),
                 bundles=tuple(bundles[version] for version in versions),
             )
         )
@@ -496,21 +528,21 @@ def _chart_records(
 
 
 def _is_hidden_by(
-    record: bytes,
+    record_id: bytes,
     successor_by_record: Mapping[bytes, bytes | None],
     current_ids: Collection[bytes],
     read_ids: Collection[bytes],
 ) -> bool:
     """Return whether a record was superseded and no current version of it is readable."""
-    return record not in current_ids and not any(
-        version in current_ids and version in read_ids
-        for version in _version_chain(record, successor_by_record)
+    return record_id not in current_ids and not any(
+        version_id in current_ids and version_id in read_ids
+        for version_id in _version_chain(record_id, successor_by_record)
     )
 
 
-def _version_chain(record: bytes, next_versions: Mapping[bytes, bytes | None]) -> Iterator[bytes]:
+def _version_chain(record_id: bytes, next_versions: Mapping[bytes, bytes | None]) -> Iterator[bytes]:
     """Yield a record and the versions that `next_versions` links to it."""
-    version: bytes | None = record
-    while version is not None:
-        yield version
-        version = next_versions.get(version)
+    version_id: bytes | None = record_id
+    while version_id is not None:
+        yield version_id
+        version_id = next_versions.get(version_id)

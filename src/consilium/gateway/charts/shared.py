@@ -33,13 +33,15 @@ _log = structlog.get_logger("gateway")
 class SharedCharts:
     """Implements `Charts` with a gateway's own cache, and records what it opens. The constructor blocks.
 
-    `kind` separates the caches of one gateway, such as those of charts and of accountings.
+    `cache_name` separates the caches of one gateway, such as those of charts and of accountings.
     """
 
-    def __init__(self, database: Database, kind: str, cache: Charts, clock_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, database: Database, cache_name: str, cache: Charts, clock_ms: Callable[[], int]
+    ) -> None:
         database.prepare(SCHEMA)
         self._database = database
-        self._kind = kind
+        self._cache_name = cache_name
         self._cache = cache
         self._clock_ms = clock_ms
         self._gateway = new_holder()
@@ -47,13 +49,13 @@ class SharedCharts:
         """For each requester and patient, the expiry of the newest chart that this gateway has recorded or recalled."""
 
     async def open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
-        """Open a chart as the cache does."""
+        """Open a chart through the cache, and record in the database that this gateway has it open."""
         chart = await self._cache.open(requester, patient)
         await self.record(requester, [chart])
         return chart
 
     async def open_many(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
-        """Open several charts as the cache does."""
+        """Open several charts through the cache, and record in the database that this gateway has them open."""
         charts = await self._cache.open_many(requester, patients)
         await self.record(requester, charts)
         return charts
@@ -145,7 +147,9 @@ class SharedCharts:
 
     def _requester_key(self, requester: FhirRequester) -> bytes:
         identity, purpose, application = requester.cache_key
-        return self._database.lookup("gateway.requester", self._kind, identity, purpose, application or b"")
+        return self._database.lookup(
+            "gateway.requester", self._cache_name, identity, purpose, application or b""
+        )
 
 
 def containing(resource_type: str, identifier: str) -> Callable[[OpenChart], bool]:

@@ -8,22 +8,24 @@ from consilium.client.operations.network.history import RecordLine
 from consilium.client.operations.records.corrections import newest_lines
 
 
-def successors(lines: Sequence[RecordLine], records: Iterable[bytes]) -> dict[bytes, bytes | None]:
+def successors(record_lines: Sequence[RecordLine], record_ids: Iterable[bytes]) -> dict[bytes, bytes | None]:
     """Map each of the records that is no longer current to its current version, or to None if it has none.
 
-    `lines` are all of a patient's records. A record has no current version if it was erased or hidden.
+    `record_lines` are all of a patient's records. A record has no current version if it was erased or hidden.
     """
     shown_lines = [
-        line for line in lines if line.visible and (line.written is None or not line.written.is_hidden)
+        record_line
+        for record_line in record_lines
+        if record_line.visible and (record_line.written is None or not record_line.written.is_hidden)
     ]
-    current_ids = {line.record for line in newest_lines(lines, shown_lines)}
-    next_versions = {line.record: line.later for line in lines}
+    current_ids = {record_line.record for record_line in newest_lines(record_lines, shown_lines)}
+    next_versions = {record_line.record: record_line.later for record_line in record_lines}
     successor_by_record: dict[bytes, bytes | None] = {}
-    for record in (
-        record_id for record_id in records if record_id in next_versions and record_id not in current_ids
+    for outdated_id in (
+        record_id for record_id in record_ids if record_id in next_versions and record_id not in current_ids
     ):
-        version = next_versions[record]
-        while version is not None and version not in current_ids:
-            version = next_versions.get(version)
-        successor_by_record[record] = version
+        successor_id = next_versions[outdated_id]
+        while successor_id is not None and successor_id not in current_ids:
+            successor_id = next_versions.get(successor_id)
+        successor_by_record[outdated_id] = successor_id
     return successor_by_record

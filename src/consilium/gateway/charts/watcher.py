@@ -42,7 +42,7 @@ CONFIRMED_S: Final = 4.0
 """The maximum age of the quorum's last confirmation that this node is in sync."""
 NONCE_BYTES: Final = 16
 
-_ENDING: Final[tuple[EventKind, ...]] = (
+_REVOKING_EVENTS: Final[tuple[EventKind, ...]] = (
     consent.GRANTED,
     consent.REVOKED,
     treatment.ENDED,
@@ -61,9 +61,9 @@ _ENDING: Final[tuple[EventKind, ...]] = (
     teams.LEFT,
 )
 """Events that may end the decisions of their first subject, whether patient or reader."""
-_FOR_ALL: Final = (settings.CHANGED, roles.ROLES_CHANGED)
+_GLOBAL_EVENTS: Final = (settings.CHANGED, roles.ROLES_CHANGED)
 """Events that may end any decision."""
-_NEWS: Final = (
+_UPDATE_EVENTS: Final = (
     records.COMPLETED,
     corrections.CORRECTED,
     writing.CONFIRMED_BY,
@@ -74,7 +74,7 @@ _NEWS: Final = (
     death.REVERSED,
 )
 """Events that add records to the chart of their first subject, or let more of them be read."""
-KINDS: Final = tuple(event_kind.name for event_kind in (*_ENDING, *_FOR_ALL, *_NEWS))
+KINDS: Final = tuple(event_kind.name for event_kind in (*_REVOKING_EVENTS, *_GLOBAL_EVENTS, *_UPDATE_EVENTS))
 
 
 class RevocationWatcher:
@@ -136,19 +136,19 @@ class RevocationWatcher:
 
         async def listen() -> None:
             nonlocal cursor
-            cursor = cursor or await EventCursor.from_now(self._rpc, sorted(_NEWS_NAMES))
+            cursor = cursor or await EventCursor.from_now(self._rpc, sorted(_UPDATE_EVENT_NAMES))
             async for notification in cursor.follow():
-                self._charts.note_news(notification.event.subjects[0])
+                self._charts.mark_outdated(notification.event.subjects[0])
 
         await periodically(LOST_S, listen, tolerance=Tolerance((Refused,)))  # `_follow` reports a lost node.
 
-    def _handle_event(self, kind: str, subjects: Sequence[bytes]) -> None:
-        if kind in _FOR_ALL_NAMES:
+    def _handle_event(self, event_name: str, subjects: Sequence[bytes]) -> None:
+        if event_name in _GLOBAL_EVENT_NAMES:
             self._charts.close_all()
-        elif kind in _NEWS_NAMES:
-            self._charts.note_news(subjects[0])
+        elif event_name in _UPDATE_EVENT_NAMES:
+            self._charts.mark_outdated(subjects[0])
         else:
-            self._charts.close_of(subjects[0], erased=kind == erasure_types.CARRIED.name)
+            self._charts.close_of(subjects[0], erased=event_name == erasure_types.CARRIED.name)
 
     async def _check_sync(self) -> None:
         """Check with the validators that the node is in sync, while other institutions' records are open."""
@@ -194,6 +194,6 @@ class RevocationWatcher:
         return required_height is not None and int(status["height"]) >= required_height
 
 
-_FOR_ALL_NAMES: Final = frozenset(event_kind.name for event_kind in _FOR_ALL)
-_NEWS_NAMES: Final = frozenset(event_kind.name for event_kind in _NEWS)
+_GLOBAL_EVENT_NAMES: Final = frozenset(event_kind.name for event_kind in _GLOBAL_EVENTS)
+_UPDATE_EVENT_NAMES: Final = frozenset(event_kind.name for event_kind in _UPDATE_EVENTS)
 _log = structlog.get_logger("gateway")

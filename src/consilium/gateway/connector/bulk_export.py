@@ -227,15 +227,17 @@ def _failure(line: bytes) -> str:
     return ""
 
 
-def _files(manifest: dict[str, Any], name: str) -> list[dict[str, Any]]:
+def _files(manifest: dict[str, Any], list_name: str) -> list[dict[str, Any]]:
     """Return a file list from the manifest. Raises Refused `following.bad_answer` if it is malformed."""
-    files = manifest.get(name) or []
+    files = manifest.get(list_name) or []
     if (
         not isinstance(files, list)
         or len(files) > FILES_MAX
         or not all(isinstance(file, dict) for file in files)
     ):
-        raise Refused("following.bad_answer", f"{name} in the export manifest is not a valid list of files")
+        raise Refused(
+            "following.bad_answer", f"{list_name} in the export manifest is not a valid list of files"
+        )
     return files
 
 

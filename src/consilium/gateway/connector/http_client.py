@@ -89,7 +89,7 @@ class SourceClient:
 
     async def read(
         self,
-        address: str,
+        url: str,
         *,
         accepted_statuses: Set[int] = NO_STATUSES,
         headers: Mapping[str, str] | None = None,
@@ -98,7 +98,7 @@ class SourceClient:
         `following.*`.
         """
         async with self.stream(
-            address, accepted_statuses=accepted_statuses, headers=headers, timeout_s=ANSWER_S_MAX
+            url, accepted_statuses=accepted_statuses, headers=headers, timeout_s=ANSWER_S_MAX
         ) as response:
             raw = bytearray()
             async for chunk in response.content.iter_any():
@@ -110,7 +110,7 @@ class SourceClient:
     @asynccontextmanager
     async def stream(
         self,
-        address: str,
+        url: str,
         *,
         accepted_statuses: Set[int] = NO_STATUSES,
         headers: Mapping[str, str] | None = None,
@@ -122,7 +122,7 @@ class SourceClient:
         async for attempt in BACKOFF.schedule():
             try:
                 response = await self._get_once(
-                    address, accepted_statuses, {"Accept": FHIR_JSON, **(headers or {})}, has_token, timeout_s
+                    url, accepted_statuses, {"Accept": FHIR_JSON, **(headers or {})}, has_token, timeout_s
                 )
                 break
             except Refused as refusal:
@@ -140,18 +140,16 @@ class SourceClient:
             with _mapped_errors():
                 yield response
 
-    async def delete(self, address: str) -> None:
+    async def delete(self, url: str) -> None:
         """Send a best-effort DELETE request, ignoring connection errors."""
         headers = {} if self._login is None else await self._login.headers()
         with suppress(aiohttp.ClientError, TimeoutError):
-            async with self._session.delete(
-                URL(address, encoded=True), headers=headers, allow_redirects=False
-            ):
+            async with self._session.delete(URL(url, encoded=True), headers=headers, allow_redirects=False):
                 pass
 
     async def _get_once(
         self,
-        address: str,
+        url: str,
         accepted_statuses: Set[int],
         headers: Mapping[str, str],
         has_token: bool,
@@ -164,7 +162,7 @@ class SourceClient:
             auth_headers = {} if login is None else await login.headers()
             with _mapped_errors():
                 response = await self._session.get(
-                    URL(address, encoded=True),
+                    URL(url, encoded=True),
                     headers={**headers, **auth_headers},
                     allow_redirects=False,
                     timeout=timeout,
@@ -173,8 +171,8 @@ class SourceClient:
                 return response
             response.close()
             if response.status in _REDIRECTS:
-                address = self.source.resolve_url(response.headers.get("Location", ""), str(response.url))
-                has_token = has_token and self.source.is_own(address)
+                url = self.source.resolve_url(response.headers.get("Location", ""), str(response.url))
+                has_token = has_token and self.source.is_own(url)
             elif response.status == 401 and login is not None and not is_token_renewed:
                 is_token_renewed = True
                 login.forget()

@@ -30,9 +30,13 @@ def make(path: Path) -> PrivateKey:
 
 def read(path: Path) -> PrivateKey:
     """Load a private key from a JWK, JWKS or PEM file. Raises Refused `config.*`, `following.bad_source`."""
-    text = read_secret(path)
+    key_text = read_secret(path)
     try:
-        key = _key_from_json(json.loads(text)) if text.startswith("{") else _key_from_pem(text.encode())
+        key = (
+            _key_from_json(json.loads(key_text))
+            if key_text.startswith("{")
+            else _key_from_pem(key_text.encode())
+        )
     except (JoseError, ValueError, TypeError, KeyError):
         raise _bad_key_error(path, "expected one private key, as JWK or PEM") from None
     if not isinstance(key, ECKey | RSAKey) or not key.is_private:

@@ -86,29 +86,29 @@ class Login:
             raise Refused("following.denied", f"{address} names no token_endpoint")
         return self._source.resolve_url(token_endpoint)
 
-    async def _request_token(self, address: str) -> dict[str, Any]:
+    async def _request_token(self, token_url: str) -> dict[str, Any]:
         """Request a token, retrying once with the server's time if the clocks differ too much."""
         try:
-            async with self._post_assertion(address) as response:
+            async with self._post_assertion(token_url) as response:
                 if response.status not in (400, 401) or not self._update_clock_skew(response.headers):
-                    return await _read_token_response(response, address)
-            async with self._post_assertion(address) as response:
-                return await _read_token_response(response, address)
+                    return await _read_token_response(response, token_url)
+            async with self._post_assertion(token_url) as response:
+                return await _read_token_response(response, token_url)
         except aiohttp.ClientSSLError as error:
             raise Refused("following.untrusted", str(error.__cause__ or error)[:300]) from None
         except (aiohttp.ClientError, TimeoutError) as error:
-            raise Refused("following.unreachable", f"{address}: {str(error) or 'no answer'}") from None
+            raise Refused("following.unreachable", f"{token_url}: {str(error) or 'no answer'}") from None
 
-    def _post_assertion(self, address: str) -> _RequestContextManager:
+    def _post_assertion(self, token_url: str) -> _RequestContextManager:
         form = {
             "grant_type": "client_credentials",
             "scope": self._source.scope,
             "client_assertion_type": _BEARER,
-            "client_assertion": self._assertion(address),
+            "client_assertion": self._assertion(token_url),
         }
         headers = {"Accept": "application/json"}
         return self._session.post(
-            address, data=form, headers=headers, allow_redirects=False, timeout=_TIMEOUT
+            token_url, data=form, headers=headers, allow_redirects=False, timeout=_TIMEOUT
         )
 
     def _update_clock_skew(self, headers: Mapping[str, str]) -> bool:
@@ -122,14 +122,14 @@ class Login:
         self._clock_skew_s = skew_s
         return True
 
-    def _assertion(self, address: str) -> str:
+    def _assertion(self, token_url: str) -> str:
         key, now_s = self._key, int(wall_s() + self._clock_skew_s)
         header = {"typ": "JWT", "alg": ALGORITHMS[key.key_type]} | ({"kid": key.kid} if key.kid else {})
         client_id = self._source.client_id
         claims = {
             "iss": client_id,
             "sub": client_id,
-            "aud": address,
+            "aud": token_url,
             "jti": str(uuid4()),
             "iat": now_s,
             "exp": now_s + ASSERTION_S,
@@ -137,13 +137,13 @@ class Login:
         return jwt.encode(header, claims, key, algorithms=list(ALGORITHMS.values()))
 
 
-async def _read_token_response(response: aiohttp.ClientResponse, address: str) -> dict[str, Any]:
+async def _read_token_response(response: aiohttp.ClientResponse, token_url: str) -> dict[str, Any]:
     code = (
         "following.unreachable"
         if response.status in (408, 429) or response.status >= 500
         else "following.denied"
     )
     try:
-        return await read_object(response, address)
+        return await read_object(response, token_url)
     except Refused as refusal:
         raise Refused(code, refusal.detail) from None

@@ -59,8 +59,10 @@ class Members:
         )
 
 
-def read_members(resource: Mapping[str, Any], name: str, source: Source, *, is_opt_out: bool) -> Members:
-    """Return the current members of the Group or List `name`.
+def read_members(
+    resource: Mapping[str, Any], list_reference: str, source: Source, *, is_opt_out: bool
+) -> Members:
+    """Return the current members of the Group or List `list_reference`.
 
     If the list selects the patients to import, a member that cannot be interpreted is logged and not imported.
 
@@ -70,8 +72,8 @@ def read_members(resource: Mapping[str, Any], name: str, source: Source, *, is_o
 
     def report(problem: str) -> None:
         if is_opt_out:
-            raise Refused("following.bad_list", f"{name}: {problem}")
-        _log.warning("following.bad_list", list=name, problem=problem)
+            raise Refused("following.bad_list", f"{list_reference}: {problem}")
+        _log.warning("following.bad_list", list=list_reference, problem=problem)
 
     field, reference_field = (
         ("member", "entity") if resource["resourceType"] == "Group" else ("entry", "item")

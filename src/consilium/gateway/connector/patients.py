@@ -37,9 +37,9 @@ class Patients:
         """Whether the server's lists exclude any patient."""
         return bool(self._opt_out_members) or self._group_members is not None
 
-    def is_opt_out_list(self, name: str) -> bool:
+    def is_opt_out_list(self, reference: str) -> bool:
         """Return whether a resource is an opt-out list, which must not be imported into any chart."""
-        return name in self._client.source.opted_out
+        return reference in self._client.source.opted_out
 
     async def read(self) -> bool:
         """Read the lists, and return whether they changed.
@@ -49,32 +49,32 @@ class Patients:
         """
         source, previous_lists = self._client.source, (self._opt_out_members, self._group_members)
         opt_out_members = Members()
-        for name in source.opted_out:
-            opt_out_members |= await self._read_list(name, is_opt_out=True)
+        for list_reference in source.opted_out:
+            opt_out_members |= await self._read_list(list_reference, is_opt_out=True)
         members = await self._read_list(source.group, is_opt_out=False) if source.group else None
         self._opt_out_members, self._group_members = opt_out_members, members
         self._is_excluded_by_patient.clear()
         return previous_lists != (opt_out_members, members)
 
-    async def is_excluded(self, patient: str, resource: Version | None, find: Find) -> bool:
-        """Return whether `patient` is excluded. If `resource` is None, `find` fetches the Patient."""
+    async def is_excluded(self, patient_reference: str, resource: Version | None, find_patient: Find) -> bool:
+        """Return whether `patient_reference` is excluded. If `resource` is None, `find_patient` fetches the Patient."""
         members = self._group_members
-        if patient in self._opt_out_members.references:
+        if patient_reference in self._opt_out_members.references:
             return True
-        if members is not None and not members.identifiers and patient not in members.references:
+        if members is not None and not members.identifiers and patient_reference not in members.references:
             return True
-        if patient not in self._is_excluded_by_patient or resource is not None:
-            self._is_excluded_by_patient[patient] = await self._excludes(
-                patient, resource or await find(patient)
+        if patient_reference not in self._is_excluded_by_patient or resource is not None:
+            self._is_excluded_by_patient[patient_reference] = await self._excludes(
+                patient_reference, resource or await find_patient(patient_reference)
             )
-        return self._is_excluded_by_patient[patient]
+        return self._is_excluded_by_patient[patient_reference]
 
-    async def _excludes(self, patient: str, resource: Version | None) -> bool:
+    async def _excludes(self, patient_reference: str, resource: Version | None) -> bool:
         members = self._group_members
         if resource is None:
             # Without the Patient, an identifier on a list can be neither ruled out nor confirmed.
             return bool(self._opt_out_members.identifiers) or (
-                members is not None and patient not in members.references
+                members is not None and patient_reference not in members.references
             )
         if self._opt_out_members.may_include(resource) or (
             members is not None and not members.includes(resource)
@@ -82,11 +82,13 @@ class Patients:
             return True
         return await self._opted_out(resource.value)
 
-    async def _read_list(self, name: str, *, is_opt_out: bool) -> Members:
+    async def _read_list(self, list_reference: str, *, is_opt_out: bool) -> Members:
         source = self._client.source
-        response = await self._client.read(f"{source.base}/{name}")
-        resource = json_of(response, name.partition("/")[0])
+        response = await self._client.read(f"{source.base}/{list_reference}")
+        resource = json_of(response, list_reference.partition("/")[0])
         links = (value for header, value in response.headers.items() if header.lower() == "link")
         if is_opt_out and (response.status != 200 or any(map(_NEXT.search, links))):
-            raise Refused("following.bad_list", f"{name}: the server returned only a part of the list")
-        return read_members(resource, name, source, is_opt_out=is_opt_out)
+            raise Refused(
+                "following.bad_list", f"{list_reference}: the server returned only a part of the list"
+            )
+        return read_members(resource, list_reference, source, is_opt_out=is_opt_out)

@@ -36,7 +36,7 @@ class ReferenceCache:
         """Cache a resource that the server returned."""
         self._put(version.name, version)
 
-    async def needed_for(self, patient: str, records: Iterable[Version]) -> list[Version]:
+    async def needed_for(self, patient_reference: str, records: Iterable[Version]) -> list[Version]:
         """Return the shared resources that these records need and that were not yet submitted for the patient."""
         referenced_names = list(dict.fromkeys(name for version in records for name in version.links))
         shared_by_name: dict[str, Version] = {}
@@ -54,45 +54,47 @@ class ReferenceCache:
         return [
             version
             for version in shared_by_name.values()
-            if (patient, version.name, _fingerprint(version)) not in self._submitted
+            if (patient_reference, version.name, _fingerprint(version)) not in self._submitted
         ]
 
-    def mark_submitted(self, patient: str, versions: Iterable[Version]) -> None:
+    def mark_submitted(self, patient_reference: str, versions: Iterable[Version]) -> None:
         """Record that these shared resources were submitted for a patient."""
         self._submitted.update(
-            dict.fromkeys((patient, version.name, _fingerprint(version)) for version in versions)
+            dict.fromkeys((patient_reference, version.name, _fingerprint(version)) for version in versions)
         )
         while len(self._submitted) > CACHE_ENTRIES_MAX:
             self._submitted.popitem(last=False)
 
-    async def find(self, name: str) -> Version | None:
+    async def find(self, reference: str) -> Version | None:
         """Return a resource from the cache or the server, or None if it is unavailable.
 
         Raises Refused `following.*`.
         """
-        if name in self._versions_by_name:
-            self._versions_by_name.move_to_end(name)
-            return self._versions_by_name[name]
-        response = await self._client.read(f"{self._client.source.base}/{name}", accepted_statuses=_ABSENT)
+        if reference in self._versions_by_name:
+            self._versions_by_name.move_to_end(reference)
+            return self._versions_by_name[reference]
+        response = await self._client.read(
+            f"{self._client.source.base}/{reference}", accepted_statuses=_ABSENT
+        )
         try:
             version = (
                 version_of(response.raw, self._client.source.base) if response.status not in _ABSENT else None
             )
         except Refused:
             version = None
-        self._put(name, version)
+        self._put(reference, version)
         return version
 
-    def _put(self, name: str, version: Version | None) -> None:
-        self._cached_bytes += _size(version) - _size(self._versions_by_name.pop(name, None))
-        self._versions_by_name[name] = version
+    def _put(self, reference: str, version: Version | None) -> None:
+        self._cached_bytes += _size(version) - _size(self._versions_by_name.pop(reference, None))
+        self._versions_by_name[reference] = version
         while self._cached_bytes > CACHE_BYTES_MAX or len(self._versions_by_name) > CACHE_ENTRIES_MAX:
             _, oldest_version = self._versions_by_name.popitem(last=False)
             self._cached_bytes -= _size(oldest_version)
 
 
-def _is_shared(name: str) -> bool:
-    resource_type = name.partition("/")[0]
+def _is_shared(reference: str) -> bool:
+    resource_type = reference.partition("/")[0]
     return resource_type not in _NEVER_SHARED and not belongs_to_patient(resource_type)
 
 

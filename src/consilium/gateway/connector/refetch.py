@@ -30,7 +30,7 @@ class ResourceRefetcher:
         self._submitter = submitter
         self._read_slots = asyncio.Semaphore(CONCURRENT_READS_MAX)
 
-    async def refetch(self, names: Sequence[str], *, is_reported_deleted: bool = False) -> int:
+    async def refetch(self, references: Sequence[str], *, is_reported_deleted: bool = False) -> int:
         """Submit the current version or the deletion of each resource, and return the number of changes.
 
         With `is_reported_deleted`, the server has reported the deletions, so unreadable resources also count as
@@ -40,19 +40,19 @@ class ResourceRefetcher:
             Refused: `following.*`, or as `ChangeSubmitter.submit`.
         """
         change_count = 0
-        for start in range(0, len(names), BATCH_SIZE):
-            batch_names = names[start : start + BATCH_SIZE]
+        for start in range(0, len(references), BATCH_SIZE):
+            batch_names = references[start : start + BATCH_SIZE]
             read_results = await asyncio.gather(*map(self._read, batch_names))
             versions = [read_result for read_result in read_results if isinstance(read_result, Version)]
             deleted_names = [
-                name
-                for name, read_result in zip(batch_names, read_results, strict=True)
+                reference
+                for reference, read_result in zip(batch_names, read_results, strict=True)
                 if read_result is None
             ]
             if is_reported_deleted:
                 deleted_names += [
-                    name
-                    for name, read_result in zip(batch_names, read_results, strict=True)
+                    reference
+                    for reference, read_result in zip(batch_names, read_results, strict=True)
                     if read_result is False
                 ]
             change_count += await self._submitter.submit(
@@ -64,10 +64,12 @@ class ResourceRefetcher:
         """Retry held and rejected resources, because an opt-out may have ended or an error may have been fixed."""
         return await self._refetch_all(self._state_store.unsettled)
 
-    async def refetch_patient(self, patient: str) -> int:
+    async def refetch_patient(self, patient_reference: str) -> int:
         """Re-read all resources of a patient who was merged into another."""
         return await self._refetch_all(
-            lambda after_name, limit: self._state_store.states_of_patient(patient, after_name, limit)
+            lambda after_name, limit: self._state_store.states_of_patient(
+                patient_reference, after_name, limit
+            )
         )
 
     async def _refetch_all(self, list_page: Callable[[str, int], list[ResourceState]]) -> int:
@@ -77,11 +79,11 @@ class ResourceRefetcher:
             change_count += await self.refetch([state.name for state in states])
         return change_count
 
-    async def _read(self, name: str) -> Version | bool | None:
+    async def _read(self, reference: str) -> Version | bool | None:
         """Read a resource. Return None if it was deleted, or False if the server does not reveal its state."""
         async with self._read_slots:
             response = await self._client.read(
-                f"{self._client.source.base}/{name}", accepted_statuses=GONE | _HIDDEN
+                f"{self._client.source.base}/{reference}", accepted_statuses=GONE | _HIDDEN
             )
         if response.status in GONE:
             return None
@@ -91,4 +93,4 @@ class ResourceRefetcher:
             )
         except Refused:
             return False
-        return version if version is not None and version.name == name else False
+        return version if version is not None and version.name == reference else False

@@ -44,7 +44,7 @@ class SkippedResources:
     def hold(
         self, state: ResourceState, versions: Sequence[Version], patient: Version | None, refusal: Refused
     ) -> None:
-        """Hold a rejected resource. `versions` has it and what it refers to, or is empty for a deletion.
+        """Hold a rejected resource. `versions` holds the resource and those that it references; a deletion has none.
 
         Raises Refused `erasure.erased` if the patient has been erased.
         """
@@ -131,14 +131,14 @@ class SkippedResources:
                     accounts = self._accounts(state.patient)
                     self._queue.decide(review_item.number, decision, state=State.RESOLVED, accounts=accounts)
 
-    def _accounts(self, patient: str) -> list[bytes]:
+    def _accounts(self, patient_reference: str) -> list[bytes]:
         matching_patients = self._inbox.resolve_references(
-            [self._hasher.hash_reference(f"{self._base}/{patient}")]
+            [self._hasher.hash_reference(f"{self._base}/{patient_reference}")]
         )
         return [known_patient.identity for known_patient, _ in matching_patients.values()]
 
-    def _key(self, name: str, version_hash: bytes) -> bytes:
-        return hashlib.sha256(f"{self._base}\0{name}\0".encode() + version_hash).digest()
+    def _key(self, reference: str, version_hash: bytes) -> bytes:
+        return hashlib.sha256(f"{self._base}\0{reference}\0".encode() + version_hash).digest()
 
 
 def _identifiers(patient: Version | None) -> tuple[Mapping[str, Any], ...]:

@@ -135,17 +135,17 @@ class SyncStateStore:
         with self._database.write() as transaction:
             transaction.insert_new(SOURCES, {"source": self._source})
 
-    def find(self, names: Iterable[str]) -> dict[str, ResourceState]:
+    def find(self, references: Iterable[str]) -> dict[str, ResourceState]:
         """Return the stored state of the given references, omitting unknown ones."""
-        name_hashes, states = [self._hash("name", name) for name in names], []
+        name_hashes, states = [self._hash("name", reference) for reference in references], []
         for start in range(0, len(name_hashes), ROWS_PER_STATEMENT):
             batch_condition = RESOURCES.c.name.in_(name_hashes[start : start + ROWS_PER_STATEMENT])
             states += self._page("", ROWS_PER_STATEMENT, RESOURCES.c.source == self._source, batch_condition)
         return {state.name: state for state in sorted(states)}
 
-    def erased_names(self, names: Iterable[str]) -> set[str]:
-        """Return the references, among `names`, whose patient has been erased."""
-        names_by_hash = {self._hash("name", name): name for name in names}
+    def erased_names(self, references: Iterable[str]) -> set[str]:
+        """Return the references, among `references`, whose patient has been erased."""
+        names_by_hash = {self._hash("name", reference): reference for reference in references}
         is_erased = (RESOURCES.c.source == self._source) & (RESOURCES.c.status == ERASED_STATUS)
         with self._database.read() as transaction:
             return {
@@ -153,19 +153,21 @@ class SyncStateStore:
                 for name_hash in _stored_values(transaction, RESOURCES.c.name, names_by_hash, is_erased)
             }
 
-    def erased_patients(self, patients: Iterable[str]) -> set[str]:
+    def erased_patients(self, patient_references: Iterable[str]) -> set[str]:
         """Return those of the server's patients who have been erased."""
-        patients_by_subject = {self._subject(patient): patient for patient in patients}
+        patients_by_subject = {
+            self._subject(patient_reference): patient_reference for patient_reference in patient_references
+        }
         with self._database.read() as transaction:
             return {
                 patients_by_subject[PatientRef(subject)]
                 for subject in _stored_values(transaction, ERASED_SUBJECTS.c.subject, patients_by_subject)
             }
 
-    def erase(self, patients: Iterable[str]) -> None:
+    def erase(self, patient_references: Iterable[str]) -> None:
         """Erase the ids of these patients."""
         with self._database.write() as transaction:
-            erasure.erase_subjects(transaction, map(self._subject, patients))
+            erasure.erase_subjects(transaction, map(self._subject, patient_references))
         self._database.destroy_retired_keys()
 
     def link(self, keys_by_patient: Mapping[str, Iterable[str]]) -> None:
@@ -206,12 +208,12 @@ class SyncStateStore:
             if batch_key and states[0].subject in subjects_by_name:
                 self.track(batch_key, [state.name for state in states], states[0].subject)
 
-    def track(self, batch_key: bytes, names: Sequence[str], patient: str) -> None:
+    def track(self, batch_key: bytes, references: Sequence[str], patient_reference: str) -> None:
         """Track a patient's batch with these references as pending. Its key is a keyed hash already."""
         with self._database.write() as transaction:
-            subject = self._subject(patient)
+            subject = self._subject(patient_reference)
             row = {"source": self._source, "key": batch_key, "patient": subject}
-            transaction.upsert(BATCHES, row | {"names": transaction.pack(subject, names)})
+            transaction.upsert(BATCHES, row | {"names": transaction.pack(subject, references)})
 
     def _create_keys(self, transaction: DatabaseTransaction, subjects: set[PatientRef]) -> None:
         """Create the missing keys with one commit."""
@@ -261,9 +263,9 @@ class SyncStateStore:
             after_name, limit, RESOURCES.c.source == self._source, RESOURCES.c.is_unsettled == sa.true()
         )
 
-    def states_of_patient(self, patient: str, after_name: str, limit: int) -> list[ResourceState]:
+    def states_of_patient(self, patient_reference: str, after_name: str, limit: int) -> list[ResourceState]:
         """Return the page of a patient's resources that follows the reference `after_name`."""
-        patient_condition = RESOURCES.c.patient == self._subject(patient)
+        patient_condition = RESOURCES.c.patient == self._subject(patient_reference)
         return self._page(after_name, limit, patient_condition, RESOURCES.c.status != int(SyncStatus.GONE))
 
     def counts(self) -> dict[SyncStatus, int]:
@@ -276,11 +278,12 @@ class SyncStateStore:
 
     # --- reconciliation -----------------------------------------------------------------------------------------------
 
-    def mark_present(self, names: Iterable[str]) -> None:
+    def mark_present(self, references: Iterable[str]) -> None:
         """Mark references as present on the server."""
         with self._database.write() as transaction:
             transaction.insert_new(
-                PRESENT, [{"source": self._source, "name": self._hash("name", name)} for name in names]
+                PRESENT,
+                [{"source": self._source, "name": self._hash("name", reference)} for reference in references],
             )
 
     def clear_present(self) -> None:
@@ -371,8 +374,8 @@ class SyncStateStore:
                     status[part][name] = value
         return status
 
-    def _subject(self, patient: str) -> PatientRef:
-        return PatientRef(self._hash("subject", patient))
+    def _subject(self, patient_reference: str) -> PatientRef:
+        return PatientRef(self._hash("subject", patient_reference))
 
     def _is_submitted(self, resource_type: str) -> sa.ColumnElement[bool]:
         return (RESOURCES.c.kind == self._hash("kind", resource_type)) & RESOURCES.c.is_submitted

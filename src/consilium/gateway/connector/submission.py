@@ -141,11 +141,11 @@ class PendingBatches:
     key: bytes = b""
     counts_by_type: Counter[str] = field(default_factory=Counter)
 
-    def add(self, key: bytes, names: Iterable[str]) -> None:
+    def add(self, batch_key: bytes, references: Iterable[str]) -> None:
         """Count a batch. Only types are kept, because a resource id may be a patient identifier."""
         self.count += 1
-        self.key = self.key or key
-        self.counts_by_type.update(name.partition("/")[0] for name in names)
+        self.key = self.key or batch_key
+        self.counts_by_type.update(reference.partition("/")[0] for reference in references)
 
 
 @dataclass(slots=True)
@@ -163,34 +163,38 @@ class SubmissionStats:
     _deletions: Counter[bytes] = field(default_factory=Counter)
     """The number of deletions in each pending batch."""
 
-    def count_change(self, name: str, version: Version | None, batch: bytes) -> None:
+    def count_change(self, reference: str, version: Version | None, batch_key: bytes) -> None:
         """Count a change that the queue has stored. A deletion counts only once it is recorded."""
-        self.errors_by_name.pop(name, None)
+        self.errors_by_name.pop(reference, None)
         if version is None:
-            self._deletions[batch] += 1
+            self._deletions[batch_key] += 1
             return
         self.imported_count += 1
         if version.replaced_by:
-            _put(self.merged, name, version.replaced_by)
+            _remember_recent(self.merged, reference, version.replaced_by)
 
-    def settle(self, batch: bytes, *, is_recorded: bool) -> None:
+    def settle(self, batch_key: bytes, *, is_recorded: bool) -> None:
         """Count a finished batch's deletions, unless it was rejected and their resources are still in the chart."""
-        deletions = self._deletions.pop(batch, 0)
+        deletions = self._deletions.pop(batch_key, 0)
         self.retracted_count += deletions if is_recorded else 0
 
-    def record_rejection(self, name: str, refusal: Refused) -> None:
+    def record_rejection(self, reference: str, refusal: Refused) -> None:
         """Record why a resource was rejected."""
-        _put(self.errors_by_name, name, f"{refusal.code}: {refusal.detail}"[:REPORTED_CHARS_MAX])
+        _remember_recent(
+            self.errors_by_name, reference, f"{refusal.code}: {refusal.detail}"[:REPORTED_CHARS_MAX]
+        )
 
     def record_unreadable(self, resource_type: str, count: int) -> None:
         """Record the number of entries in a page or file that were invalid JSON or lacked a type or id."""
         if count:
-            _put(self.errors_by_name, resource_type, f"following.bad_answer: {count} entries cannot be read")
+            _remember_recent(
+                self.errors_by_name, resource_type, f"following.bad_answer: {count} entries cannot be read"
+            )
 
 
-def _put(recent_entries: dict[str, str], name: str, text: str) -> None:
-    recent_entries.pop(name, None)
-    recent_entries[name] = text
+def _remember_recent(recent_entries: dict[str, str], key: str, text: str) -> None:
+    recent_entries.pop(key, None)
+    recent_entries[key] = text
     if len(recent_entries) > REPORTED_MAX:
         del recent_entries[next(iter(recent_entries))]
 
@@ -269,9 +273,9 @@ class ChangeSubmitter:
             await asyncio.to_thread(self.skipped.hold_unreadable, resource_type, entries)
             self.stats.record_unreadable(resource_type, len(entries))
 
-    async def submit_deletions(self, names: Iterable[str], *, is_error: bool = False) -> int:
+    async def submit_deletions(self, references: Iterable[str], *, is_error: bool = False) -> int:
         """Submit the deletion of these resources. `is_error` means that they were filed under the wrong patient."""
-        states_by_name = await asyncio.to_thread(self._state_store.find, names)
+        states_by_name = await asyncio.to_thread(self._state_store.find, references)
         changes = [
             _PendingChange(state.name, None, b"", state, state.patient, is_error=is_error)
             for state in states_by_name.values()
@@ -291,19 +295,19 @@ class ChangeSubmitter:
         Raises:
             Refused: `following.undecided` after UNDECIDED_MAX_S without progress. The batches stay queued.
         """
-        pending = await self.check_pending()
+        pending_batches = await self.check_pending()
         until_s = monotonic_s() + UNDECIDED_MAX_S
-        while pending.count:
+        while pending_batches.count:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(until_s - monotonic_s()):
-                    await self._pipeline.settled(pending.key)
-            previous_pending, pending = pending, await self.check_pending()
-            if pending.count < previous_pending.count:
+                    await self._pipeline.settled(pending_batches.key)
+            previous_pending, pending_batches = pending_batches, await self.check_pending()
+            if pending_batches.count < previous_pending.count:
                 until_s = monotonic_s() + UNDECIDED_MAX_S
             elif monotonic_s() >= until_s:
                 type_counts = ", ".join(
                     f"{resource_type} {count}"
-                    for resource_type, count in sorted(pending.counts_by_type.items())
+                    for resource_type, count in sorted(pending_batches.counts_by_type.items())
                 )
                 raise Refused(
                     "following.undecided",
@@ -313,7 +317,7 @@ class ChangeSubmitter:
 
     async def check_pending(self) -> PendingBatches:
         """Check the pending batches, mark rejected ones for a later retry, and return those still pending."""
-        after_key, pending = b"", PendingBatches()
+        after_key, pending_batches = b"", PendingBatches()
         while batch_page := await asyncio.to_thread(
             self._state_store.pending_batches, after_key, PENDING_PAGE_SIZE
         ):
@@ -321,7 +325,7 @@ class ChangeSubmitter:
             for key, names in batch_page:
                 queued_batch = await self._pipeline.status(key)
                 if queued_batch is not None and queued_batch.status is QueuedBatchStatus.PENDING:
-                    pending.add(key, names)
+                    pending_batches.add(key, names)
                     continue
                 finished_keys.append(key)
                 is_recorded = queued_batch is not None and queued_batch.status is QueuedBatchStatus.ANCHORED
@@ -338,7 +342,7 @@ class ChangeSubmitter:
                     for state in rejected_states:
                         self.stats.record_rejection(state.name, refused_by_others(code, ""))
             await asyncio.to_thread(self._state_store.untrack, finished_keys)
-        return pending
+        return pending_batches
 
     def hash_version(self, version: Version) -> bytes:
         """Return the keyed hash that identifies a version."""
@@ -460,14 +464,14 @@ class ChangeSubmitter:
             await asyncio.to_thread(self.skipped.close, rejected_states, reason)
 
     async def _record_audit_event(
-        self, count: int, code: str = "", batch: AcceptedBatch | None = None
+        self, change_count: int, error_code: str = "", batch: AcceptedBatch | None = None
     ) -> None:
         if self._audit is not None:
             await self._audit.record(
                 Activity(
                     IMPORT,
-                    f"FHIR connector, {count} changes {code or 'accepted'}",
-                    outcome_of(code),
+                    f"FHIR connector, {change_count} changes {error_code or 'accepted'}",
+                    outcome_of(error_code),
                     system=self._base,
                     address=urlsplit(self._base).hostname or "",
                     patients=batch.patients if batch else (),
@@ -519,10 +523,10 @@ class ChangeSubmitter:
                 raise error
         return len(changes)
 
-    async def _submit_batch(self, patient: str, changes: Sequence[_PendingChange]) -> None:
+    async def _submit_batch(self, patient_reference: str, changes: Sequence[_PendingChange]) -> None:
         """Submit one batch, bisecting it if it is rejected."""
         try:
-            batch = await self._enqueue(patient, changes)
+            batch = await self._enqueue(patient_reference, changes)
         except Refused as refusal:
             if (
                 is_transient_error(refusal)
@@ -532,8 +536,8 @@ class ChangeSubmitter:
                 raise
             if len(changes) > 1 and not refusal.code.startswith(_PATIENT_ERROR_CODES):
                 half = len(changes) // 2
-                await self._submit_batch(patient, changes[:half])
-                await self._submit_batch(patient, changes[half:])
+                await self._submit_batch(patient_reference, changes[:half])
+                await self._submit_batch(patient_reference, changes[half:])
                 return
             await self._skip(changes, refusal)
             # A resource id may be a patient identifier, so it appears in `--status` but not in the log.
@@ -554,29 +558,38 @@ class ChangeSubmitter:
                 self.stats.count_change(change.name, change.version, batch.key)
             await self._record_audit_event(len(changes), batch=batch)
 
-    async def _enqueue(self, patient: str, changes: Sequence[_PendingChange]) -> AcceptedBatch:
+    async def _enqueue(self, patient_reference: str, changes: Sequence[_PendingChange]) -> AcceptedBatch:
         versions = [change.version for change in changes if change.version is not None]
-        shared_versions = await self._reference_cache.needed_for(patient, versions) if versions else []
+        shared_versions = (
+            await self._reference_cache.needed_for(patient_reference, versions) if versions else []
+        )
         names_patient = all(
             version.resource_type == PATIENT or is_patient_specific(version.resource_type)
             for version in versions
         )
         new_batch = self._build_batch(
-            changes, shared_versions if names_patient else await self._with_patient(patient, shared_versions)
+            changes,
+            shared_versions
+            if names_patient
+            else await self._with_patient(patient_reference, shared_versions),
         )
         try:
             batch = await self._pipeline.take(new_batch)
         except Refused as refusal:
-            if refusal.code != _UNKNOWN_PATIENT or not patient or not names_patient:
+            if refusal.code != _UNKNOWN_PATIENT or not patient_reference or not names_patient:
                 raise
             # The queue does not know the patient, so retry with the Patient resource included.
-            new_batch = self._build_batch(changes, await self._with_patient(patient, shared_versions))
+            new_batch = self._build_batch(
+                changes, await self._with_patient(patient_reference, shared_versions)
+            )
             batch = await self._pipeline.take(new_batch)
-        self._reference_cache.mark_submitted(patient, shared_versions)
+        self._reference_cache.mark_submitted(patient_reference, shared_versions)
         return batch
 
-    async def _with_patient(self, patient: str, shared_versions: Sequence[Version]) -> Sequence[Version]:
-        patient_version = await self._reference_cache.find(patient) if patient else None
+    async def _with_patient(
+        self, patient_reference: str, shared_versions: Sequence[Version]
+    ) -> Sequence[Version]:
+        patient_version = await self._reference_cache.find(patient_reference) if patient_reference else None
         return shared_versions if patient_version is None else [patient_version, *shared_versions]
 
     def _build_batch(

@@ -139,9 +139,9 @@ def version_of(raw: bytes, base: str) -> Version:
     return Version(name, raw, resource, base)
 
 
-def _meta(resource: Mapping[str, Any], name: str) -> str:
+def _meta(resource: Mapping[str, Any], field_name: str) -> str:
     meta = resource.get("meta")
-    meta_value = meta.get(name) if isinstance(meta, dict) else None
+    meta_value = meta.get(field_name) if isinstance(meta, dict) else None
     return meta_value if isinstance(meta_value, str) else ""
 
 
@@ -150,8 +150,8 @@ def belongs_to_patient(resource_type: str) -> bool:
     return resource_type in OTHER_PATIENT_TYPES or is_patient_specific(resource_type)
 
 
-def _is_patient(name: str) -> bool:
-    return name.startswith(f"{PATIENT}/")
+def _is_patient(reference: str) -> bool:
+    return reference.startswith(f"{PATIENT}/")
 
 
 def is_json(raw: bytes) -> bool:

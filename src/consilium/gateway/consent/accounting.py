@@ -99,7 +99,7 @@ class AccountingCache:
                 raise Refused("accounting.denied") from None
             raise
 
-    def find(self, requester: FhirRequester, identifier: str) -> tuple[Entry, Line] | None:
+    def find(self, requester: FhirRequester, event_id: str) -> tuple[Entry, Line] | None:
         """Return an AuditEvent by id from the requester's cached accountings, or None."""
         self.close_ended()
         for (requester_key, _), (_, lookup_task) in self._lookups_by_key.items():
@@ -107,9 +107,9 @@ class AccountingCache:
                 lookup_task.done() and not lookup_task.cancelled() and lookup_task.exception() is None
             )
             if requester_key == requester.cache_key and has_succeeded:
-                entry = lookup_task.result().chart.find(TYPE, identifier)
+                entry = lookup_task.result().chart.find(TYPE, event_id)
                 if entry is not None:
-                    return entry, lookup_task.result().lines[identifier]
+                    return entry, lookup_task.result().lines[event_id]
         return None
 
     # --- closing ----------------------------------------------------------------------------------------------------

@@ -73,22 +73,22 @@ async def in_force(session: Session, patient: bytes) -> list[dict[str, Any]]:
     is_patient = session.identity == patient
     time_ms = await session.tip_ms()
     resources = []
-    for line in await consents_of(session.rpc, patient):
-        if line.patient != patient or line.standing(time_ms) != "active":
+    for consent_line in await consents_of(session.rpc, patient):
+        if consent_line.patient != patient or consent_line.standing(time_ms) != "active":
             continue
-        consent = await session.state(CONSENTS, line.consent)
+        consent = await session.state(CONSENTS, consent_line.consent)
         if consent is not None and (is_patient or _permits_any(consent, own_ids)):
-            resources.append(await _resource(session, line.consent, consent))
+            resources.append(await _resource(session, consent_line.consent, consent))
     return resources
 
 
-async def find(session: Session, identifier: str, patient: bytes | None = None) -> dict[str, Any] | None:
+async def find(session: Session, consent_id: str, patient: bytes | None = None) -> dict[str, Any] | None:
     """Return one applicable consent by id, or None. If `patient` is given, it must be that patient's."""
-    consent = await session.state(CONSENTS, bytes.fromhex(identifier.removeprefix(PREFIX)))
+    consent = await session.state(CONSENTS, bytes.fromhex(consent_id.removeprefix(PREFIX)))
     if consent is None or patient not in (None, consent.patient):
         return None
     return next(
-        (resource for resource in await in_force(session, consent.patient) if resource["id"] == identifier),
+        (resource for resource in await in_force(session, consent.patient) if resource["id"] == consent_id),
         None,
     )
 
@@ -98,14 +98,14 @@ def _permits_any(consent: Consent, own_ids: set[bytes]) -> bool:
     return root.effect == PERMIT and (root.actors is None or not own_ids.isdisjoint(root.actors))
 
 
-async def _resource(session: Session, identifier: bytes, consent: Consent) -> dict[str, Any]:
+async def _resource(session: Session, consent_id: bytes, consent: Consent) -> dict[str, Any]:
     try:
         resource = await _to_fhir_consent(session, consent, consent.provisions)
     except ConsentRefused:
         root = msgspec.structs.replace(consent.provisions[0], compartments=None, conditional=False)
         resource = await _to_fhir_consent(session, consent, [root])
         resource["modifierExtension"] = [{"url": OUTLINE, "valueBoolean": True}]
-    return {**resource, "id": PREFIX + identifier.hex()}
+    return {**resource, "id": PREFIX + consent_id.hex()}
 
 
 async def _to_fhir_consent(

@@ -80,7 +80,7 @@ def _rule_text(provision: Provision, classes: ClassMap, possessive: str) -> str:
     actors_text = (
         "everybody"
         if provision.actors is None
-        else _join_with_and([actor.hex() for actor in provision.actors])
+        else _join_with_and([actor_id.hex() for actor_id in provision.actors])
     )
     purposes = "any purpose"
     if provision.purposes is not None:

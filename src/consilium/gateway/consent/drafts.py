@@ -84,13 +84,13 @@ class Drafts:
         resource = _to_sign(consent_from_json(raw), base)
         patient, description = await _validate(session, resource)
         file = msgspec.json.format(msgspec.json.encode(resource), indent=1) + b"\n"
-        identifier = new_id()
-        await self._database.run(self._store, patient, identifier, file)
-        return ProposedConsent(PREFIX + identifier.hex(), patient, file, description, self._clock_s())
+        proposal_id = new_id()
+        await self._database.run(self._store, patient, proposal_id, file)
+        return ProposedConsent(PREFIX + proposal_id.hex(), patient, file, description, self._clock_s())
 
-    async def find(self, session: Session, identifier: str) -> ProposedConsent | None:
+    async def find(self, session: Session, consent_id: str) -> ProposedConsent | None:
         """Return a proposal by its Consent id, or None if it is unknown or has expired."""
-        return next(iter(await self._load(session, PROPOSALS.c.id == identifier.removeprefix(PREFIX))), None)
+        return next(iter(await self._load(session, PROPOSALS.c.id == consent_id.removeprefix(PREFIX))), None)
 
     async def of(self, session: Session, patient: bytes) -> list[ProposedConsent]:
         """Return a patient's proposals, oldest first."""
@@ -111,13 +111,13 @@ class Drafts:
                 for row in proposal_rows
             ]
 
-    async def withdraw(self, identifier: str) -> None:
+    async def withdraw(self, consent_id: str) -> None:
         """Delete a proposal. A copy that the patient already has can still be signed."""
 
         def delete() -> None:
             with self._database.write() as transaction:
                 transaction.execute(
-                    PROPOSALS.delete().where(PROPOSALS.c.id == identifier.removeprefix(PREFIX))
+                    PROPOSALS.delete().where(PROPOSALS.c.id == consent_id.removeprefix(PREFIX))
                 )
 
         await self._database.run(delete)
@@ -137,15 +137,15 @@ class Drafts:
                 ]
 
         proposals = []
-        for identifier, file, created_ms in await self._database.query(read):
+        for proposal_id, file, created_ms in await self._database.query(read):
             with suppress(ConsentRefused):  # The consent period has ended.
                 patient, description = await _validate(session, consent_from_json(file))
                 proposals.append(
-                    ProposedConsent(PREFIX + identifier, patient, file, description, created_ms / 1_000)
+                    ProposedConsent(PREFIX + proposal_id, patient, file, description, created_ms / 1_000)
                 )
         return proposals
 
-    def _store(self, patient: bytes, identifier: bytes, file: bytes) -> None:
+    def _store(self, patient: bytes, proposal_id: bytes, file: bytes) -> None:
         patient_condition = PROPOSALS.c.patient == self._database.patient_ref(patient)
         with self._database.write() as transaction:
             if (
@@ -157,7 +157,7 @@ class Drafts:
                     "gateway.drafts_full",
                     f"the limits are {DRAFTS_PER_PATIENT_MAX} per patient and {DRAFTS_MAX} in total",
                 )
-            save_proposal(transaction, identifier.hex(), patient, file, self._now_ms())
+            save_proposal(transaction, proposal_id.hex(), patient, file, self._now_ms())
 
     def _is_current(self) -> sa.ColumnElement[bool]:
         return PROPOSALS.c.until_ms > self._now_ms()

@@ -106,8 +106,8 @@ def _parameter_values(parameters: Mapping[str, Any]) -> dict[str, Any]:
     return values_by_name
 
 
-def _instant(text: str) -> int:
+def _instant(time_text: str) -> int:
     try:
-        return moment(text).start_ms or 0
+        return moment(time_text).start_ms or 0
     except (ValueError, OverflowError) as error:
         raise Refused("gateway.bad_request", f"until: {error}") from None

@@ -139,12 +139,12 @@ def _labels(
     return [*labels, *(_label(compartment, context, table) for compartment in provision.compartments or [])]
 
 
-def _label(compartment: bytes, context: Known, table: Table) -> dict[str, str]:
+def _label(compartment_id: bytes, context: Known, table: Table) -> dict[str, str]:
     """Return the security label that means exactly a compartment's category."""
-    code = context.class_map.class_of(compartment)
+    code = context.class_map.class_of(compartment_id)
     if code is None:
         raise ConsentRefused(
-            f"{PATH}.securityLabel", f"the sensitivity category of {compartment.hex()} is not known here"
+            f"{PATH}.securityLabel", f"the sensitivity category of {compartment_id.hex()} is not known here"
         )
     for label in sorted(table.whole_class):
         if table.classes_of_label(label) == frozenset((code,)):
@@ -178,13 +178,13 @@ def _add_conditions(provision_json: _Json, condition: Condition) -> None:
         provision_json["dataPeriod"] = period
 
 
-def _reference_of(ids_by_reference: Mapping[str, bytes], identifier: bytes, path: str) -> str:
+def _reference_of(ids_by_reference: Mapping[str, bytes], party_id: bytes, path: str) -> str:
     references: Sequence[str] = sorted(
-        reference for reference, ledger_id in ids_by_reference.items() if ledger_id == identifier
+        reference for reference, ledger_id in ids_by_reference.items() if ledger_id == party_id
     )
     if not references:
         raise ConsentRefused(
-            path, f"no FHIR reference is known for {identifier.hex()}; see the original Consent"
+            path, f"no FHIR reference is known for {party_id.hex()}; see the original Consent"
         )
     return references[0]
 

@@ -343,13 +343,13 @@ class _Reader:
             else parent.institutions,
         )
 
-    def _period(self, provision: Mapping[str, Any], name: str, path: str) -> Interval | None:
-        if name not in provision:
+    def _period(self, provision: Mapping[str, Any], element_name: str, path: str) -> Interval | None:
+        if element_name not in provision:
             return None
         try:
-            return interval(provision[name], self._context.zone)
+            return interval(provision[element_name], self._context.zone)
         except ValueError as error:
-            raise ConsentRefused(f"{path}.{name}", str(error)) from None
+            raise ConsentRefused(f"{path}.{element_name}", str(error)) from None
 
     def _actors(self, provision: Mapping[str, Any], parent: _Rule, path: str) -> tuple[bytes, ...] | None:
         if "actor" not in provision:

@@ -69,15 +69,15 @@ async def take_consent(
     import_result = await records.import_records(
         institution, draft.patient, [original_payload(raw)], class_map=known.class_map, vaults=vaults
     )
-    (source,) = import_result.records
-    consent, _ = await consenting.grant_provisions(
+    (source_record_id,) = import_result.records
+    consent_id, _ = await consenting.grant_provisions(
         performer,
         draft.provisions,
         patient=draft.patient,
         conditions=draft.conditions,
         vaults=vaults,
-        source=source,
+        source=source_record_id,
         transferable=draft.transferable,
         countersignature=countersignature,
     )
-    return TakenIn(consent, source, draft)
+    return TakenIn(consent_id, source_record_id, draft)

@@ -62,7 +62,7 @@ def routes(
     accountings: AccountingCache,
     shared_accountings: Charts | None = None,
 ) -> list[web.RouteDef]:
-    """Return these routes. Register them before the generic read and search routes.
+    """Return the consent, accounting and break-glass routes. Register them before the generic read and search routes.
 
     `shared_accountings` wraps `accountings`, if several gateways share them.
     """
@@ -150,16 +150,14 @@ class _ConsentHandlers:
     async def receipt(self, request: web.Request) -> web.StreamResponse:
         requester = await self._authenticate(request, "r", accounting.TYPE)
         entry_and_line = await self._event(requester, request.match_info["id"])
-        transaction = entry_and_line[1].transaction
-        raw = await requester.session.rpc.verdict_receipt(transaction)
-        return attachment(raw, "application/octet-stream", f"{transaction.hex()}.receipt")
+        transaction_id = entry_and_line[1].transaction
+        receipt_bytes = await requester.session.rpc.verdict_receipt(transaction_id)
+        return attachment(receipt_bytes, "application/octet-stream", f"{transaction_id.hex()}.receipt")
 
-    async def _event(self, requester: FhirRequester, identifier: str) -> tuple[Entry, Line]:
-        if self._accountings.find(requester, identifier) is None:
-            await opened_anywhere(
-                self._shared_accountings, requester, containing(accounting.TYPE, identifier)
-            )
-        if (entry_and_line := self._accountings.find(requester, identifier)) is None:
+    async def _event(self, requester: FhirRequester, event_id: str) -> tuple[Entry, Line]:
+        if self._accountings.find(requester, event_id) is None:
+            await opened_anywhere(self._shared_accountings, requester, containing(accounting.TYPE, event_id))
+        if (entry_and_line := self._accountings.find(requester, event_id)) is None:
             raise _not_cached_error()
         declare_entry(entry_and_line[0])
         return entry_and_line

@@ -24,12 +24,12 @@ PROPOSALS: Final = SCHEMA.table(
 
 
 def save_proposal(
-    transaction: DatabaseTransaction, identifier: str, patient: bytes, file: bytes, created_ms: int
+    transaction: DatabaseTransaction, proposal_id: str, patient: bytes, file: bytes, created_ms: int
 ) -> None:
     """Write a proposal's row."""
     patient_ref = transaction.database.patient_ref(patient)
     row = {
-        "id": identifier,
+        "id": proposal_id,
         "position": transaction.next_number("consents.proposals"),
         "patient": patient_ref,
         "patient_id": transaction.encrypt(patient_ref, patient),

@@ -47,19 +47,19 @@ class UnrestrictedScopes:
     restrictions: tuple[str, ...] = ()
 
     def restricts(self, resource_type: str) -> bool:
-        """Return False."""
+        """Return False, because no granular scope limits any resource type."""
         return False
 
     def covers(self, entry: Any) -> bool:
-        """Return True."""
+        """Return True, because these scopes cover every entry."""
         return True
 
     def may(self, interaction: str, resource_type: str) -> bool:
-        """Return True."""
+        """Return True, because these scopes allow every interaction."""
         return True
 
     def narrowed_to(self, scope: str) -> Scopes | None:
-        """Return these scopes."""
+        """Return these scopes unchanged, because they do not limit any other scopes."""
         return self
 
     def __str__(self) -> str:
@@ -71,9 +71,9 @@ def is_foreign(patient: bytes) -> bool:
     return len(patient) == 2 * NETWORK_BYTES
 
 
-def sender_of(client: str) -> bytes:
+def sender_of(client_id: str) -> bytes:
     """Return the owner (16 bytes) of the ids that a SMART client assigns."""
-    return hashlib.sha256(f"client {client}".encode()).digest()[:16]
+    return hashlib.sha256(f"client {client_id}".encode()).digest()[:16]
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,8 +43,8 @@ def collecting() -> Iterator[set[Disclosure]]:
 
 
 def declare(
-    resource_type: str, patient: bytes = b"", record: bytes = b"", entry: object | None = None
+    resource_type: str, patient: bytes = b"", record_id: bytes = b"", entry: object | None = None
 ) -> None:
     """Declare that the current response contains a resource, or data derived from it."""
     if (collector := _current_collector.get()) is not None and collector.is_open:
-        collector.disclosures.add(Disclosure(resource_type, patient, record, entry))
+        collector.disclosures.add(Disclosure(resource_type, patient, record_id, entry))

@@ -59,8 +59,8 @@ class Gate:
                 "gateway.too_often",
                 f"the limit is {self._read_limiter.limit} reads per minute; try again in {wait_s} s",
             )
-        if code := await self._requester_problem(requester):
-            raise Refused(code, requester.session.identity.hex())
+        if error_code := await self._requester_problem(requester):
+            raise Refused(error_code, requester.session.identity.hex())
         if uses_chart and await self.lacks_licence(requester):
             raise Refused(NO_LICENCE)
 

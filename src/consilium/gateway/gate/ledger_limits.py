@@ -130,8 +130,8 @@ class LedgerLimits:
         """Return the records that are in a denied compartment. A record that is still queued has no compartment yet."""
         record_states = await self._institution.states(records.RECORDS, record_ids)
         return {
-            identifier
-            for identifier, record_state in zip(record_ids, record_states, strict=True)
+            record_id
+            for record_id, record_state in zip(record_ids, record_states, strict=True)
             if record_state is not None
             and not limit.denied.isdisjoint((record_state.compartment, *record_state.also))
         }

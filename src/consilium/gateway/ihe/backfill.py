@@ -61,18 +61,18 @@ class IndexBackfill:
         A record must be decrypted to learn its type.
         """
         session = self._institution
-        lines = await records_of(session.rpc, account)
+        record_lines = await records_of(session.rpc, account)
         own_lines = [
             record_line
-            for record_line in lines
+            for record_line in record_lines
             if record_line.visible and record_line.author == session.identity
         ]
         # A file usually begins with its Patient.
-        for line in sorted(
-            newest_lines(lines, own_lines),
+        for own_line in sorted(
+            newest_lines(record_lines, own_lines),
             key=lambda record_line: (-record_line.anchored_ms, record_line.position),
         ):
-            record = await read_own_record(session, line.record)
+            record = await read_own_record(session, own_line.record)
             if record is not None and record.resource.get("resourceType") == "Patient":
-                return line.record, record.raw
+                return own_line.record, record.raw
         return None

@@ -49,7 +49,7 @@ def routes(tokens: TokenResolver, directory: PatientDirectory, ids: SenderIds) -
         requester = await authenticate_request(request, tokens)
         require_scope(requester, "s", "Patient")
         parameters = await read_parameters(request, {"sourceIdentifier", "targetSystem"})
-        system, value = _source(parameters.one("sourceIdentifier"))
+        system, value = _source(parameters.single_value("sourceIdentifier"))
         lookup = _Lookup(directory, ids, requester, base_of(request))
         output_parameters = await lookup.parameters(system, value, set(parameters.all_values("targetSystem")))
         return await fhir_response(
@@ -68,13 +68,13 @@ class _Lookup:
     ) -> None:
         self._directory = directory
         self._ids = ids
-        self._writes = ids.writes
+        self._pending_writes = ids.writes
         self._requester = requester
         self._base = base
 
     async def parameters(self, system: str, value: str, target_systems: set[str]) -> list[dict[str, Any]]:
         """Return the output parameters. Raises Refused with the status and text that the profile prescribes."""
-        open_charts = await opened_anywhere(self._writes.charts, self._requester)
+        open_charts = await opened_anywhere(self._pending_writes.charts, self._requester)
         open_charts = await self._directory.findable_charts(self._requester, open_charts)
         chart = await self._find(system, value, open_charts)
         if chart is None:
@@ -121,7 +121,7 @@ class _Lookup:
                 charts = await self._directory.demographics(requester, candidate_patients)
                 if any(chart.is_incomplete and not chart.entries for chart in charts):
                     raise Refused("gateway.unreachable", "a Patient resource could not be retrieved")
-                charts += [await self._writes.with_writes(requester, chart) for chart in open_charts]
+                charts += [await self._pending_writes.with_writes(requester, chart) for chart in open_charts]
             charts = [chart for chart in charts if term in self._identifiers(chart)]
         charts_by_patient = {chart.patient: chart for chart in charts if not _is_replaced(chart)}
         patients = await self._directory.findable(requester, list(charts_by_patient))
@@ -131,7 +131,7 @@ class _Lookup:
 
     async def _open(self, patient: bytes) -> list[OpenChart]:
         """Return a patient's whole chart, or nothing if the ledger denies it."""
-        return await self._writes.open_many(self._requester, [patient])
+        return await self._pending_writes.open_many(self._requester, [patient])
 
     async def _unknown_domains(self, domains: set[str], charts: Sequence[OpenChart]) -> set[str]:
         return await self._directory.unknown_domains(self._requester, domains - {self._base}, charts)
@@ -141,7 +141,7 @@ class _Lookup:
 
     def _patient_entries(self, chart: OpenChart) -> list[Entry]:
         """Return a chart's Patient resources, except those that another institution wrote without a known reason."""
-        own_institution = self._writes.institution
+        own_institution = self._pending_writes.institution
         return [
             entry
             for entry in chart.of_types(["Patient"])

@@ -47,14 +47,14 @@ class PatientDirectory:
     def __init__(
         self,
         journal: IntakeJournal,
-        writes: PendingWrites,
+        pending_writes: PendingWrites,
         gate: Gate,
         lookups: LookupLimit,
         systems: Sequence[str],
     ) -> None:
         self._journal = journal
         self._query = journal.database.query
-        self._writes = writes
+        self._pending_writes = pending_writes
         self._gate = gate
         self._lookups = lookups
         self._systems = systems
@@ -64,7 +64,7 @@ class PatientDirectory:
     ) -> list[bytes]:
         """Return the patients who may meet the criteria, and whom the requester may find.
 
-        A new search counts against a person's hourly limit, unless it finds only the `open_charts` charts.
+        A new search counts against a person's hourly limit, unless it finds only patients in `open_charts`.
 
         Raises:
             Refused: `gateway.too_costly`, `gateway.too_often` or `gateway.unreachable`.
@@ -137,7 +137,7 @@ class PatientDirectory:
         async def read(patient: bytes) -> OpenChart:
             async with semaphore:
                 chart = await scoped(await self._read(requester, patient), requester.scopes)
-                return await self._writes.with_writes(requester, chart)
+                return await self._pending_writes.with_writes(requester, chart)
 
         try:
             charts = await asyncio.gather(*map(read, patients))
@@ -179,7 +179,7 @@ class PatientDirectory:
         record_ids = record_ids or {
             journal_record.record for journal_record in journal_records if not journal_record.kind
         }
-        return await read_own_records(requester, patient, self._writes.institution, record_ids)
+        return await read_own_records(requester, patient, self._pending_writes.institution, record_ids)
 
     def _by_record_number(self, identifiers: Sequence[Term]) -> list[bytes]:
         """Find patients by record number, which also works for those who are not in the index."""

@@ -36,26 +36,28 @@ def hold_merge(
     queue: ReviewQueue,
     requester: FhirRequester,
     request: WriteRequest,
-    replaced: bytes,
-    survivor: Mapping[str, Any],
-    surviving: bytes | None,
+    replaced_account: bytes,
+    survivor_reference: Mapping[str, Any],
+    surviving_account: bytes | None,
 ) -> None:
     """Hold a sender's assertion that an account was replaced. A retry adds no second item. This blocks.
 
-    `survivor` is the reference in the sender's link, and `surviving` is its account, if that is known.
+    `survivor_reference` is the reference in the sender's link, and `surviving_account` is its account, if that is known.
     """
-    identifiers = [dict(identifier) for identifier in parts(survivor.get("identifier"))]
-    survivor_name = text(survivor.get("reference")) or "".join(
+    identifiers = [dict(identifier) for identifier in parts(survivor_reference.get("identifier"))]
+    survivor_name = text(survivor_reference.get("reference")) or "".join(
         f"{text(identifier.get('system'))}|{text(identifier.get('value'))}" for identifier in identifiers
     )
     accounts_by_side = {
-        side: account for side, account in zip(findings.SIDES, (surviving, replaced), strict=True) if account
+        side: account
+        for side, account in zip(findings.SIDES, (surviving_account, replaced_account), strict=True)
+        if account
     }
     finding = items.Finding(
-        queue.database.lookup("ihe.merge", requester.sender, replaced, survivor_name),
+        queue.database.lookup("ihe.merge", requester.sender, replaced_account, survivor_name),
         items.MERGE,
         f"FHIR {requester.sender.hex()}",
-        f"Patient/{replaced.hex()} replaced by {survivor_name}",
+        f"Patient/{replaced_account.hex()} replaced by {survivor_name}",
         items.NO_ORIGINAL,
         request.raw,
         accounts=list(accounts_by_side.values()),

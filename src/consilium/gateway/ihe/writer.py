@@ -109,22 +109,22 @@ class ProfileWriter:
             for relation_index, relation in enumerate(document.value.get("relatesTo", ())):
                 if relation["code"] != "replaces":
                     continue
-                identifier = _id_in(relation["target"], "DocumentReference", base)
+                document_id = _id_in(relation["target"], "DocumentReference", base)
                 with located_at(document):
                     require_scope(requester, "u", "DocumentReference")
-                    target = await self._target(requester, identifier)
+                    target = await self._target(requester, document_id)
                     patients = await self._subjects(requester, document, requests, base)
                     await self._require_replaceable(requester, document, relation_index, target, patients)
-                if identifier not in updated_ids:
-                    updated_ids.add(identifier)
-                    patch = WriteRequest("PATCH", document.kind, identifier, patch=_SUPERSEDE)
+                if document_id not in updated_ids:
+                    updated_ids.add(document_id)
+                    patch = WriteRequest("PATCH", document.kind, document_id, patch=_SUPERSEDE)
                     supersede_requests.append(replace(patch, index=document.index))
         return supersede_requests
 
-    async def _target(self, requester: FhirRequester, identifier: str) -> CurrentVersion | None:
-        own_resource = await self._finder.own(requester, "DocumentReference", identifier)
+    async def _target(self, requester: FhirRequester, document_id: str) -> CurrentVersion | None:
+        own_resource = await self._finder.own(requester, "DocumentReference", document_id)
         try:
-            return await self._finder.by_id(requester, "DocumentReference", identifier, own_resource)
+            return await self._finder.by_id(requester, "DocumentReference", document_id, own_resource)
         except Refused as refusal:
             if refusal.code not in ("gateway.denied", "gateway.not_found"):
                 raise

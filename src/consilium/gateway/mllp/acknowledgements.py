@@ -158,7 +158,7 @@ def _errors(refusal: Refused) -> list[_Error]:
     ]
 
 
-def _message(header: Header, code: str, errors: Sequence[_Error]) -> bytes:
+def _message(header: Header, ack_code: str, errors: Sequence[_Error]) -> bytes:
     field_separator, errors = header.separator, errors[:ERRORS_MAX]
     now = utc_now().strftime("%Y%m%d%H%M%S+0000").encode()
     event = header.text(9, 2).encode("ascii", "replace")[:3]
@@ -176,14 +176,14 @@ def _message(header: Header, code: str, errors: Sequence[_Error]) -> bytes:
         header.raw(11) or b"P",
         header.raw(12) or b"2.5.1",
     ]
-    if header.is_enhanced and code.startswith("A"):
+    if header.is_enhanced and ack_code.startswith("A"):
         msh += [
             b"",
             b"",
             b"NE",
             b"NE",
         ]  # This message starts a new exchange, and needs no acknowledgement itself.
-    segments = [msh, [b"MSA", code.encode(), header.raw(10)]]
+    segments = [msh, [b"MSA", ack_code.encode(), header.raw(10)]]
     if _version(header) >= _ENCODED_SINCE:
         segments += [_segment(header, error) for error in errors]
     elif errors:

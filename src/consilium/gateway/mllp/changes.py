@@ -157,13 +157,13 @@ class _Message:
     def __init__(
         self,
         message: ParsedMessage,
-        patient: str,
+        patient_reference: str,
         record_ids: RecordIds,
         active_records: ActiveRecordStore,
         now_ms: int,
     ) -> None:
         self._message = message
-        self._patient = patient
+        self._patient_reference = patient_reference
         self._record_ids = record_ids
         self._active_records = active_records
         self._now_ms = now_ms
@@ -171,7 +171,9 @@ class _Message:
 
     def read(self, raw: bytes, effects: MessageEffects) -> None:
         """Add the message's new and retracted records to `effects`."""
-        builder = ResourceBuilder(self._message, self._patient, _NO_BASE, "", self._assign_reference)
+        builder = ResourceBuilder(
+            self._message, self._patient_reference, _NO_BASE, "", self._assign_reference
+        )
         resources_by_reference = {
             str(resource.full_url): resource for resource in builder.build(lambda segments: True)
         }
@@ -259,10 +261,10 @@ class _Message:
             ]
             retractions_by_reference.pop(original.reference, None)
         elif version.replaces or version.statuses:
-            effects.changes.append(Change("", None, version=version, patient=self._patient))
+            effects.changes.append(Change("", None, version=version, patient=self._patient_reference))
         effects.retracted += sorted(retractions_by_reference)
         effects.changes += [
-            replace(retractions_by_reference[reference], patient=self._patient)
+            replace(retractions_by_reference[reference], patient=self._patient_reference)
             for reference in sorted(retractions_by_reference)
         ]
 
@@ -273,7 +275,13 @@ class _Message:
 
     def _reference(self, resource_type: str, resource_key: ResourceKey) -> str:
         """Derive a resource's reference from its key, with a suffix if it was retracted before."""
-        key_parts = [self._patient, self._message.sender, *resource_key.topic, "", *resource_key.name]
+        key_parts = [
+            self._patient_reference,
+            self._message.sender,
+            *resource_key.topic,
+            "",
+            *resource_key.name,
+        ]
         while self._active_records.is_retracted(
             reference := self._record_ids.name(resource_type, *key_parts)
         ):
@@ -317,7 +325,7 @@ class _Message:
         return self._active_records.references_of(self._topic(key.former.topic))
 
     def _topic(self, topic: KeyParts) -> bytes:
-        return self._record_ids.topic(self._patient, self._message.sender, *topic)
+        return self._record_ids.topic(self._patient_reference, self._message.sender, *topic)
 
     def _outdated_references(
         self, key: ResourceKey, retained_references: Set[str], *, is_ended: bool, is_erroneous: bool
@@ -342,10 +350,10 @@ class _Message:
         key_parts = sorted(active_references) or sorted("\n".join(topic) for topic in topics)
         key_parts += [f"{group_status.group} {group_status.status}" for group_status in version.statuses]
         while self._active_records.is_retracted(
-            reference := self._record_ids.original(self._patient, self._message.kind, *key_parts)
+            reference := self._record_ids.original(self._patient_reference, self._message.kind, *key_parts)
         ):
             key_parts.append(_AGAIN)
-        original = original_document(raw, MEDIA_TYPE, "", self._patient, sorted(active_references))
+        original = original_document(raw, MEDIA_TYPE, "", self._patient_reference, sorted(active_references))
         if isinstance(original, Problem):
             raise refuse([original])
         resource = with_reference_id(json.loads(original.raw), reference, self._now_ms)

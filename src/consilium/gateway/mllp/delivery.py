@@ -144,55 +144,59 @@ class MessageDelivery:
         merges = [assertion for assertion in merge_assertions(part, "") if assertion.says == "one"]
         return bool(merges) and await asyncio.to_thread(self._is_new_number, merges[0])
 
-    def _is_new_number(self, claim: MergeAssertion) -> bool:
+    def _is_new_number(self, assertion: MergeAssertion) -> bool:
         database = self._active_records.database
         journal, systems = (
             IntakeJournal(database),
             database.config.intake.record_number_systems if database.config else (),
         )
-        return not find_accounts(journal, claim.patient, systems) and bool(
-            find_accounts(journal, claim.other, systems)
+        return not find_accounts(journal, assertion.patient, systems) and bool(
+            find_accounts(journal, assertion.other, systems)
         )
 
     async def _enqueue(
-        self, key: bytes, effects: MessageEffects, replay: Replay | None
+        self, idempotency_key: bytes, effects: MessageEffects, replay: Replay | None
     ) -> list[AcceptedBatch]:
         """Queue the changes, unless they are already queued. Return their batch, if there are any."""
         choice = replay.choice if replay else None
         if choice is not None:
             effects = replace(effects, submits_patient=True, conflict=None)
         if replay is not None:
-            key = replay.key([effects.patient, *effects.changes])
-        earlier_batch = await self._ingestion_queue.status(key)
+            idempotency_key = replay.key([effects.patient, *effects.changes])
+        earlier_batch = await self._ingestion_queue.status(idempotency_key)
         if earlier_batch is not None and earlier_batch.status is not QueuedBatchStatus.REFUSED:
             # The earlier attempt may have crashed before this step.
-            await self._active_records.database.write_grouped(self._active_records.finish, key)
+            await self._active_records.database.write_grouped(self._active_records.finish, idempotency_key)
             return [earlier_batch]
         if effects.conflict is not None:
             raise effects.conflict
         added_records = await self._active_records.database.write_grouped(
-            self._active_records.begin, key, effects.activated, effects.retracted
+            self._active_records.begin, idempotency_key, effects.activated, effects.retracted
         )
         try:
-            batches = await self._submit(key, effects, choice)
+            batches = await self._submit(idempotency_key, effects, choice)
         except Refused as refusal:
             if refusal.code not in TRANSIENT:  # After a lost connection, the batch may have been stored.
                 await self._active_records.database.write_grouped(
-                    self._active_records.undo, key, added_records
+                    self._active_records.undo, idempotency_key, added_records
                 )
             raise
         await self._active_records.database.write_grouped(
-            self._active_records.finish, key, effects.patient.reference, effects.traits
+            self._active_records.finish, idempotency_key, effects.patient.reference, effects.traits
         )
         return batches
 
     async def _submit(
-        self, key: bytes, effects: MessageEffects, choice: OperatorChoice | None
+        self, idempotency_key: bytes, effects: MessageEffects, choice: OperatorChoice | None
     ) -> list[AcceptedBatch]:
         changes = (effects.patient, *effects.changes) if effects.submits_patient else tuple(effects.changes)
         try:
             return (
-                [await self._ingestion_queue.take(IngestionBatch(key, SOURCE, changes, choice=choice))]
+                [
+                    await self._ingestion_queue.take(
+                        IngestionBatch(idempotency_key, SOURCE, changes, choice=choice)
+                    )
+                ]
                 if changes
                 else []
             )
@@ -200,7 +204,9 @@ class MessageDelivery:
             if refusal.code != _UNKNOWN or effects.submits_patient or effects.patient.resource is None:
                 raise
             return [
-                await self._ingestion_queue.take(IngestionBatch(key, SOURCE, (effects.patient, *changes)))
+                await self._ingestion_queue.take(
+                    IngestionBatch(idempotency_key, SOURCE, (effects.patient, *changes))
+                )
             ]
 
 

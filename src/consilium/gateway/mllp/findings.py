@@ -39,11 +39,11 @@ class MessageFindings:
         """Return the finding for the clinical content that was not converted, if there is any."""
         return findings.partly_converted(self._base(b"partly"), unconverted) if unconverted else []
 
-    def merges(self, claims: Sequence[MergeAssertion]) -> list[Finding]:
+    def merges(self, assertions: Sequence[MergeAssertion]) -> list[Finding]:
         """Return a finding for each merge assertion."""
         return [
             findings.merge(self._base(b"merge %d" % index), assertion)
-            for index, assertion in enumerate(claims)
+            for index, assertion in enumerate(assertions)
         ]
 
     def _base(self, purpose: bytes) -> Finding:

@@ -121,7 +121,7 @@ class MessageHandler:
             return await self._reject(header, refusal, frame), refusal
         for finding, item_number in zip(delivery_result.findings, item_numbers, strict=True):
             self._warn("mllp.held", finding.kind, header, item=item_number)
-        await self._record(header, frame, delivery_result, "", item_numbers)
+        await self._record_audit_event(header, frame, delivery_result, "", item_numbers)
         return acknowledgements.accepted(
             header, delivery_result.findings, send_both=profile.reads_both_acknowledgements
         ), None
@@ -130,13 +130,13 @@ class MessageHandler:
         """Store a message's findings in one transaction, and return their numbers in the review queue."""
         with self._review.database.write():
             item_numbers = [self._review.hold(finding) for finding in delivery_result.findings]
-        for claim in delivery_result.claims:
-            self._on_merge(claim)
+        for assertion in delivery_result.claims:
+            self._on_merge(assertion)
         return item_numbers
 
     async def _reject(self, header: Header, refusal: Refused, frame: Frame) -> list[bytes]:
         self._warn("mllp.refused", refusal.code, header)
-        await self._record(header, frame, DeliveryResult(), refusal.code, ())
+        await self._record_audit_event(header, frame, DeliveryResult(), refusal.code, ())
         return acknowledgements.refused(header, refusal)
 
     def _warn(self, event: str, code: str, header: Header, **log_fields: int) -> None:
@@ -153,24 +153,24 @@ class MessageHandler:
                 **log_fields,
             )
 
-    async def _record(
+    async def _record_audit_event(
         self,
         header: Header,
         frame: Frame,
         delivery_result: DeliveryResult,
-        code: str,
+        error_code: str,
         item_numbers: Sequence[int],
     ) -> None:
         if self._audit is None:
             return
-        outcome_text = code or "".join(
+        outcome_text = error_code or "".join(
             ["accepted", *(f", review item {item_number}" for item_number in item_numbers[:10])]
         )
         await self._audit.record(
             Activity(
                 IMPORT,
                 f"MLLP {header.text(9)[:3]}^{header.text(9, 2)[:3]} {outcome_text}",
-                outcome_of(code),
+                outcome_of(error_code),
                 system=f"{header.text(3)}|{header.text(4)}",
                 address=frame.host,
                 patients=[patient for batch in delivery_result.batches for patient in batch.patients],

@@ -76,12 +76,12 @@ class ActiveRecordStore:
         self, idempotency_key: bytes, new_records: Iterable[TopicRecord], retracted_references: Iterable[str]
     ) -> list[TopicRecord]:
         """Durably store a batch's new records and pending retractions, and return the records that were added."""
-        batch, added_records = batch_key(self.database, idempotency_key), []
+        hashed_batch_key, added_records = batch_key(self.database, idempotency_key), []
         with self.database.write() as transaction:
             transaction.insert_new(
                 RETRACTING,
                 [
-                    {"batch": batch, "mark": self.hash_reference(reference)}
+                    {"batch": hashed_batch_key, "mark": self.hash_reference(reference)}
                     for reference in retracted_references
                 ],
             )
@@ -89,7 +89,7 @@ class ActiveRecordStore:
                 row = {
                     "topic": record.topic,
                     "mark": self.hash_reference(record.reference),
-                    "pending_batch": batch,
+                    "pending_batch": hashed_batch_key,
                 }
                 if transaction.insert_new(
                     ACTIVE, row | {"reference": transaction.encrypt(None, record.reference.encode())}
@@ -100,8 +100,8 @@ class ActiveRecordStore:
     def undo(self, idempotency_key: bytes, added_records: Iterable[TopicRecord]) -> None:
         """Discard a batch's new records and pending retractions after the ingestion queue rejected the batch."""
         with self.database.write() as transaction:
-            batch = batch_key(self.database, idempotency_key)
-            transaction.execute(RETRACTING.delete().where(RETRACTING.c.batch == batch))
+            hashed_batch_key = batch_key(self.database, idempotency_key)
+            transaction.execute(RETRACTING.delete().where(RETRACTING.c.batch == hashed_batch_key))
             for topic, reference in added_records:
                 transaction.execute(
                     ACTIVE.delete().where(
@@ -109,10 +109,12 @@ class ActiveRecordStore:
                     )
                 )
 
-    def finish(self, idempotency_key: bytes, patient: str = "", traits: Traits | None = None) -> None:
+    def finish(
+        self, idempotency_key: bytes, patient_reference: str = "", traits: Traits | None = None
+    ) -> None:
         """Apply a batch's pending retractions after the queue accepted it, and retire their references. Idempotent.
 
-        `patient` is the reference of the message's patient, and `traits` are their demographics if these changed.
+        `patient_reference` is the reference of the message's patient, and `traits` are their demographics if these changed.
         """
         parameters = {"of": batch_key(self.database, idempotency_key)}
         with self.database.write() as transaction:
@@ -123,14 +125,14 @@ class ActiveRecordStore:
                     RETRACTED, [{"mark": reference_hash} for reference_hash in reference_hashes]
                 )
                 transaction.execute(RETRACTING.delete().where(RETRACTING.c.batch == _LOOKUP_KEY), parameters)
-            if patient and traits is None:
+            if patient_reference and traits is None:
                 # A message about two patients leaves demographics that belong to no account yet.
                 unowned_traits = transaction.execute(
-                    _UNOWNED_TRAITS, {"of": self.hash_reference(patient)}
+                    _UNOWNED_TRAITS, {"of": self.hash_reference(patient_reference)}
                 ).scalar()
                 traits = None if unowned_traits is None else transaction.unpack(unowned_traits, Traits)
             if traits is not None:
-                self.save_traits(patient, traits)
+                self.save_traits(patient_reference, traits)
 
     def is_retracted(self, reference: str) -> bool:
         """Return whether a reference was retracted. It is never reused, because its record may have been erased."""
@@ -143,10 +145,14 @@ class ActiveRecordStore:
         """Store a patient's demographics, under the key of the account that the ingestion queue has for them."""
         reference_hash = self.hash_reference(reference)
         with self.database.write() as transaction:
-            patient = _owner(transaction, reference_hash)
+            patient_ref = _owner(transaction, reference_hash)
             transaction.upsert(
                 DEMOGRAPHICS,
-                {"mark": reference_hash, "patient": patient, "traits": transaction.pack(patient, traits)},
+                {
+                    "mark": reference_hash,
+                    "patient": patient_ref,
+                    "traits": transaction.pack(patient_ref, traits),
+                },
             )
 
     def hash_reference(self, reference: str) -> bytes:

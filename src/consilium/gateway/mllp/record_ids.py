@@ -45,11 +45,11 @@ class RecordIds:
         return _NAME.digest(self._secret, _joined(key_parts))[:ID_BYTES].hex()
 
 
-def with_reference_id(resource: Json, name: str, now_ms: int) -> Json:
-    """Return the resource with the id from the reference `name`, and with `meta.lastUpdated` set."""
+def with_reference_id(resource: Json, reference: str, now_ms: int) -> Json:
+    """Return the resource with the id from `reference`, and with `meta.lastUpdated` set."""
     last_updated = datetime.fromtimestamp(now_ms / 1000, UTC).isoformat(timespec="milliseconds")
     meta = {**resource.get("meta", {}), "lastUpdated": last_updated}
-    return {**resource, "id": name.rpartition("/")[2], "meta": meta}
+    return {**resource, "id": reference.rpartition("/")[2], "meta": meta}
 
 
 def _joined(key_parts: Iterable[str]) -> bytes:

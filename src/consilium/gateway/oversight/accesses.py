@@ -58,14 +58,14 @@ def from_events(events: Iterable[Event]) -> list[Access]:
         if event.kind == accounting.DECIDED.name:
             decision = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
             if decision.patient is not None:
-                identifier = _ledger_id(event.transaction, event.operation, decision.patient)
+                access_id = _ledger_id(event.transaction, event.operation, decision.patient)
                 accesses.append(
-                    _ledger_access(identifier, event.time_ms, decision, decision.patient, decision.lines)
+                    _ledger_access(access_id, event.time_ms, decision, decision.patient, decision.lines)
                 )
         elif event.kind == accounting.RELEASED.name:
             release = codec.decode(event.data, accounting.RecordsReleased, EVENT_BYTES_MAX)
-            identifier = _ledger_id(release.request, release.request_operation, release.patient)
-            counts = counts_by_access.setdefault(identifier, {})
+            access_id = _ledger_id(release.request, release.request_operation, release.patient)
+            counts = counts_by_access.setdefault(access_id, {})
             # Several custodians release parts of the same records.
             counts[release.verdict] = max(counts.get(release.verdict, 0), release.records)
         elif event.kind == accounting.OPENED.name:
@@ -85,7 +85,9 @@ def from_events(events: Iterable[Event]) -> list[Access]:
     return accesses
 
 
-def from_decision(transaction: bytes, operation: int, patient: bytes, decision: Decision) -> Access | None:
+def from_decision(
+    transaction_id: bytes, operation_index: int, patient: bytes, decision: Decision
+) -> Access | None:
     """Return a patient's part of a decision in state, or None if it does not concern the patient."""
     lines = [
         accounting.AccessLine(
@@ -101,14 +103,16 @@ def from_decision(transaction: bytes, operation: int, patient: bytes, decision: 
         for index, verdict in enumerate(decision.verdicts)
         if verdict.patient == patient
     ]
-    identifier = _ledger_id(transaction, operation, patient)
-    return _ledger_access(identifier, decision.time_ms, decision, patient, lines) if lines else None
+    access_id = _ledger_id(transaction_id, operation_index, patient)
+    return _ledger_access(access_id, decision.time_ms, decision, patient, lines) if lines else None
 
 
-def from_summary(glass: bytes, time_ms: int, opener: bytes, institution: bytes, patient: bytes) -> Access:
-    """Return the opening of an emergency summary."""
+def from_summary(
+    emergency_id: bytes, time_ms: int, opener: bytes, institution: bytes, patient: bytes
+) -> Access:
+    """Return the access that describes the opening of a patient's emergency summary."""
     return Access(
-        id=f"summary-{glass.hex()}",
+        id=f"summary-{emergency_id.hex()}",
         source="summary",
         time_ms=time_ms,
         reader=opener.hex(),
@@ -119,7 +123,7 @@ def from_summary(glass: bytes, time_ms: int, opener: bytes, institution: bytes, 
         bases=[BREAK_GLASS],
         records=1,
         released=1,
-        emergency=glass.hex(),
+        emergency=emergency_id.hex(),
     )
 
 
@@ -157,12 +161,12 @@ def from_visit(reads: Sequence[OwnReading]) -> Access:
     )
 
 
-def _ledger_id(transaction: bytes, operation: int, patient: bytes) -> str:
-    return f"ledger-{transaction.hex()}-{operation}-{patient.hex()}"
+def _ledger_id(transaction_id: bytes, operation_index: int, patient: bytes) -> str:
+    return f"ledger-{transaction_id.hex()}-{operation_index}-{patient.hex()}"
 
 
 def _ledger_access(
-    identifier: str,
+    access_id: str,
     time_ms: int,
     request: accounting.AccessDecided | Decision,
     patient: bytes,
@@ -171,7 +175,7 @@ def _ledger_access(
     counted_lines = [line for line in lines if line.allow] or lines
     counts = [line.records for line in counted_lines if line.records is not None]
     return Access(
-        id=identifier,
+        id=access_id,
         source="ledger",
         time_ms=time_ms,
         reader=request.reader.hex(),

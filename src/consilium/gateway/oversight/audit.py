@@ -83,11 +83,11 @@ async def search_accesses(context: Context, request: Request) -> dict[str, Any]:
     first_day, last_day, period = _period(search_filter, status)
     patient = await _patient(context, search_filter.patient)
     audit_log = await audit_data.load(context.session, status, period, context.settings)
-    names, person = await known_names(context, status), search_filter.person.strip().casefold()
-    digits = "".join(person.split())
+    names, person_query = await known_names(context, status), search_filter.person.strip().casefold()
+    digits = "".join(person_query.split())
 
     def is_person(reader_id: str) -> bool:
-        return (len(digits) >= ID_DIGITS_MIN and reader_id.startswith(digits)) or person in names.get(
+        return (len(digits) >= ID_DIGITS_MIN and reader_id.startswith(digits)) or person_query in names.get(
             reader_id, ""
         ).casefold()
 
@@ -202,7 +202,7 @@ async def list_emergencies(context: Context, _: Request) -> dict[str, Any]:
         emergency_ids, await session.states(emergency.GLASSES, emergency_ids[:ROWS_MAX]), strict=False
     )
     emergencies_by_id = {
-        identifier: glass_state for identifier, glass_state in id_state_pairs if glass_state is not None
+        emergency_id: glass_state for emergency_id, glass_state in id_state_pairs if glass_state is not None
     }
     second_signers = list(
         {glass_state.second for glass_state in emergencies_by_id.values() if glass_state.second}
@@ -216,13 +216,13 @@ async def list_emergencies(context: Context, _: Request) -> dict[str, Any]:
     return {
         "emergencies": [
             _emergency(
-                identifier,
+                emergency_id,
                 glass_state,
                 employers.get(glass_state.second or b""),
                 session.identity,
                 status["tip_time_ms"],
             )
-            for identifier, glass_state in emergencies_by_id.items()
+            for emergency_id, glass_state in emergencies_by_id.items()
         ],
         "is_complete": history.is_complete
         and len(emergency_ids) <= ROWS_MAX
@@ -249,7 +249,7 @@ async def review_emergency(context: Context, request: Request) -> dict[str, str]
 
 
 def _emergency(
-    identifier: bytes,
+    emergency_id: bytes,
     glass_state: emergency.Glass,
     second_employer: bytes | None,
     own_institution: bytes,
@@ -257,7 +257,7 @@ def _emergency(
 ) -> dict[str, Any]:
     party_fields = ("patient", "clinician", "institution", "second", "reviewer")
     return {
-        "id": identifier.hex(),
+        "id": emergency_id.hex(),
         **{name: (getattr(glass_state, name) or b"").hex() for name in party_fields},
         **{
             name: getattr(glass_state, name)

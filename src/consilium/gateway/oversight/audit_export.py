@@ -149,7 +149,7 @@ def verify(files: PackageFiles, genesis: Genesis) -> Manifest:
     except (msgspec.DecodeError, ValueError) as error:
         raise Refused("export.invalid", f"{MANIFEST} or {TABLE} is malformed: {error}") from None
     if manifest.format != FORMAT or list(header) != [*PROVED_COLUMNS, *UNPROVED_COLUMNS]:
-        raise Refused("export.invalid", "it is not an export of the audit workspace")
+        raise Refused("export.invalid", "the archive is not an export of the audit workspace")
     if any(len(row) != len(header) for row in rows):
         raise Refused("export.invalid", f"a row of {TABLE} does not have {len(header)} columns")
     if not len(rows) == len({row[0] for row in rows}) == manifest.entries:
@@ -228,40 +228,44 @@ class _Proofs:
         is_institution_key = (key_entry.identity, owner.kind) == (institution, INSTITUTION)
         return is_institution_key and crypto.verify(key, digest, self.read(SIGNATURE, FILE_BYTES_MAX))
 
-    def access(self, identifier: str) -> Access | None:
+    def access(self, access_id: str) -> Access | None:
         """Return the access that the proofs show for an id, or None."""
         try:
-            match identifier.split("-"):
+            match access_id.split("-"):
                 case ["ledger", transaction, operation, patient]:
                     return self._decision(bytes.fromhex(transaction), int(operation), bytes.fromhex(patient))
                 case ["summary", glass]:
                     return self._summary(bytes.fromhex(glass))
                 case ["local", _]:
-                    return self._visit(identifier)
+                    return self._visit(access_id)
         except (ValueError, OverflowError, msgspec.DecodeError):
             pass
         return None
 
-    def _decision(self, transaction: bytes, operation: int, patient: bytes) -> Access | None:
-        decision = DECISIONS.get(self, transaction, operation_bytes(operation))
-        return None if decision is None else accesses.from_decision(transaction, operation, patient, decision)
+    def _decision(self, transaction_id: bytes, operation_index: int, patient: bytes) -> Access | None:
+        decision = DECISIONS.get(self, transaction_id, operation_bytes(operation_index))
+        return (
+            None
+            if decision is None
+            else accesses.from_decision(transaction_id, operation_index, patient, decision)
+        )
 
-    def _summary(self, identifier: bytes) -> Access | None:
-        glass_state = GLASSES.get(self, identifier)
+    def _summary(self, emergency_id: bytes) -> Access | None:
+        glass_state = GLASSES.get(self, emergency_id)
         if (
             glass_state is None or glass_state.not_after != glass_state.declared_ms
         ):  # A summary's emergency ends as it begins.
             return None
         return accesses.from_summary(
-            identifier,
+            emergency_id,
             glass_state.declared_ms,
             glass_state.clinician,
             glass_state.institution,
             glass_state.patient,
         )
 
-    def _visit(self, identifier: str) -> Access | None:
-        entries = msgspec.json.decode(self.read(f"reads/{identifier}.json", FILE_BYTES_MAX), type=list[bytes])
+    def _visit(self, access_id: str) -> Access | None:
+        entries = msgspec.json.decode(self.read(f"reads/{access_id}.json", FILE_BYTES_MAX), type=list[bytes])
         reads = [codec.decode(encoded_entry, OwnReading, LINE_BYTES_MAX) for encoded_entry in entries]
         for reading in reads:
             key = KEYS.get(self, reading.reader_key)

@@ -61,19 +61,19 @@ def _types() -> _Types:
     return _Types(bodies, results, events)
 
 
-def decode_body(operation: str, raw: bytes) -> list[Field] | None:
+def decode_body(operation_name: str, raw: bytes) -> list[Field] | None:
     """Return the fields of an operation's body, or None if no installed contract can read it."""
-    return _decode(_types().bodies.get(operation, ()), raw)
+    return _decode(_types().bodies.get(operation_name, ()), raw)
 
 
-def decode_result(operation: str, raw: bytes) -> list[Field] | None:
+def decode_result(operation_name: str, raw: bytes) -> list[Field] | None:
     """Return the fields of an operation's result, or None if no installed contract can read it."""
-    return _decode(_types().results.get(operation, ()), raw) if raw else []
+    return _decode(_types().results.get(operation_name, ()), raw) if raw else []
 
 
-def decode_event(kind: str, raw: bytes) -> list[Field] | None:
+def decode_event(event_name: str, raw: bytes) -> list[Field] | None:
     """Return the fields of an event's data, or None if no installed contract can read it."""
-    return _decode(_types().events.get(kind, ()), raw)
+    return _decode(_types().events.get(event_name, ()), raw)
 
 
 def _decode(wire_types: Sequence[type[codec.Wire]], raw: bytes) -> list[Field] | None:

@@ -68,8 +68,8 @@ async def search(context: Context, request: Request) -> dict[str, Any]:
 
     The kind is `ambiguous` if several objects match, and `none` if none does.
     """
-    rpc, text = context.session.rpc, request.parameters.q.strip().casefold()
-    status, compact_text = await rpc.status(), "".join(text.split())
+    rpc, search_text = context.session.rpc, request.parameters.q.strip().casefold()
+    status, compact_text = await rpc.status(), "".join(search_text.split())
     if match := _ID.fullmatch(compact_text):
         return await _find_id(context, bytes.fromhex(match[1]), first_height(status))
     if match := _HEIGHT.fullmatch(compact_text):
@@ -78,8 +78,10 @@ async def search(context: Context, request: Request) -> dict[str, Any]:
     names = {
         identity_id: name.casefold() for identity_id, name in (await known_names(context, status)).items()
     }
-    matches = [identity_id for identity_id, name in names.items() if name == text]
-    matches = matches or [identity_id for identity_id, name in names.items() if text and text in name]
+    matches = [identity_id for identity_id, name in names.items() if name == search_text]
+    matches = matches or [
+        identity_id for identity_id, name in names.items() if search_text and search_text in name
+    ]
     if len(matches) == 1:
         return {"kind": "identity", "id": matches[0]}
     return {"kind": "ambiguous" if matches else "none", "id": ""}
@@ -116,11 +118,11 @@ async def list_blocks(context: Context, request: Request) -> dict[str, Any]:
 
 async def read_block(context: Context, request: Request) -> dict[str, Any]:
     """Return a block with a page of its transactions. A pruned block has its events instead."""
-    rpc, text = context.session.rpc, request.path["height"]
+    rpc, height_text = context.session.rpc, request.path["height"]
     status = await rpc.status()
-    if not re.fullmatch("[0-9]{1,15}", text) or int(text) > status["height"]:
+    if not re.fullmatch("[0-9]{1,15}", height_text) or int(height_text) > status["height"]:
         raise Refused("gateway.not_found", f"the newest block is {status['height']}")
-    height, start = int(text), request.parameters.start
+    height, start = int(height_text), request.parameters.start
     stored_block = await _load_block(rpc, height)
     response = _summary(height, stored_block, status) | {
         "names": await known_names(context, status),
@@ -137,12 +139,12 @@ async def read_block(context: Context, request: Request) -> dict[str, Any]:
     if height == 0:
         return response | {"operations": await _operations(context.session.genesis.operations, ())}
 
-    async def row(identifier: bytes) -> dict[str, Any]:
+    async def row(transaction_id: bytes) -> dict[str, Any]:
         committed, transaction = await asyncio.gather(
-            rpc.transaction(identifier), _load_transaction(rpc, identifier)
+            rpc.transaction(transaction_id), _load_transaction(rpc, transaction_id)
         )
         return {
-            "id": identifier.hex(),
+            "id": transaction_id.hex(),
             "sender": transaction.sender.hex(),
             "operations": list(dict.fromkeys(operation.name for operation in transaction.operations)),
             "code": committed.leaf.code,
@@ -155,13 +157,13 @@ async def read_block(context: Context, request: Request) -> dict[str, Any]:
 
 async def read_transaction(context: Context, request: Request) -> dict[str, Any]:
     """Return a transaction with its decoded operations and results, or `missing` with the reason."""
-    rpc, identifier = context.session.rpc, path_id(request, 32)
-    committed = await _load_outcome(rpc, identifier)
+    rpc, transaction_id = context.session.rpc, path_id(request, 32)
+    committed = await _load_outcome(rpc, transaction_id)
     if isinstance(committed, str):
-        return {"id": identifier.hex(), "missing": committed}
-    transaction, leaf = await _load_transaction(rpc, identifier), committed.leaf
+        return {"id": transaction_id.hex(), "missing": committed}
+    transaction, leaf = await _load_transaction(rpc, transaction_id), committed.leaf
     return {
-        "id": identifier.hex(),
+        "id": transaction_id.hex(),
         "height": committed.height,
         "time_ms": committed.time_ms,
         "sender": transaction.sender.hex(),
@@ -175,25 +177,25 @@ async def read_transaction(context: Context, request: Request) -> dict[str, Any]
 
 async def read_receipt(context: Context, request: Request) -> Response:
     """Return the receipt of a transaction's outcome. If necessary, wait until it is certified."""
-    rpc, identifier = context.session.rpc, path_id(request, 32)
-    if isinstance(await _load_outcome(rpc, identifier), str):
+    rpc, transaction_id = context.session.rpc, path_id(request, 32)
+    if isinstance(await _load_outcome(rpc, transaction_id), str):
         raise Refused("gateway.not_found", "this node has no such transaction")
-    await rpc.wait(identifier, certified=True)
-    return Response(await rpc.verdict_receipt(identifier))
+    await rpc.wait(transaction_id, certified=True)
+    return Response(await rpc.verdict_receipt(transaction_id))
 
 
 async def read_identity(context: Context, request: Request) -> dict[str, Any]:
     """Return an identity's state entry, if the id is that of an identity, and a page of the events about the id."""
-    rpc, identifier = context.session.rpc, path_id(request, 16)
+    rpc, identity_id = context.session.rpc, path_id(request, 16)
     status = await rpc.status()
     try:
         after = max(Cursor.parse(request.parameters.after or "0.-1"), Cursor(first_height(status), -1))
     except ValueError:
         raise Refused("gateway.bad_request", "after: expected a cursor such as 12.0") from None
-    identity_state = await context.session.state(IDENTITIES, identifier)
-    events = await rpc.events(after, EVENTS_MAX + 1, None, identifier)
+    identity_state = await context.session.state(IDENTITIES, identity_id)
+    events = await rpc.events(after, EVENTS_MAX + 1, None, identity_id)
     return {
-        "id": identifier.hex(),
+        "id": identity_id.hex(),
         "kind": identity_state.kind if identity_state else "",
         "fields": fields_of(identity_state) if identity_state else [],
         "events": await _events(events[:EVENTS_MAX]),
@@ -221,10 +223,10 @@ async def _load_block(rpc: RpcClient, height: int) -> StoredBlock | str:
         return "snapshot" if height < first_height(status) else _MISSING_BLOCK_REASONS[refusal.code]
 
 
-async def _load_outcome(rpc: RpcClient, identifier: bytes) -> Committed | str:
+async def _load_outcome(rpc: RpcClient, transaction_id: bytes) -> Committed | str:
     """Return a transaction's outcome, or the reason why the node does not have the transaction."""
     try:
-        outcome = await rpc.transaction(identifier)
+        outcome = await rpc.transaction(transaction_id)
     except Refused as refusal:
         if refusal.code not in (*_MISSING_BLOCK_REASONS, "transaction.unknown"):
             raise
@@ -232,9 +234,9 @@ async def _load_outcome(rpc: RpcClient, identifier: bytes) -> Committed | str:
     return outcome if outcome.height else "genesis"
 
 
-async def _load_transaction(rpc: RpcClient, identifier: bytes) -> Transaction:
+async def _load_transaction(rpc: RpcClient, transaction_id: bytes) -> Transaction:
     """Return a committed transaction. The RPC serves its bytes only within a receipt."""
-    statement = decode_receipt(await rpc.transaction_receipt(identifier)).statement
+    statement = decode_receipt(await rpc.transaction_receipt(transaction_id)).statement
     if not isinstance(statement, TransactionStatement):
         raise Refused("receipt.invalid", "the node returned another kind of receipt")
     return codec.decode(statement.transaction, Transaction, TRANSACTION_BYTES_MAX)

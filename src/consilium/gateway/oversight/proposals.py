@@ -128,17 +128,17 @@ async def _proposal_operation(session: Session, proposal_id: bytes, requested_ch
     change: ballot.Change
     match requested_change:
         case GrantAllowance():
-            allowance = ballot.GrantAllowance(
+            allowance_change = ballot.GrantAllowance(
                 bytes.fromhex(requested_change.institution), requested_change.bytes
             )
-            return operation("allowance.propose", ProposeAllowance(proposal_id, allowance))
+            return operation("allowance.propose", ProposeAllowance(proposal_id, allowance_change))
         case ChangeReplication():
-            factor = ballot.ChangeReplication(requested_change.factor)
-            return operation("replication.propose", ProposeReplication(proposal_id, factor))
+            replication_change = ballot.ChangeReplication(requested_change.factor)
+            return operation("replication.propose", ProposeReplication(proposal_id, replication_change))
         case ChangeResearch():
             budget = (await session.state(ballot.RESEARCH) or research.DEFAULTS).person_budget
-            rules = ballot.ChangeResearch(requested_change.opt_out, budget)
-            return operation("research.propose", ProposeResearch(proposal_id, rules))
+            research_change = ballot.ChangeResearch(requested_change.opt_out, budget)
+            return operation("research.propose", ProposeResearch(proposal_id, research_change))
         case SuspendInstitution():
             change = ballot.SuspendInstitution(bytes.fromhex(requested_change.institution))
         case ReinstateInstitution():

@@ -115,8 +115,8 @@ async def cast_vote(context: Context, request: Request) -> dict[str, str]:
                 Refused("governance.proposal_unknown", "the proposal has changed or its vote has ended"), 409
             )
         await _submit_vote(session, chosen_ballot, choice.approve, keep)
-        person = context.caller.person.hex()
-        _log.info("gateway.vote_cast", ballot=chosen_ballot.id, approve=choice.approve, operator=person)
+        operator_id = context.caller.person.hex()
+        _log.info("gateway.vote_cast", ballot=chosen_ballot.id, approve=choice.approve, operator=operator_id)
 
     await context.once("vote", submit)
     updated_ballot = await read_ballot()
@@ -140,8 +140,8 @@ async def _outcome_without_ballot(session: Session, ballot_id: str) -> str:
     return "unknown"
 
 
-def _is_proposal(identifier: str) -> bool:
-    return len(identifier) == 32 and set(identifier) <= set("0123456789abcdef")
+def _is_proposal(ballot_id: str) -> bool:
+    return len(ballot_id) == 32 and set(ballot_id) <= set("0123456789abcdef")
 
 
 async def _submit_vote(session: Session, chosen_ballot: Ballot, approve: bool, keep: Keep) -> None:
@@ -164,7 +164,7 @@ async def _submit_vote(session: Session, chosen_ballot: Ballot, approve: bool, k
     await session.submit([vote_operation], keep=keep)
 
 
-async def ballots(session: Session, status: Mapping[str, Any], proposals: Sequence[bytes]) -> list[Ballot]:
+async def ballots(session: Session, status: Mapping[str, Any], proposal_ids: Sequence[bytes]) -> list[Ballot]:
     """Return all the ballots listed in certified state, plus those of the proposals with the given ids."""
     state, now_ms = CertifiedState(session.rpc), status["tip_time_ms"]
     running_validators = [
@@ -178,14 +178,14 @@ async def ballots(session: Session, status: Mapping[str, Any], proposals: Sequen
             ballot.OPEN_PROPOSALS.get(reader, validator.institution) for validator in validators.validators
         )
         return [
-            proposal
+            proposal_id
             for proposal_list in proposal_lists
             if proposal_list is not None
-            for proposal in proposal_list.proposals
+            for proposal_id in proposal_list.proposals
         ]
 
     proposal_ballots = await in_parts(
-        dict.fromkeys([*await state.judge(open_proposals), *proposals]),
+        dict.fromkeys([*await state.judge(open_proposals), *proposal_ids]),
         lambda proposal_id: state.judge(partial(_proposal_ballot, proposal_id, validators, status)),
     )
     return [
@@ -245,35 +245,35 @@ def _replaced_fields(change: ballot.Votable, state: StateReader, now_ms: int) ->
 
 
 def _upgrade_ballots(validators: ValidatorSet, now_ms: int, state: StateReader) -> list[Ballot]:
-    def to_ballot(switch: rules.Switch | rules.Switched, outcome: str, **counts: Any) -> Ballot:
+    def to_ballot(upgrade: rules.Switch | rules.Switched, outcome: str, **counts: Any) -> Ballot:
         return Ballot(
-            id=f"upgrade:{switch.name}:{switch.version}:{switch.from_ms}",
+            id=f"upgrade:{upgrade.name}:{upgrade.version}:{upgrade.from_ms}",
             kind="upgrade",
-            subject=switch.name,
+            subject=upgrade.name,
             fields=[],
             outcome=outcome,
-            version=switch.version,
-            deadline_ms=switch.from_ms,
+            version=upgrade.version,
+            deadline_ms=upgrade.from_ms,
             **counts,
         )
 
     pending_ballots = [
         to_ballot(
-            switch,
-            "accepted" if switch.is_accepted else "open",
-            proposer=switch.approvals[0].hex(),
-            approvals=[voter.hex() for voter in switch.approvals],
-            approving=_count_validators(switch.approvals, validators),
+            upgrade,
+            "accepted" if upgrade.is_accepted else "open",
+            proposer=upgrade.approvals[0].hex(),
+            approvals=[voter.hex() for voter in upgrade.approvals],
+            approving=_count_validators(upgrade.approvals, validators),
             needed=validators.quorum,
-            ready=len(switch.equipped) if switch.version else None,
+            ready=len(upgrade.equipped) if upgrade.version else None,
         )
-        for switch in rules.waiting(state, now_ms)
+        for upgrade in rules.waiting(state, now_ms)
     ]
     # The versions of the genesis document have the time 0, and were never voted on.
-    past_switches = [switch for switch in rules.past(state, now_ms) if switch.from_ms]
+    past_upgrades = [upgrade for upgrade in rules.past(state, now_ms) if upgrade.from_ms]
     return [
         *pending_ballots,
-        *(to_ballot(switch, "accepted" if switch.is_due else "lapsed") for switch in past_switches),
+        *(to_ballot(upgrade, "accepted" if upgrade.is_due else "lapsed") for upgrade in past_upgrades),
     ]
 
 
@@ -281,12 +281,12 @@ def _document_ballots(validators: ValidatorSet, state: StateReader) -> list[Ball
     digests_by_name = {
         adopted_document.name: adopted_document.document for adopted_document in adoption.in_force(state)
     }
-    voters: dict[tuple[str, bytes | None], list[bytes]] = {
+    voters_by_document: dict[tuple[str, bytes | None], list[bytes]] = {
         name_and_digest: [] for name_and_digest in digests_by_name.items()
     }
     for institution in dict.fromkeys(validator.institution for validator in validators.validators):
         for vote in adoption.wanted_by(state, institution):
-            voters.setdefault((vote.name, vote.document), []).append(institution)
+            voters_by_document.setdefault((vote.name, vote.document), []).append(institution)
     return [
         Ballot(
             id=f"document:{name}:{(digest or b'').hex()}",
@@ -299,5 +299,5 @@ def _document_ballots(validators: ValidatorSet, state: StateReader) -> list[Ball
             needed=validators.quorum,
             digest=(digest or b"").hex(),
         )
-        for (name, digest), institutions in voters.items()
+        for (name, digest), institutions in voters_by_document.items()
     ]

@@ -84,13 +84,14 @@ class _Scope(NamedTuple):
     def letters(self) -> str:
         return "rs" if self.permissions == "read" else self.permissions
 
-    def covers(self, other: _Scope) -> bool:
+    def covers(self, other_scope: _Scope) -> bool:
         """Return whether this scope is strictly wider than the other."""
         return (
-            (self.type, self.letters, self.restriction) != (other.type, other.letters, other.restriction)
-            and self.type in (scopes.ALL, other.type)
-            and set(self.letters) >= set(other.letters)
-            and self.restriction in ("", other.restriction)
+            (self.type, self.letters, self.restriction)
+            != (other_scope.type, other_scope.letters, other_scope.restriction)
+            and self.type in (scopes.ALL, other_scope.type)
+            and set(self.letters) >= set(other_scope.letters)
+            and self.restriction in ("", other_scope.restriction)
         )
 
     def __str__(self) -> str:
@@ -146,7 +147,7 @@ def _choice_tree(requested_scopes: Sequence[_Scope]) -> tuple[Choice, ...]:
             _choice_tree([*_narrower_scopes(scope), *filter(scope.covers, distinct_scopes)]),
         )
         for scope in distinct_scopes
-        if not any(other.covers(scope) for other in distinct_scopes)
+        if not any(other_scope.covers(scope) for other_scope in distinct_scopes)
     )
 
 

@@ -82,18 +82,18 @@ class ApprovalFlow:
         self._requests = ExpiringMap(database, "app requests", _Pending, PENDING_MAX, server.clock_ms)
         self._tickets = ExpiringMap(database, "app decisions", _Pending, PENDING_MAX, server.clock_ms)
 
-    async def begin(self, parameters: dict[str, str], browser: str) -> str:
+    async def begin(self, parameters: dict[str, str], browser_cookie: str) -> str:
         """Store a valid request, and return the portal's URL for it. Raises Refused `smart.no_portal`, `smart.busy`."""
         if not self._portal:
             raise Refused("smart.no_portal")
         request_id = secrets.token_urlsafe(SECRET_BYTES)
-        pending = _Pending(parameters, browser, self._server.clock_ms() + LOGIN_S * 1_000)
-        await self._database.run(self._requests.add, request_id, pending, pending.until_ms)
+        pending_request = _Pending(parameters, browser_cookie, self._server.clock_ms() + LOGIN_S * 1_000)
+        await self._database.run(self._requests.add, request_id, pending_request, pending_request.until_ms)
         return f"{self._portal}#/apps/{request_id}"
 
-    async def describe(self, request: str) -> Description:
+    async def describe(self, request_id: str) -> Description:
         """Describe a pending request. Raises Refused `gateway.not_found`."""
-        _, grant = await self._find(request)
+        _, grant = await self._find(request_id)
         allowed_scope = grant.request.scope
         return Description(
             name=grant.request.client.client.name,
@@ -103,43 +103,48 @@ class ApprovalFlow:
             choices=choices_for(allowed_scope),
         )
 
-    async def decide(self, request: str, approval: Approval | None) -> str:
+    async def decide(self, request_id: str, approval: Approval | None) -> str:
         """Approve a request, or decline it if `approval` is None. Return the ticket for `finish`.
 
         Raises:
             Refused: `gateway.not_found`, `gateway.bad_request` or `gateway.too_often`. The request then stays pending.
         """
-        pending, grant = await self._find(request)
+        pending_request, grant = await self._find(request_id)
         if approval is not None:
             scope = granted_scope(grant.request.scope, approval.scope.split())
-            login = await self._login(request, approval)
-            pending = replace(pending, parameters={**pending.parameters, "scope": scope}, login=login)
-        if await self._database.run(self._requests.take, request) is None:
+            login = await self._login(request_id, approval)
+            pending_request = replace(
+                pending_request, parameters={**pending_request.parameters, "scope": scope}, login=login
+            )
+        if await self._database.run(self._requests.take, request_id) is None:
             raise _unknown_request_error()
         ticket = secrets.token_urlsafe(SECRET_BYTES)
-        patient = None if pending.login is None else pending.login.patient
+        patient = None if pending_request.login is None else pending_request.login.patient
         until_ms = self._server.clock_ms() + LOGIN_S * 1_000
-        await self._database.run(self._tickets.add, ticket, pending, until_ms, patient)
+        await self._database.run(self._tickets.add, ticket, pending_request, until_ms, patient)
         return ticket
 
-    async def finish(self, ticket: str, browser: str) -> OAuthResponse:
+    async def finish(self, ticket: str, browser_cookie: str) -> OAuthResponse:
         """Return the redirect to the application, with a code or with `access_denied`. Raises OAuth2Error."""
-        pending = await self._database.run(self._tickets.take, ticket)
-        if pending is None:
+        pending_request = await self._database.run(self._tickets.take, ticket)
+        if pending_request is None:
             raise InvalidRequestError("This decision is unknown, or has already been used.")
-        if not hmac.compare_digest(pending.browser.encode(), browser.encode()):
+        if not hmac.compare_digest(pending_request.browser.encode(), browser_cookie.encode()):
             raise InvalidRequestError(
                 "The application was opened in another browser, or this browser blocks cookies."
             )
-        grant, respond = await self._validate_request(pending), self._server.create_authorization_response
+        grant, respond = (
+            await self._validate_request(pending_request),
+            self._server.create_authorization_response,
+        )
         return await self._server.transact(
-            lambda: respond(grant.request, grant_user=pending.login, grant=grant)
+            lambda: respond(grant.request, grant_user=pending_request.login, grant=grant)
         )
 
-    async def _login(self, request: str, approval: Approval) -> Login:
+    async def _login(self, request_id: str, approval: Approval) -> Login:
         if not is_same(approval.endpoint, self._server.place.fhir):
             raise Refused("gateway.bad_request", f"the approval is not for {self._server.place.fhir}")
-        guest = await approved_guest(self._institution, request, approval)
+        guest = await approved_guest(self._institution, request_id, approval)
         subject = f"Patient/{guest.patient.hex()}"
         await self._require_capacity(subject)
         return Login(
@@ -174,17 +179,17 @@ class ApprovalFlow:
             patient_grants = [transaction.unpack(packed_grant, Grant) for packed_grant in packed_grants]
             return patient_grants, rows.count(transaction, GRANTS, is_active)
 
-    async def _find(self, request: str) -> tuple[_Pending, Any]:
-        if (pending := await self._database.query(self._requests.find, request)) is None:
+    async def _find(self, request_id: str) -> tuple[_Pending, Any]:
+        if (pending_request := await self._database.query(self._requests.find, request_id)) is None:
             raise _unknown_request_error()
         try:
-            return pending, await self._validate_request(pending)
+            return pending_request, await self._validate_request(pending_request)
         except OAuth2Error:  # The institution has removed the application meanwhile.
             raise _unknown_request_error() from None
 
-    async def _validate_request(self, pending: _Pending) -> Any:
+    async def _validate_request(self, pending_request: _Pending) -> Any:
         """Return Authlib's grant, whose scope the client's registration has narrowed. Raises OAuth2Error."""
-        request = Request("GET", f"{self._server.place.issuer}/authorize", {}, pending.parameters)
+        request = Request("GET", f"{self._server.place.issuer}/authorize", {}, pending_request.parameters)
         return await self._database.query(self._server.get_consent_grant, request)
 
 

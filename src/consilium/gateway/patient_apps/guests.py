@@ -69,24 +69,24 @@ def approval_digest(*, chain_id: bytes, endpoint: str, request: str, link: str, 
     return _TAG.digest(codec.encode((chain_id, endpoint, request, link, scope)))
 
 
-async def approved_guest(institution: Session, request: str, approval: Approval) -> Guest:
+async def approved_guest(institution_session: Session, request_id: str, approval: Approval) -> Guest:
     """Verify that the approval is signed by the patient who created its link, and return the link's guest.
 
     Raises:
         Refused: `gateway.bad_request`, or a transient error if the node is unavailable.
     """
-    key = bytes.fromhex(approval.key)
+    public_key = bytes.fromhex(approval.key)
     digest = approval_digest(
-        chain_id=institution.chain_id,
+        chain_id=institution_session.chain_id,
         endpoint=approval.endpoint,
-        request=request,
+        request=request_id,
         link=approval.link,
         scope=approval.scope,
     )
-    if not verify(key, digest, bytes.fromhex(approval.signature)):
+    if not verify(public_key, digest, bytes.fromhex(approval.signature)):
         raise Refused("gateway.bad_request", "the approval's signature is not valid")
     try:
-        opened_link = await open_link(institution, approval.link, PASSCODE)
+        opened_link = await open_link(institution_session, approval.link, PASSCODE)
     except Refused as refusal:
         if is_transient_error(refusal):
             raise
@@ -99,17 +99,17 @@ async def approved_guest(institution: Session, request: str, approval: Approval)
         return (
             guest_identity is not None
             and (guest_identity.kind, guest_identity.sponsor) == (identity.GUEST, patient)
-            and identity.key_standing(state, patient, key, institution.clock_ms) is None
-            and not _has_ended(wallet, patient, institution.clock_ms, state)
+            and identity.key_standing(state, patient, public_key, institution_session.clock_ms) is None
+            and not _has_ended(wallet, patient, institution_session.clock_ms, state)
         )
 
-    if not await CertifiedState(institution.rpc).judge(is_valid):
+    if not await CertifiedState(institution_session.rpc).judge(is_valid):
         raise Refused("gateway.bad_request", "the link is not an active link of the patient who signed")
-    sealed_root = boxes.seal_to(institution.wallet.encryption_public, wallet.root)
+    sealed_root = boxes.seal_to(institution_session.wallet.encryption_public, wallet.root)
     return Guest(wallet.identity, patient, sealed_root, opened_link.not_after_ms)
 
 
-async def guest_session(institution: Session, store: Store, grant: Grant) -> Session | None:
+async def guest_session(institution_session: Session, store: Store, grant: Grant) -> Session | None:
     """Return a session that signs as a grant's guest.
 
     If the guest's access has ended on the ledger, revoke the grant and return None.
@@ -117,10 +117,12 @@ async def guest_session(institution: Session, store: Store, grant: Grant) -> Ses
     Raises:
         Refused: `gateway.unreachable` if the ledger's state cannot be read.
     """
-    wallet = Wallet.of_root(boxes.open_sealed(institution.wallet.encryption, grant.guest_key), "app", "guest")
+    wallet = Wallet.of_root(
+        boxes.open_sealed(institution_session.wallet.encryption, grant.guest_key), "app", "guest"
+    )
     try:
-        check_ended = partial(_has_ended, wallet, grant.patient or b"", institution.clock_ms)
-        has_ended = await CertifiedState(institution.rpc).judge(check_ended)
+        check_ended = partial(_has_ended, wallet, grant.patient or b"", institution_session.clock_ms)
+        has_ended = await CertifiedState(institution_session.rpc).judge(check_ended)
     except Refused as refusal:
         if not is_transient_error(refusal):
             raise
@@ -130,19 +132,24 @@ async def guest_session(institution: Session, store: Store, grant: Grant) -> Ses
     if has_ended:
         await store.database.run(store.end, grant)
         return None
-    return Session(institution.rpc, institution.genesis, wallet, clock_ms=lambda: institution.clock_ms)
+    return Session(
+        institution_session.rpc,
+        institution_session.genesis,
+        wallet,
+        clock_ms=lambda: institution_session.clock_ms,
+    )
 
 
-def _has_ended(guest: Wallet, patient: bytes, time_ms: int, state: StateReader) -> bool | None:
+def _has_ended(guest_wallet: Wallet, patient: bytes, time_ms: int, state: StateReader) -> bool | None:
     """Return whether a guest's access has ended, or None if the node is so far behind that it lacks the guest."""
-    key = identity.KEYS.get(state, guest.signing.public)
-    if key is None:
+    ledger_key = identity.KEYS.get(state, guest_wallet.signing.public)
+    if ledger_key is None:
         return None
-    if key.revoked_ms is not None or time_ms >= (key.not_after or 0):
+    if ledger_key.revoked_ms is not None or time_ms >= (ledger_key.not_after or 0):
         return True
     return tombstones.patient_erased(state, patient) or not any(
         consent.stands(state, guest_consent)
         and consent.opens(state, guest_consent)
         and any(provision.effect == consent.PERMIT for provision in guest_consent.provisions)
-        for _, guest_consent in consent.consents_between(state, patient, guest.identity)
+        for _, guest_consent in consent.consents_between(state, patient, guest_wallet.identity)
     )

@@ -46,17 +46,17 @@ def self_of(request: web.Request) -> str:
     return f"{base_of(request)}{request.path_qs.removeprefix(ROOT)}"
 
 
-def patient_of(text: str) -> bytes:
+def patient_of(resource_id: str) -> bytes:
     """Convert a Patient resource id to a ledger id.
 
     Raises:
         Refused: `gateway.denied` if it is malformed. A missing patient must look the same as a denied one.
     """
-    if not _PATIENT.fullmatch(text):
+    if not _PATIENT.fullmatch(resource_id):
         raise Refused("gateway.denied")
-    return bytes.fromhex(text)
+    return bytes.fromhex(resource_id)
 
 
-def chart_of(text: str) -> bytes:
+def chart_of(resource_id: str) -> bytes:
     """Convert a Patient resource id to a ledger id like `patient_of`, but also accept patients of other networks."""
-    return bytes.fromhex(text) if _FOREIGN_PATIENT.fullmatch(text) else patient_of(text)
+    return bytes.fromhex(resource_id) if _FOREIGN_PATIENT.fullmatch(resource_id) else patient_of(resource_id)

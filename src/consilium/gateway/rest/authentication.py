@@ -75,5 +75,13 @@ def bearer(request: web.Request) -> str:
 
 def requester_practitioner(requester: FhirRequester) -> dict[str, Any]:
     """Return the requester as the Practitioner resource to which `fhirUser` refers."""
-    person = {"resourceType": "Practitioner", "id": requester.session.identity.hex(), "active": True}
-    return {**person, "name": [{"text": requester.name}]} if requester.name else person
+    practitioner_resource = {
+        "resourceType": "Practitioner",
+        "id": requester.session.identity.hex(),
+        "active": True,
+    }
+    return (
+        {**practitioner_resource, "name": [{"text": requester.name}]}
+        if requester.name
+        else practitioner_resource
+    )

@@ -18,7 +18,7 @@ from consilium.gateway.rest.responses import encode
 
 
 def declare_entry(entry: Entry) -> None:
-    """Tell the gate that the response contains a resource, or data derived from it."""
+    """Tell the authorization gate that the response contains this resource, or data derived from it."""
     declare(entry.type, entry.patient, entry.record, entry)
 
 
@@ -44,14 +44,14 @@ def with_full_url(entry: dict[str, Any]) -> dict[str, Any]:
     return {"fullUrl": uuid.uuid5(uuid.NAMESPACE_URL, encode(entry["resource"]).decode()).urn, **entry}
 
 
-def ignored_entries(names: Sequence[str]) -> list[dict[str, Any]]:
+def ignored_entries(ignored_names: Sequence[str]) -> list[dict[str, Any]]:
     """Return a warning entry that lists the ignored parameters, if there are any."""
-    if not names:
+    if not ignored_names:
         return []
     issue = {
         "severity": "warning",
         "code": "not-supported",
-        "details": {"text": f"These parameters were ignored: {', '.join(names)}"},
+        "details": {"text": f"These parameters were ignored: {', '.join(ignored_names)}"},
     }
     outcome = {"resourceType": "OperationOutcome", "id": "ignored", "issue": [issue]}
     return [{"resource": outcome, "search": {"mode": "outcome"}}]

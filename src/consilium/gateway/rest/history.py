@@ -52,12 +52,18 @@ def etag(entry: Entry) -> str:
 
 def _matching_versions(versions: Sequence[Entry], parameters: OperationParameters) -> Iterator[Entry]:
     """Yield the versions that were created at or after `_since`, and were current at some time during `_at`."""
-    since, at = parameters.time("_since"), parameters.time("_at")
+    since_interval, at_interval = parameters.time("_since"), parameters.time("_at")
     replaced_ms: int | None = None
     for version in versions:
-        is_old = since is not None and version.recorded_ms < (since.start_ms or 0)
-        is_before = at is not None and replaced_ms is not None and replaced_ms <= (at.start_ms or 0)
-        is_after = at is not None and at.end_ms is not None and version.recorded_ms >= at.end_ms
+        is_old = since_interval is not None and version.recorded_ms < (since_interval.start_ms or 0)
+        is_before = (
+            at_interval is not None and replaced_ms is not None and replaced_ms <= (at_interval.start_ms or 0)
+        )
+        is_after = (
+            at_interval is not None
+            and at_interval.end_ms is not None
+            and version.recorded_ms >= at_interval.end_ms
+        )
         if not (is_old or is_before or is_after):
             yield version
         replaced_ms = version.recorded_ms

@@ -39,27 +39,30 @@ class Applications(Protocol):
 
 
 def routes(
-    parts: Sequence[DeclaredCapabilities],
+    declared_capabilities: Sequence[DeclaredCapabilities],
     other_routes: Iterable[web.RouteDef],
     health: Callable[[], Awaitable[dict[str, Any]]],
     applications: Applications | None = None,
 ) -> list[web.RouteDef]:
     """Return the metadata and health routes.
 
-    The CapabilityStatement lists an interaction or operation of `parts` only if one of the `other_routes` serves it.
+    The CapabilityStatement lists an interaction or operation of `declared_capabilities` only if one of the `other_routes` serves it.
     `health` returns a status object with the key `healthy`.
     """
     start_time = instant(wall_ms())
     routed_capabilities = {capability for route in other_routes for capability in capabilities_of(route)}
-    served_capabilities = [part.limited_to(routed_capabilities) for part in parts]
+    served_capabilities = [
+        component_capabilities.limited_to(routed_capabilities)
+        for component_capabilities in declared_capabilities
+    ]
 
     @lru_cache(maxsize=1)
-    def statement_at(base: str, running: frozenset[str]) -> dict[str, Any]:
+    def statement_at(base: str, running_applications: frozenset[str]) -> dict[str, Any]:
         websocket = {"url": WEBSOCKET_EXTENSION, "valueUri": f"ws{base.removeprefix('http')}/notifications"}
         extensions = [websocket] if Capability("Subscription", "create") in routed_capabilities else []
         server_capabilities = DeclaredCapabilities(details={"": {"extension": extensions}})
         application_capabilities = (
-            [applications.capabilities[name] for name in sorted(running)] if applications else []
+            [applications.capabilities[name] for name in sorted(running_applications)] if applications else []
         )
         return statement(
             [*served_capabilities, *application_capabilities, server_capabilities], base, start_time
@@ -69,8 +72,8 @@ def routes(
         for mode in request.query.getall("mode", ()):
             if mode not in MODES:
                 raise Refused("gateway.bad_request", f"mode={mode[:100]} is not supported; use mode=full")
-        running = await applications.running() if applications else frozenset()
-        return await fhir_response(request, statement_at(base_of(request), running))
+        running_applications = await applications.running() if applications else frozenset()
+        return await fhir_response(request, statement_at(base_of(request), running_applications))
 
     async def report_health(request: web.Request) -> web.StreamResponse:
         health_status = await health()

@@ -161,13 +161,15 @@ def outcome(refusal: Refused) -> dict[str, Any]:
     return {"resourceType": "OperationOutcome", "issue": issues}
 
 
-def outcome_of(severity: str, issue: str, text: str, remedy: str = "", *, code: str = "") -> dict[str, Any]:
+def outcome_of(
+    severity: str, issue_type: str, text: str, remedy: str = "", *, code: str = ""
+) -> dict[str, Any]:
     """Return an OperationOutcome with one issue."""
     text = text.encode(errors="replace").decode()  # The text may quote a header with invalid UTF-8.
     details: dict[str, Any] = {"coding": [{"system": CODES, "code": code}]} if code else {}
     outcome_issue: dict[str, Any] = {
         "severity": severity,
-        "code": issue,
+        "code": issue_type,
         "details": {**details, "text": text},
     }
     if remedy:

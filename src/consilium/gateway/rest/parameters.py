@@ -31,7 +31,7 @@ class OperationParameters:
     resources: dict[str, Mapping[str, Any]] = field(default_factory=dict)
     ignored: Sequence[str] = ()
 
-    def one(self, name: str) -> str | None:
+    def single_value(self, name: str) -> str | None:
         """Return a parameter's only value, or None. Raises Refused `gateway.bad_request` if it is repeated."""
         values = self.texts.get(name, [])
         if len(values) > 1:
@@ -53,14 +53,14 @@ class OperationParameters:
 
     def flag(self, name: str) -> bool | None:
         """Return a boolean parameter, or None if absent. Raises Refused `gateway.bad_request`."""
-        text = self.one(name)
+        text = self.single_value(name)
         if text not in (None, "true", "false"):
             raise Refused("gateway.bad_request", f"{name} must be true or false")
         return None if text is None else text == "true"
 
     def number(self, name: str, digits_max: int = NUMBER_DIGITS_MAX) -> int | None:
         """Return a non-negative integer parameter, or None if absent. Raises Refused `gateway.bad_request`."""
-        text = self.one(name)
+        text = self.single_value(name)
         if text is None:
             return None
         if not (text.isascii() and text.isdigit() and len(text) <= digits_max):
@@ -72,7 +72,7 @@ class OperationParameters:
 
         Raises Refused `gateway.bad_request`.
         """
-        text = self.one(name)
+        text = self.single_value(name)
         try:
             # An unescaped plus arrives as a space.
             return None if text is None else moment(text.replace(" ", "+"))

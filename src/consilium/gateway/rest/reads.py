@@ -84,8 +84,8 @@ class _Reader:
 
     async def read(self, request: web.Request) -> web.StreamResponse:
         requester = await authenticate_request(request, self._token_resolver)
-        resource_type, identifier = request.match_info["type"], request.match_info["id"]
-        if (resource_type, identifier) == ("Practitioner", requester.session.identity.hex()):
+        resource_type, resource_id = request.match_info["type"], request.match_info["id"]
+        if (resource_type, resource_id) == ("Practitioner", requester.session.identity.hex()):
             return await fhir_response(request, requester_practitioner(requester))
         require_scope(requester, "r", resource_type)
         queued_version = await _queued_version(request, requester, resource_type)
@@ -125,7 +125,7 @@ class _Reader:
             lambda: list(_filter_entries(chart, parameters))
         )  # Filtering may parse 10,000 dates, so it runs in a thread.
         readable_entries = [entry for entry in filtered_entries if may_read(requester, entry.type)]
-        if (order := parameters.one("_sort")) == NEWEST_FIRST:
+        if (order := parameters.single_value("_sort")) == NEWEST_FIRST:
             readable_entries.reverse()
         elif order is not None:
             raise Refused("gateway.bad_request", f"_sort={order[:100]}: only {NEWEST_FIRST} is supported")
@@ -141,27 +141,25 @@ class _Reader:
         requester = await authenticate_request(request, self._token_resolver)
         request_facts.report(transaction="ITI-68")
         require_any_read_scope(requester)  # The record's type is known only after its chart is opened.
-        identifier = request.match_info["id"]
+        binary_id = request.match_info["id"]
         queued_version = await _queued_version(request, requester, "Binary")
         if queued_version is not None and not documents.metadata_id(
             queued_version
         ):  # A shared document needs its chart.
             return await _binary_response(request, requester, queued_version)
         senders = request.app.get(SENDERS)
-        patient = (
-            None if senders is None else await senders.writes.patient_of(requester, "Binary", identifier)
-        )
+        patient = None if senders is None else await senders.writes.patient_of(requester, "Binary", binary_id)
         written_charts = (
             [] if patient is None else await charts_of(request, self._charts).open_many(requester, [patient])
         )
-        for chart in written_charts or await self._candidate_charts(requester, "Binary", identifier):
-            if versions := chart.versions("Binary", identifier):
+        for chart in written_charts or await self._candidate_charts(requester, "Binary", binary_id):
+            if versions := chart.versions("Binary", binary_id):
                 request_facts.report(patients=[chart.patient])
                 require_scope(requester, "r", "Binary")
                 documents.require_current(versions[0], chart)
                 return await _binary_response(request, requester, versions[0])
             for entry in _all_versions(chart):
-                if entry.original and entry.record.hex() == identifier:
+                if entry.original and entry.record.hex() == binary_id:
                     request_facts.report(patients=[chart.patient])
                     require_scope(requester, "r", entry.type)
                     declare_entry(entry)
@@ -170,12 +168,12 @@ class _Reader:
                     base64_content = base64.b64encode(entry.original).decode()
                     binary = {
                         "resourceType": "Binary",
-                        "id": identifier,
+                        "id": binary_id,
                         "contentType": JSON,
                         "data": base64_content,
                     }
                     return await fhir_response(request, binary)
-        raise _not_found_error("Binary", identifier)
+        raise _not_found_error("Binary", binary_id)
 
     async def receipt(self, request: web.Request) -> web.StreamResponse:
         """Serve a state receipt. A transaction receipt could reveal other records, which the requester may not read."""
@@ -190,60 +188,62 @@ class _Reader:
 
     async def _provenance(self, request: web.Request, requester: FhirRequester) -> list[Entry]:
         """Return the versions of the requested derived Provenance, newest first. There is at least one."""
-        identifier, senders = request.match_info["id"], request.app.get(SENDERS)
+        provenance_id, senders = request.match_info["id"], request.app.get(SENDERS)
         provenances = Provenances(self._institutions, base_of(request), partial(may_read, requester))
 
         def has_record(chart: OpenChart) -> bool:
-            return bool(provenances.versions(chart, identifier))
+            return bool(provenances.versions(chart, provenance_id))
 
         patient = requester.patient
         if patient is None:
             open_charts = await opened_anywhere(self._charts, requester, has_record)
             patient = next((open_chart.patient for open_chart in open_charts if has_record(open_chart)), None)
         if patient is None and senders is not None:
-            patient = await senders.writes.patient_of(requester, PROVENANCE, identifier.removeprefix(PREFIX))
+            patient = await senders.writes.patient_of(
+                requester, PROVENANCE, provenance_id.removeprefix(PREFIX)
+            )
         if patient is not None:
             chart = await charts_of(request, self._charts).open(requester, patient)
-            if versions := provenances.versions(chart, identifier):
+            if versions := provenances.versions(chart, provenance_id):
                 return versions
-        raise _not_found_error(PROVENANCE, identifier)
+        raise _not_found_error(PROVENANCE, provenance_id)
 
     async def _versions(self, request: web.Request, requester: FhirRequester) -> list[Entry]:
         """Return all readable versions of the requested resource, newest first. There is at least one."""
-        resource_type, identifier = request.match_info["type"], request.match_info["id"]
-        if resource_type == PROVENANCE and identifier.startswith(PREFIX):
+        resource_type, resource_id = request.match_info["type"], request.match_info["id"]
+        if resource_type == PROVENANCE and resource_id.startswith(PREFIX):
             return await self._provenance(request, requester)
-        if resource_type == "Organization" and identifier in self._organizations:
-            return [self._organizations[identifier]]
+        if resource_type == "Organization" and resource_id in self._organizations:
+            return [self._organizations[resource_id]]
         senders = request.app.get(SENDERS)
         if senders is not None and (
-            versions := await senders.writes.versions(requester, resource_type, identifier)
+            versions := await senders.writes.versions(requester, resource_type, resource_id)
         ):
             return versions
-        for chart in await self._candidate_charts(requester, resource_type, identifier):
-            if versions := chart.versions(resource_type, identifier):
+        for chart in await self._candidate_charts(requester, resource_type, resource_id):
+            if versions := chart.versions(resource_type, resource_id):
                 request_facts.report(patients=[chart.patient])
                 return versions
-        raise _not_found_error(resource_type, identifier)
+        raise _not_found_error(resource_type, resource_id)
 
     async def _candidate_charts(
-        self, requester: FhirRequester, resource_type: str, identifier: str
+        self, requester: FhirRequester, resource_type: str, resource_id: str
     ) -> Sequence[OpenChart]:
         """Return the charts to look in: the requested Patient's, the launch patient's, or all that are open."""
         if resource_type == "Patient" and not any(
-            open_chart.find(resource_type, identifier) is not None
+            open_chart.find(resource_type, resource_id) is not None
             for open_chart in self._charts.opened(requester)
         ):
-            return [await self._charts.open(requester, chart_of(identifier))]
+            return [await self._charts.open(requester, chart_of(resource_id))]
         if requester.patient is not None:
             return [await self._charts.open(requester, requester.patient)]
 
         def has_resource(chart: OpenChart) -> bool:
-            return bool(chart.versions(resource_type, identifier))
+            return bool(chart.versions(resource_type, resource_id))
 
         def has_original(chart: OpenChart) -> bool:
             return has_resource(chart) or any(
-                entry.record.hex() == identifier for entry in _all_versions(chart)
+                entry.record.hex() == resource_id for entry in _all_versions(chart)
             )
 
         return await opened_anywhere(
@@ -301,9 +301,9 @@ def _all_versions(chart: OpenChart) -> list[Entry]:
     return [*chart, *(older_version for versions in chart.older.values() for older_version in versions)]
 
 
-def _not_found_error(resource_type: str, identifier: str) -> Refused:
+def _not_found_error(resource_type: str, resource_id: str) -> Refused:
     return Refused(
-        "gateway.not_found", f"{resource_type}/{identifier} is not in any chart that you have open"
+        "gateway.not_found", f"{resource_type}/{resource_id} is not in any chart that you have open"
     )
 
 

@@ -109,10 +109,10 @@ def accepted_ranges(request: web.Request) -> list[str]:
     return [media_range for _, _, media_range in ranked_ranges]
 
 
-def _parse_accept_item(part: str) -> tuple[str, float]:
+def _parse_accept_item(accept_item: str) -> tuple[str, float]:
     """Split an Accept item into its media range and its q weight."""
-    name, *parameters = (segment.strip() for segment in part.split(";"))
-    weight, range_parts = 1.0, [name]
+    media_type, *parameters = (segment.strip() for segment in accept_item.split(";"))
+    weight, range_parts = 1.0, [media_type]
     for parameter in parameters:
         key, _, value = parameter.partition("=")
         if key.strip().lower() == "q":
@@ -125,9 +125,9 @@ def _parse_accept_item(part: str) -> tuple[str, float]:
     return ";".join(range_parts), weight
 
 
-def _format(name: str) -> str | None:
+def _format(media_range: str) -> str | None:
     """Return the response format for a media type, or None if the type or its FHIR version is unsupported."""
-    media_type, *parameters = (segment.strip() for segment in name.lower().split(";"))
+    media_type, *parameters = (segment.strip() for segment in media_range.lower().split(";"))
     for parameter in parameters:
         key, _, value = parameter.partition("=")
         if key.strip() == "fhirversion" and not _VERSION.fullmatch(value.strip('" ')):
@@ -178,11 +178,11 @@ def _as_xml(body: bytes) -> bytes:
         raise Refused("gateway.no_format", f"R4 does not define {error}, so use JSON") from None
 
 
-def attachment(raw: bytes, media_type: str, name: str = "") -> web.Response:
+def attachment(raw: bytes, media_type: str, file_name: str = "") -> web.Response:
     """Return bytes as a download, sandboxed so that a browser cannot render them on this origin."""
     headers = {
         hdrs.CONTENT_TYPE: media_type if _MEDIA_TYPE.fullmatch(media_type) else "application/octet-stream",
-        hdrs.CONTENT_DISPOSITION: f'attachment; filename="{name}"' if name else "attachment",
+        hdrs.CONTENT_DISPOSITION: f'attachment; filename="{file_name}"' if file_name else "attachment",
         "Content-Security-Policy": "sandbox",
         **PRIVATE,
     }

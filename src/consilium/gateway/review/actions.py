@@ -24,16 +24,20 @@ class Confirmed(NamedTuple):
     is_complete: bool = False
 
 
-def actions_of(item: Item, *, is_proposal: bool) -> list[str]:
+def actions_of(review_item: Item, *, is_proposal: bool) -> list[str]:
     """Return the actions that an item allows now. A proposal, such as a merge, is confirmed or rejected."""
     if (
-        item.kind == items.CORRECTION_REQUEST
+        review_item.kind == items.CORRECTION_REQUEST
     ):  # It cannot be discarded, because the patient is owed an answer.
-        return [ACCEPT, DECLINE] if item.state is State.OPEN else []
-    can_replay = not is_proposal and item.description.format in (items.HL7V2, items.CHANGES, items.FILE)
-    if item.state is not State.OPEN:
-        return [REPLAY] if can_replay and item.state is State.DISCARDED else []
+        return [ACCEPT, DECLINE] if review_item.state is State.OPEN else []
+    can_replay = not is_proposal and review_item.description.format in (
+        items.HL7V2,
+        items.CHANGES,
+        items.FILE,
+    )
+    if review_item.state is not State.OPEN:
+        return [REPLAY] if can_replay and review_item.state is State.DISCARDED else []
     if not can_replay:
         return [CONFIRM, REJECT, DISCARD] if is_proposal else [DISCARD]
     # A partly converted item cannot be reassigned, because its converted records are already in a chart.
-    return [*([] if item.kind == items.PARTLY_CONVERTED else [ASSIGN]), EDIT, REPLAY, DISCARD]
+    return [*([] if review_item.kind == items.PARTLY_CONVERTED else [ASSIGN]), EDIT, REPLAY, DISCARD]

@@ -33,10 +33,10 @@ _COMMANDS: Final = {
 }
 
 
-def sides_of(queue: ReviewQueue, item: Item) -> list[list[bytes]]:
+def sides_of(queue: ReviewQueue, review_item: Item) -> list[list[bytes]]:
     """Return the current account ids of the surviving patient and of the merged patient. This does blocking I/O."""
-    journal, description, sides = IntakeJournal(queue.database), item.description, []
-    for name, identifiers in zip(SIDES, description.identifiers, strict=True):
+    journal, description, accounts_per_side = IntakeJournal(queue.database), review_item.description, []
+    for context_key, identifiers in zip(SIDES, description.identifiers, strict=True):
         keys = record_number_keys(identifiers, queue.systems)
         matched_accounts = [
             known_patient.identity
@@ -44,33 +44,39 @@ def sides_of(queue: ReviewQueue, item: Item) -> list[list[bytes]]:
             for known_patient in journal.known_by(key)
             if known_patient.identity
         ]
-        sides.append(
-            [bytes.fromhex(description.context[name])]
-            if name in description.context
+        accounts_per_side.append(
+            [bytes.fromhex(description.context[context_key])]
+            if context_key in description.context
             else list(dict.fromkeys(matched_accounts))
         )
-    return sides
+    return accounts_per_side
 
 
-def describe(queue: ReviewQueue, item: Item) -> dict[str, Any]:
+def describe(queue: ReviewQueue, review_item: Item) -> dict[str, Any]:
     """Return a merge's assertion (`one`, `two` or `moved`) and its accounts as JSON. This blocks."""
-    surviving, merged = ([account.hex() for account in side] for side in sides_of(queue, item))
-    return {"assertion": item.description.context[ASSERTION], "surviving": surviving, "other": merged}
+    surviving_accounts, merged_accounts = (
+        [account.hex() for account in side] for side in sides_of(queue, review_item)
+    )
+    return {
+        "assertion": review_item.description.context[ASSERTION],
+        "surviving": surviving_accounts,
+        "other": merged_accounts,
+    }
 
 
-async def apply(queue: ReviewQueue, session: Session, item: Item) -> Confirmed:
+async def apply(queue: ReviewQueue, session: Session, review_item: Item) -> Confirmed:
     """Apply the parts of a merge that the institution can do alone, and report the remaining steps. It is idempotent.
 
     A link between two accounts needs the signature of the patient or of a second institution. The item therefore
     stays open until the accounts are linked and it is confirmed again.
     """
-    sides = await asyncio.to_thread(sides_of, queue, item)
-    accounts = list(dict.fromkeys(account for side in sides for account in side))
-    assertion = item.description.context[ASSERTION]
+    accounts_per_side = await asyncio.to_thread(sides_of, queue, review_item)
+    accounts = list(dict.fromkeys(account for side in accounts_per_side for account in side))
+    assertion = review_item.description.context[ASSERTION]
     if not accounts:
         return Confirmed("Neither patient has an account, so nothing was changed.", is_complete=True)
     if assertion == "one" and len(accounts) == 1:
-        await asyncio.to_thread(_add_numbers, queue, item, accounts[0])
+        await asyncio.to_thread(_add_numbers, queue, review_item, accounts[0])
         return Confirmed(f"Both record numbers lead to account {accounts[0].hex()}.", is_complete=True)
     is_linked = await _is_linked(queue, session, accounts) if assertion != "moved" else None
     if is_linked is (assertion == "one"):
@@ -78,7 +84,7 @@ async def apply(queue: ReviewQueue, session: Session, item: Item) -> Confirmed:
     config = queue.database.config
     merge_assertion = MergeAssertion(cast("Literal['one', 'two', 'moved']", assertion), (), ())
     command_line = config and build_command(
-        merge_assertion, sides, str(config.folder), wallet_folder.folder_of(config)
+        merge_assertion, accounts_per_side, str(config.folder), wallet_folder.folder_of(config)
     )
     next_step = "discard the item" if is_linked is None else "confirm it again"
     return Confirmed(
@@ -96,12 +102,12 @@ async def _is_linked(queue: ReviewQueue, session: Session, accounts: list[bytes]
     return all(is_linked_per_wallet) if is_linked_per_wallet else None
 
 
-def _add_numbers(queue: ReviewQueue, item: Item, account: bytes) -> None:
+def _add_numbers(queue: ReviewQueue, review_item: Item, account: bytes) -> None:
     """Register both patients' record numbers for the only existing account, so that later messages reach it."""
     journal = IntakeJournal(queue.database)
     identifiers = [
         identifier
-        for side in item.description.identifiers
+        for side in review_item.description.identifiers
         for identifier in side
         if record_number_keys([identifier], queue.systems)
     ]

@@ -46,16 +46,16 @@ def redirected(changes: Sequence[Change], account: bytes) -> tuple[Change, ...]:
         or len({reference_names.tail(name) or name for name in patient_references}) > 1
     ):
         raise Refused("bundle.several_patients", "only one patient's records can be assigned to an account")
-    target = f"Patient/{account.hex()}"
+    account_reference = f"Patient/{account.hex()}"
 
     def rewrite(match: re.Match[bytes]) -> bytes:
         is_patient = reference_names.normalise_reference(json.loads(match[2])) in patient_references
-        return match[1] + json.dumps(target).encode() if is_patient else match[0]
+        return match[1] + json.dumps(account_reference).encode() if is_patient else match[0]
 
     return tuple(
         replace(change, resource=_REFERENCE.sub(rewrite, change.resource))
         if change.resource
-        else replace(change, patient=target)
+        else replace(change, patient=account_reference)
         for index, change in enumerate(changes)
         if index not in patient_indexes
     )

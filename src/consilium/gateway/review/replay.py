@@ -69,13 +69,13 @@ class Replayer:
             ingestion, RecordIds(session.wallet.root), ActiveRecordStore(queue.database), senders
         )
 
-    async def replay(self, item: Item) -> Replayed:
+    async def replay(self, review_item: Item) -> Replayed:
         """Replay an item. Raises Refused only if the node or the database is unavailable."""
-        description = item.description
-        original = await asyncio.to_thread(self._queue.original, item.number, description.revision)
+        description = review_item.description
+        original = await asyncio.to_thread(self._queue.original, review_item.number, description.revision)
         base_finding = Finding(
-            _idempotency_key(item, ()),
-            item.kind,
+            _idempotency_key(review_item, ()),
+            review_item.kind,
             description.source,
             description.label,
             description.format,
@@ -86,20 +86,20 @@ class Replayer:
             items.CHANGES: self._replay_changes,
             items.FILE: self._replay_file,
         }[description.format]
-        delivered = DeliveryResult()
+        delivery_result = DeliveryResult()
         try:
-            await replay_format(item, base_finding, delivered)
+            await replay_format(review_item, base_finding, delivery_result)
         except Refused as refusal:
             if is_retryable(refusal):
                 raise
-            delivered.findings.insert(0, findings.rejected(base_finding, refusal))
-        problems = [finding for finding in delivered.findings if finding.kind != items.MERGE]
+            delivery_result.findings.insert(0, findings.rejected(base_finding, refusal))
+        problems = [finding for finding in delivery_result.findings if finding.kind != items.MERGE]
         for other_finding in (
-            finding for finding in delivered.findings if not problems or finding is not problems[0]
+            finding for finding in delivery_result.findings if not problems or finding is not problems[0]
         ):
             await asyncio.to_thread(self._queue.hold, other_finding, is_acknowledged=True)
-        accounts = [patient for batch in delivered.batches for patient in batch.patients]
-        settled_batches = await self._wait_until_settled(delivered.batches)
+        accounts = [patient for batch in delivery_result.batches for patient in batch.patients]
+        settled_batches = await self._wait_until_settled(delivery_result.batches)
         if problems:
             return Replayed(f"Still open: {problems[0].message}", finding=problems[0], accounts=accounts)
         if code := next((batch.code for batch in settled_batches if batch.code), ""):
@@ -108,42 +108,50 @@ class Replayer:
             return Replayed("The records are queued. Replay again to close the item.", accounts=accounts)
         return Replayed("Recorded.", is_complete=True, accounts=accounts)
 
-    async def _replay_message(self, item: Item, base_finding: Finding, delivered: DeliveryResult) -> None:
+    async def _replay_message(
+        self, review_item: Item, base_finding: Finding, delivery_result: DeliveryResult
+    ) -> None:
         parsed_messages = await asyncio.to_thread(
             lambda: [message for message in messages(io.BytesIO(base_finding.original)) if message.segments]
         )
         header = header_of(parsed_messages[0].segments[0]) if len(parsed_messages) == 1 else None
         if header is None:
             raise Refused("review.bad_original", "expected exactly one HL7 v2 message")
-        choice, account = _destination(item)
-        replay = Replay(lambda changes: _idempotency_key(item, changes), account, choice)
+        choice, account = _destination(review_item)
+        replay = Replay(lambda changes: _idempotency_key(review_item, changes), account, choice)
         # The time of arrival keeps an old message from replacing newer ones, and keeps the content the same.
-        message_result = await self._messages.deliver(parsed_messages[0], header, item.held_ms, replay)
-        delivered.batches += message_result.batches
-        delivered.findings += message_result.findings
+        message_result = await self._messages.deliver(parsed_messages[0], header, review_item.held_ms, replay)
+        delivery_result.batches += message_result.batches
+        delivery_result.findings += message_result.findings
 
-    async def _replay_changes(self, item: Item, base_finding: Finding, delivered: DeliveryResult) -> None:
-        description = item.description
-        owner = (
+    async def _replay_changes(
+        self, review_item: Item, base_finding: Finding, delivery_result: DeliveryResult
+    ) -> None:
+        description = review_item.description
+        account_id = (
             description.accounts[0]
-            if len(description.accounts) == 1 and _destination(item)[1] is None
+            if len(description.accounts) == 1 and _destination(review_item)[1] is None
             else None
         )
-        changes = await asyncio.to_thread(held_changes, base_finding.original, description.context, owner)
-        delivered.batches.append(await self._enqueue(item, description.source, changes))
+        changes = await asyncio.to_thread(
+            held_changes, base_finding.original, description.context, account_id
+        )
+        delivery_result.batches.append(await self._enqueue(review_item, description.source, changes))
 
-    async def _replay_file(self, item: Item, base_finding: Finding, delivered: DeliveryResult) -> None:
-        with contextlib.closing(Reader(_same_patients(item), self._senders)) as reader:
+    async def _replay_file(
+        self, review_item: Item, base_finding: Finding, delivery_result: DeliveryResult
+    ) -> None:
+        with contextlib.closing(Reader(_same_patients(review_item), self._senders)) as reader:
             read_result = await asyncio.to_thread(
-                reader.read_content, in_memory(base_finding.original, item.description.label)
+                reader.read_content, in_memory(base_finding.original, review_item.description.label)
             )
             (outcome,) = read_result.outcomes
-            if any(_destination(item)) and outcome.charts > 1:
+            if any(_destination(review_item)) and outcome.charts > 1:
                 raise Refused(
                     "bundle.several_patients", "only one patient's records can be assigned to an account"
                 )
-            delivered.findings += files.problems_of(base_finding, outcome)
-            delivered.findings += files.merges_of(base_finding, outcome)
+            delivery_result.findings += files.problems_of(base_finding, outcome)
+            delivery_result.findings += files.merges_of(base_finding, outcome)
             for part in read_result.parts:
                 entries = await asyncio.to_thread(files.entries_of, part)
                 changes = [
@@ -154,16 +162,16 @@ class Replayer:
                 ]
                 # Resource ids are unique only within a file, so each file is a separate source.
                 source = f"{files.SOURCE} {part.sha256.hex()}"
-                delivered.batches.append(await self._enqueue(item, source, changes))
+                delivery_result.batches.append(await self._enqueue(review_item, source, changes))
                 part.release()
-            if not read_result.parts and not delivered.findings:
+            if not read_result.parts and not delivery_result.findings:
                 raise Refused("bundle.no_patient", "no record in the original is about a patient")
 
-    async def _enqueue(self, item: Item, source: str, changes: Sequence[Change]) -> AcceptedBatch:
-        choice, account = _destination(item)
+    async def _enqueue(self, review_item: Item, source: str, changes: Sequence[Change]) -> AcceptedBatch:
+        choice, account = _destination(review_item)
         if account is not None:
             changes = await asyncio.to_thread(redirected, changes, account)
-        batch = IngestionBatch(_idempotency_key(item, changes), source, tuple(changes), choice=choice)
+        batch = IngestionBatch(_idempotency_key(review_item, changes), source, tuple(changes), choice=choice)
         return await self._ingestion.take(batch)
 
     async def _wait_until_settled(self, batches: Sequence[AcceptedBatch]) -> list[AcceptedBatch]:
@@ -175,13 +183,13 @@ class Replayer:
         return latest_batches
 
 
-def _destination(item: Item) -> tuple[OperatorChoice | None, bytes | None]:
+def _destination(review_item: Item) -> tuple[OperatorChoice | None, bytes | None]:
     """Return where a replay sends the item's records, as `(choice, account)`.
 
     `choice` confirms that the sender's patient matches an account. `account` is a different account to redirect the
     records to. At most one of them is set.
     """
-    description = item.description
+    description = review_item.description
     if description.assigned is None:
         imported_account = description.context.get(files.ACCOUNT)
         return (
@@ -189,16 +197,22 @@ def _destination(item: Item) -> tuple[OperatorChoice | None, bytes | None]:
         ), None
     if description.assigned not in description.accounts:
         return None, description.assigned
-    reason = next(decision.reason for decision in reversed(item.decisions) if decision.action == ASSIGN)
+    reason = next(
+        decision.reason for decision in reversed(review_item.decisions) if decision.action == ASSIGN
+    )
     return OperatorChoice(description.assigned, reason=reason), None
 
 
-def _same_patients(item: Item) -> dict[str, str]:
-    return msgspec.json.decode(item.description.context.get(files.SAME_PATIENTS, "{}"), type=dict[str, str])
+def _same_patients(review_item: Item) -> dict[str, str]:
+    return msgspec.json.decode(
+        review_item.description.context.get(files.SAME_PATIENTS, "{}"), type=dict[str, str]
+    )
 
 
-def _idempotency_key(item: Item, changes: Sequence[Change]) -> bytes:
+def _idempotency_key(review_item: Item, changes: Sequence[Change]) -> bytes:
     content = [(change.reference, change.resource, change.is_error) for change in changes]
     return _KEY.digest(
-        msgspec.msgpack.encode((item.number, item.held_ms, item.description.assigned, content))
+        msgspec.msgpack.encode(
+            (review_item.number, review_item.held_ms, review_item.description.assigned, content)
+        )
     )

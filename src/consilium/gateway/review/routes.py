@@ -106,8 +106,8 @@ class ReviewRoutes:
             {
                 "open": (await query(self._queue.totals)).open,
                 "items": [
-                    views.summary(item) | (notice if item.number in withheld_numbers else {})
-                    for item in page[:PAGE_ITEMS]
+                    views.summary(review_item) | (notice if review_item.number in withheld_numbers else {})
+                    for review_item in page[:PAGE_ITEMS]
                 ],
                 "next": page[PAGE_ITEMS - 1].number if len(page) > PAGE_ITEMS else None,
             }
@@ -126,49 +126,53 @@ class ReviewRoutes:
             )
         )
 
-    async def _apply_decision(self, service: ReviewService, number: int, decision: DecisionRequest) -> Item:
+    async def _apply_decision(
+        self, service: ReviewService, item_number: int, decision: DecisionRequest
+    ) -> Item:
         match decision.action:
             case "assign":
                 if not decision.account:
                     raise Refused("gateway.bad_request", "account: expected a patient's id")
                 return await service.assign(
-                    number, bytes.fromhex(decision.account), decision.reason, self._institution
+                    item_number, bytes.fromhex(decision.account), decision.reason, self._institution
                 )
             case "edit":
-                item = await self._queue.database.query(self._queue.get, number)
-                is_message = item.description.format == items.HL7V2
+                review_item = await self._queue.database.query(self._queue.get, item_number)
+                is_message = review_item.description.format == items.HL7V2
                 # A browser's text field turns every segment terminator into a line feed.
                 text = decision.original.replace("\n", "\r") if is_message else decision.original
-                return await service.edit(number, text.encode(), decision.reason)
+                return await service.edit(item_number, text.encode(), decision.reason)
             case "confirm":
-                return await service.confirm(number, decision.reason, self._institution)
+                return await service.confirm(item_number, decision.reason, self._institution)
             case "reject":
-                return await service.reject(number, decision.reason)
+                return await service.reject(item_number, decision.reason)
             case "replay":
-                return await service.replay(number, decision.reason, self._replayer)
+                return await service.replay(item_number, decision.reason, self._replayer)
             case "accept" | "decline":
                 return await service.answer(
-                    number, decision.reason, self._institution, accepts=decision.action == "accept"
+                    item_number, decision.reason, self._institution, accepts=decision.action == "accept"
                 )
             case "discard":
-                return await service.discard(number, decision.reason)
+                return await service.discard(item_number, decision.reason)
 
     async def _allowed_number(self, request: web.Request) -> int:
         """Return the number of the requested item. Raises Refused `gateway.denied` or `review.unknown_item`."""
-        item = await self._queue.database.query(self._queue.get, int(request.match_info["number"]))
-        if await self._withheld_numbers(request, [item]):
+        review_item = await self._queue.database.query(self._queue.get, int(request.match_info["number"]))
+        if await self._withheld_numbers(request, [review_item]):
             raise Refused("gateway.denied", "another reviewer must handle this item")
-        return item.number
+        return review_item.number
 
     async def _withheld_numbers(self, request: web.Request, review_items: Sequence[Item]) -> set[int]:
         """Return the numbers of the items that the gate withholds from this reviewer."""
         accounts_by_number = await self._queue.database.query(
-            lambda: {item.number: self._queue.accounts_of(item) for item in review_items}
+            lambda: {review_item.number: self._queue.accounts_of(review_item) for review_item in review_items}
         )
         patients = {account for item_accounts in accounts_by_number.values() for account in item_accounts}
         limited_patients = await request.app[GATE].limited_patients(request[ADMITTED], patients)
         return {
-            number for number, item_accounts in accounts_by_number.items() if item_accounts & limited_patients
+            item_number
+            for item_number, item_accounts in accounts_by_number.items()
+            if item_accounts & limited_patients
         }
 
     async def _service(self, request: web.Request) -> ReviewService:

@@ -65,101 +65,109 @@ class ReviewService:
         self._reviewer = reviewer
         self._audit = audit
 
-    async def show(self, number: int) -> dict[str, Any]:
+    async def show(self, item_number: int) -> dict[str, Any]:
         """Return an item with its problems, its history and its original."""
-        item = await self._database.query(self._queue.get, number)
-        await self._record_audit_event(INSPECTION, "show", item)
-        return await self.view(item)
+        review_item = await self._database.query(self._queue.get, item_number)
+        await self._record_audit_event(INSPECTION, "show", review_item)
+        return await self.view(review_item)
 
-    async def view(self, item: Item) -> dict[str, Any]:
+    async def view(self, review_item: Item) -> dict[str, Any]:
         """Return an item as `show` does, but without an audit event, because the preceding decision already produced
         one.
         """
-        actions = actions_of(item, is_proposal=item.kind in CONFIRMATIONS)
-        return await self._database.query(views.detailed, self._queue, item, actions)
+        actions = actions_of(review_item, is_proposal=review_item.kind in CONFIRMATIONS)
+        return await self._database.query(views.detailed, self._queue, review_item, actions)
 
-    async def assign(self, number: int, account: bytes, reason: str, session: Session) -> Item:
+    async def assign(self, item_number: int, account: bytes, reason: str, session: Session) -> Item:
         """Choose the account to which a replay sends the item's records."""
-        async with self._deciding(number, ASSIGN, reason):
+        async with self._deciding(item_number, ASSIGN, reason):
             if (await session.identity_of(account)).kind != "patient":
                 raise Refused("records.not_a_patient", account.hex())
             await enrolment.require_custody(session, account)
-            return await self._decide(number, ASSIGN, reason, f"account {account.hex()}", assigned=account)
+            return await self._decide(
+                item_number, ASSIGN, reason, f"account {account.hex()}", assigned=account
+            )
 
-    async def edit(self, number: int, original: bytes, reason: str) -> Item:
+    async def edit(self, item_number: int, original: bytes, reason: str) -> Item:
         """Store an edited copy of the original, which a replay then reads."""
-        async with self._deciding(number, EDIT, reason) as item:
+        async with self._deciding(item_number, EDIT, reason) as review_item:
             if not 0 < len(original) <= ORIGINAL_BYTES_MAX:
-                raise Refused("review.bad_original", f"it must have 1 to {ORIGINAL_BYTES_MAX} bytes")
-            if item.description.format == items.CHANGES:
+                raise Refused(
+                    "review.bad_original", f"the original must have 1 to {ORIGINAL_BYTES_MAX} bytes"
+                )
+            if review_item.description.format == items.CHANGES:
                 await self._database.query(decode_changes, original)
-            revision = f"revision {item.description.revision + 1}"
-            return await self._decide(number, EDIT, reason, revision, edited=original)
+            revision = f"revision {review_item.description.revision + 1}"
+            return await self._decide(item_number, EDIT, reason, revision, edited=original)
 
-    async def confirm(self, number: int, reason: str, session: Session) -> Item:
+    async def confirm(self, item_number: int, reason: str, session: Session) -> Item:
         """Apply what an item proposes, such as a merge, and close the item if nothing remains to be done."""
-        async with self._deciding(number, CONFIRM, reason) as item:
-            confirmation = await CONFIRMATIONS[item.kind](self._queue, session, item)
+        async with self._deciding(item_number, CONFIRM, reason) as review_item:
+            confirmation = await CONFIRMATIONS[review_item.kind](self._queue, session, review_item)
             state = State.RESOLVED if confirmation.is_complete else State.OPEN
-            return await self._decide(number, CONFIRM, reason, confirmation.outcome, state=state)
+            return await self._decide(item_number, CONFIRM, reason, confirmation.outcome, state=state)
 
-    async def reject(self, number: int, reason: str) -> Item:
+    async def reject(self, item_number: int, reason: str) -> Item:
         """Close an item without applying what it proposes."""
-        async with self._deciding(number, REJECT, reason):
-            return await self._decide(number, REJECT, reason, state=State.DISCARDED)
+        async with self._deciding(item_number, REJECT, reason):
+            return await self._decide(item_number, REJECT, reason, state=State.DISCARDED)
 
-    async def answer(self, number: int, reason: str, session: Session, *, accepts: bool) -> Item:
+    async def answer(self, item_number: int, reason: str, session: Session, *, accepts: bool) -> Item:
         """Accept or decline a correction request, and notify the patient and the requester. They can read `reason`."""
         action = ACCEPT if accepts else DECLINE
-        async with self._deciding(number, action, reason):
-            item = await self._decide(number, action, reason, state=State.RESOLVED)
-        description = item.description
-        for person in dict.fromkeys(
+        async with self._deciding(item_number, action, reason):
+            review_item = await self._decide(item_number, action, reason, state=State.RESOLVED)
+        description = review_item.description
+        for recipient_id in dict.fromkeys(
             (description.accounts[0], bytes.fromhex(description.context["requester"]))
         ):
-            await notify(session, person, representatives=False)
-        return item
+            await notify(session, recipient_id, representatives=False)
+        return review_item
 
-    async def discard(self, number: int, reason: str) -> Item:
+    async def discard(self, item_number: int, reason: str) -> Item:
         """Close an item without recording anything. Its original is kept, so it can still be replayed."""
-        async with self._deciding(number, DISCARD, reason):
-            return await self._decide(number, DISCARD, reason, state=State.DISCARDED)
+        async with self._deciding(item_number, DISCARD, reason):
+            return await self._decide(item_number, DISCARD, reason, state=State.DISCARDED)
 
-    async def replay(self, number: int, reason: str, replayer: Replayer) -> Item:
+    async def replay(self, item_number: int, reason: str, replayer: Replayer) -> Item:
         """Read an item's original again, and close the item if all of it is now in a chart.
 
         It is idempotent: the same content is never recorded twice, and a resolved item is left as it is.
         """
         async with self._database.exclusive("review", LOCK_TIMEOUT_S):
-            item = await self._database.query(self._queue.get, number)
-            if item.state is State.RESOLVED:
-                return item
-            _require_allowed(item, REPLAY, reason or REPLAY)
-            replay_result = await replayer.replay(item)
+            review_item = await self._database.query(self._queue.get, item_number)
+            if review_item.state is State.RESOLVED:
+                return review_item
+            _require_allowed(review_item, REPLAY, reason or REPLAY)
+            replay_result = await replayer.replay(review_item)
             state = State.RESOLVED if replay_result.is_complete else State.OPEN
             effects = {"state": state, "finding": replay_result.finding, "accounts": replay_result.accounts}
-            return await self._decide(number, REPLAY, reason, replay_result.outcome, **effects)
+            return await self._decide(item_number, REPLAY, reason, replay_result.outcome, **effects)
 
     @asynccontextmanager
-    async def _deciding(self, number: int, action: str, reason: str) -> AsyncIterator[Item]:
+    async def _deciding(self, item_number: int, action: str, reason: str) -> AsyncIterator[Item]:
         async with self._database.exclusive("review", LOCK_TIMEOUT_S):
-            item = await self._database.query(self._queue.get, number)
-            _require_allowed(item, action, reason)
-            yield item
+            review_item = await self._database.query(self._queue.get, item_number)
+            _require_allowed(review_item, action, reason)
+            yield review_item
 
-    async def _decide(self, number: int, action: str, reason: str, outcome: str = "", **effects: Any) -> Item:
+    async def _decide(
+        self, item_number: int, action: str, reason: str, outcome: str = "", **effects: Any
+    ) -> Item:
         decision = Decision(action, str(self._reviewer), reason.strip(), wall_ms(), outcome)
-        item = await self._database.run(self._queue.decide, number, decision, **effects)
-        await self._record_audit_event(REVIEW, action, item)
-        return item
+        review_item = await self._database.run(self._queue.decide, item_number, decision, **effects)
+        await self._record_audit_event(REVIEW, action, review_item)
+        return review_item
 
-    async def _record_audit_event(self, kind: tuple[str, str, str], action: str, item: Item) -> None:
+    async def _record_audit_event(
+        self, event_type: tuple[str, str, str], action: str, review_item: Item
+    ) -> None:
         if self._audit is not None:
-            description, reviewer = item.description, self._reviewer
+            description, reviewer = review_item.description, self._reviewer
             await self._audit.record(
                 Activity(
-                    kind,
-                    f"review item {item.number} ({item.kind}): {action}, now {item.state}",
+                    event_type,
+                    f"review item {review_item.number} ({review_item.kind}): {action}, now {review_item.state}",
                     system="" if reviewer.practitioner else reviewer.name,
                     person=reviewer.practitioner,
                     patients=[*description.accounts, *filter(None, [description.assigned])],
@@ -167,11 +175,11 @@ class ReviewService:
             )
 
 
-def _require_allowed(item: Item, action: str, reason: str) -> None:
-    allowed_actions = actions_of(item, is_proposal=item.kind in CONFIRMATIONS)
+def _require_allowed(review_item: Item, action: str, reason: str) -> None:
+    allowed_actions = actions_of(review_item, is_proposal=review_item.kind in CONFIRMATIONS)
     if action not in allowed_actions:
         allowed_text = ", ".join(allowed_actions) or "nothing"
-        message = f"item {item.number} ({item.kind}, {item.state}) allows {allowed_text}, but not {action}"
+        message = f"item {review_item.number} ({review_item.kind}, {review_item.state}) allows {allowed_text}, but not {action}"
         raise Refused("review.wrong_action", message)
     if not 0 < len(reason.strip()) <= REASON_CHARS_MAX:
         raise Refused("review.no_reason", f"the reason must have 1 to {REASON_CHARS_MAX} characters")

@@ -16,14 +16,14 @@ SHOWN_BYTES_MAX: Final = 256 * 1024
 """A longer original is shortened in a view. `consilium review show --original` saves all of it."""
 
 
-def summary(item: Item) -> dict[str, Any]:
+def summary(review_item: Item) -> dict[str, Any]:
     """Return the fields of an item that the review list shows."""
-    description = item.description
+    description = review_item.description
     return {
-        "id": item.number,
-        "kind": item.kind,
-        "state": item.state.value,
-        "held_ms": item.held_ms,
+        "id": review_item.number,
+        "kind": review_item.kind,
+        "state": review_item.state.value,
+        "held_ms": review_item.held_ms,
         "source": description.source,
         "label": description.label,
         "code": description.code,
@@ -32,15 +32,15 @@ def summary(item: Item) -> dict[str, Any]:
     }
 
 
-def detailed(queue: ReviewQueue, item: Item, actions: Sequence[str]) -> dict[str, Any]:
+def detailed(queue: ReviewQueue, review_item: Item, actions: Sequence[str]) -> dict[str, Any]:
     """Return all the details of an item as JSON. This does blocking I/O.
 
     `original` is the text of its latest revision. `is_editable` means that this text is complete and exact.
     """
-    description = item.description
-    original = queue.original(item.number, description.revision)
+    description = review_item.description
+    original = queue.original(review_item.number, description.revision)
     text = original[:SHOWN_BYTES_MAX].decode(errors="replace")
-    return summary(item) | {
+    return summary(review_item) | {
         "format": description.format,
         "details": msgspec.to_builtins(description.details),
         "identifiers": [
@@ -48,12 +48,12 @@ def detailed(queue: ReviewQueue, item: Item, actions: Sequence[str]) -> dict[str
             for patient_identifiers in description.identifiers
         ],
         "assigned": None if description.assigned is None else description.assigned.hex(),
-        "merge": merges.describe(queue, item) if item.kind == items.MERGE else None,
+        "merge": merges.describe(queue, review_item) if review_item.kind == items.MERGE else None,
         "revision": description.revision,
         "original": text,
         "original_bytes": len(original),
         "is_editable": text.encode() == original,
-        "decisions": msgspec.to_builtins(item.decisions),
+        "decisions": msgspec.to_builtins(review_item.decisions),
         "actions": list(actions),
     }
 

@@ -14,13 +14,13 @@ RESULT_PARAMETERS: Final = frozenset(
 )
 
 
-def parse_criteria(text: str, source: str, base: str = "", now_ms: int = 0) -> Query:
+def parse_criteria(search_text: str, source: str, base: str = "", now_ms: int = 0) -> Query:
     """Parse a search such as `Observation?status=final`. `source` names it in errors.
 
     Raises:
         Refused: `gateway.bad_request` or `search.*`. No parameter is ignored, because that would select more.
     """
-    resource_type, _, query_string = text.partition("?")
+    resource_type, _, query_string = search_text.partition("?")
     if resource_type not in definitions.resource_types():
         raise Refused("gateway.bad_request", f"{source}: expected a search such as Observation?status=final")
     pairs = parse_qsl(query_string, keep_blank_values=True)

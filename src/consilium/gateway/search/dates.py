@@ -28,22 +28,22 @@ def span(text: str) -> Span:
     return parsed_date.span_us()
 
 
-def read(value: Any, data_type: str) -> Iterator[Span]:
+def read(element: Any, data_type: str) -> Iterator[Span]:
     """Yield an element's span, or nothing if it has no valid time. A Timing gives its outer limits."""
     if data_type == "Period":
-        yield from _period_span(value)
+        yield from _period_span(element)
     elif data_type == "Timing":
         event_spans = [
-            event_span for event in value.get("event", ()) for event_span in read(event, "dateTime")
+            event_span for event in element.get("event", ()) for event_span in read(event, "dateTime")
         ]
-        bounds = value.get("repeat", {}).get("boundsPeriod")
+        bounds = element.get("repeat", {}).get("boundsPeriod")
         if event_spans:
             yield min(low for low, _ in event_spans), max(high for _, high in event_spans)
         elif bounds:
             yield from _period_span(bounds)
-    elif isinstance(value, str):
+    elif isinstance(element, str):
         try:
-            yield span(value)
+            yield span(element)
         except ValueError:
             return
 
@@ -54,8 +54,8 @@ def _period_span(period: Mapping[str, Any]) -> Iterator[Span]:
         yield starts[0][0] if starts else EARLIEST, ends[0][1] if ends else LATEST
 
 
-def parse_date_predicate(text: str, now: int) -> ValuePredicate:
-    """Parse a date search value with its prefix. `now`, in microseconds, is used for `ap`. Raises Refused."""
+def parse_date_predicate(text: str, now_us: int) -> ValuePredicate:
+    """Parse a date search value with its prefix. `now_us`, in microseconds, is used for `ap`. Raises Refused."""
     prefix, date_text = split_prefix(text)
     try:
         low, high = span(date_text)
@@ -63,7 +63,7 @@ def parse_date_predicate(text: str, now: int) -> ValuePredicate:
         raise bad_value(text, "is not a date such as 2024-03-01 or ge2024-03-01T08:00:00Z") from None
     if prefix == "ap":
         # HL7 recommends a margin of 10% of the distance from now.
-        margin = abs(now - low) // 10
+        margin = abs(now_us - low) // 10
         low, high = low - margin, high + margin
     return ValuePredicate(_TESTS[prefix](low, high))
 

@@ -18,8 +18,11 @@ def for_matching(charts: Sequence[OpenChart], query: Query, provenances: Provena
     types = types_of(query)
     if PROVENANCE in types:
         # Chained parameters need the institutions. A search for Organizations must not find them once per chart.
-        members = [] if query.type == ORGANIZATION else provenances.institutions.organizations()
-        charts = [_extend_chart(chart, [*provenances.of_entries(chart), *members], types) for chart in charts]
+        member_organizations = [] if query.type == ORGANIZATION else provenances.institutions.organizations()
+        charts = [
+            _extend_chart(chart, [*provenances.of_entries(chart), *member_organizations], types)
+            for chart in charts
+        ]
     if query.type == ORGANIZATION:
         return [*charts, OpenChart(b"", provenances.institutions.organizations(), 0)]
     return list(charts)

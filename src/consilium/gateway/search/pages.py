@@ -88,15 +88,17 @@ def _entry_at(indexes: Sequence[TypeIndex], position: int) -> Entry:
     raise IndexError(position)
 
 
-def _resume_offset(indexes: Sequence[TypeIndex], sorted_positions: Sequence[int], after: Place) -> int:
+def _resume_offset(
+    indexes: Sequence[TypeIndex], sorted_positions: Sequence[int], resume_position: Place
+) -> int:
     """Return the offset after the last match sent, or its former offset if it no longer matches."""
-    sent_count = min(after.passed, len(sorted_positions))
-    if sent_count and _entry_at(indexes, sorted_positions[sent_count - 1]).id == after.last:
+    sent_count = min(resume_position.passed, len(sorted_positions))
+    if sent_count and _entry_at(indexes, sorted_positions[sent_count - 1]).id == resume_position.last:
         return sent_count
     new_offsets = (
         offset
         for offset, position in enumerate(sorted_positions, 1)
-        if _entry_at(indexes, position).id == after.last
+        if _entry_at(indexes, position).id == resume_position.last
     )
     return next(new_offsets, max(sent_count - 1, 0))
 

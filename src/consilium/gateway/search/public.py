@@ -26,17 +26,17 @@ def search_public(
     """Return one page of a search as a Bundle. This call blocks. Raises Refused `search.*` or `gateway.bad_request`."""
     pairs = [(name, value) for name, values in query_values.items() if name != AFTER for value in values]
     query = parse(resource_type, pairs, base=base)
-    after = None
+    resume_position = None
     if AFTER in query_values:
         sent_count, _, last_id = query_values[AFTER][0].partition(".")
         if not (sent_count.isascii() and sent_count.isdigit() and len(sent_count) < 10):
             raise Refused("gateway.bad_request", f"{AFTER}: use the `next` link of the previous page")
-        after = Place(resource_type, query.parameters, last_id, int(sent_count))
+        resume_position = Place(resource_type, query.parameters, last_id, int(sent_count))
     entries = [
         Entry(resource["resourceType"], resource["id"], "1", resource, b"", b"", b"", 0)
         for resource in resources
     ]
-    page = search([OpenChart(b"", entries, 0)], query, after=after)
+    page = search([OpenChart(b"", entries, 0)], query, after=resume_position)
 
     def link(relation: str, *positions: str) -> dict[str, str]:
         parameters = [*query.parameters, *((AFTER, position) for position in positions)]

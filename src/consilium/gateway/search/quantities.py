@@ -31,29 +31,29 @@ class Amount(NamedTuple):
     unit: str = ""
 
 
-def read(value: Any, data_type: str) -> Iterator[Amount]:
+def read(element: Any, data_type: str) -> Iterator[Amount]:
     """Yield an element's amount, or nothing if it has no value."""
     if data_type == "Range":
-        yield from _range_amount(value)
+        yield from _range_amount(element)
     elif data_type == "Money":
-        if "value" in value:
-            number = _decimal(value["value"])
-            yield Amount(number, number, CURRENCIES, value.get("currency", ""))
-    elif not isinstance(value, Mapping):
-        number = _decimal(value)
+        if "value" in element:
+            number = _decimal(element["value"])
+            yield Amount(number, number, CURRENCIES, element.get("currency", ""))
+    elif not isinstance(element, Mapping):
+        number = _decimal(element)
         yield Amount(number, number)
-    elif "value" in value:
-        number = _decimal(value["value"])
-        comparator = value.get("comparator")
+    elif "value" in element:
+        number = _decimal(element["value"])
+        comparator = element.get("comparator")
         yield Amount(
             -_INFINITE if comparator in _BELOW else number,
             _INFINITE if comparator and comparator not in _BELOW else number,
-            *_unit(value),
+            *_unit(element),
         )
 
 
-def _range_amount(value: Mapping[str, Any]) -> Iterator[Amount]:
-    low, high = value.get("low", {}), value.get("high", {})
+def _range_amount(range_element: Mapping[str, Any]) -> Iterator[Amount]:
+    low, high = range_element.get("low", {}), range_element.get("high", {})
     if "value" in low or "value" in high:
         yield Amount(
             _decimal(low["value"]) if "value" in low else -_INFINITE,
@@ -62,8 +62,8 @@ def _range_amount(value: Mapping[str, Any]) -> Iterator[Amount]:
         )
 
 
-def _unit(value: Mapping[str, Any]) -> tuple[str, str, str]:
-    return value.get("system", ""), value.get("code", ""), value.get("unit", "")
+def _unit(quantity: Mapping[str, Any]) -> tuple[str, str, str]:
+    return quantity.get("system", ""), quantity.get("code", ""), quantity.get("unit", "")
 
 
 def _decimal(value: Any) -> Decimal:

@@ -274,10 +274,10 @@ class _Reader:
         return Comparison(parameter, predicates, modifier_rule.aspect, modifier_rule.negated)
 
     def _parse_predicate(
-        self, parameter: Parameter, read: Callable[[str], ValuePredicate] | None, value: str
+        self, parameter: Parameter, parse_value: Callable[[str], ValuePredicate] | None, value: str
     ) -> ValuePredicate:
-        if read is not None:
-            return read(value)
+        if parse_value is not None:
+            return parse_value(value)
         match parameter.type:
             case "date":
                 return dates.parse_date_predicate(value, self._now_us)
@@ -392,24 +392,24 @@ def _including(query: Query, name: str, value: str) -> None:
     if modifier not in ("", "iterate", "recurse"):
         raise _unsupported_modifier(base_name, modifier)
     reverse, iterate = base_name == "_revinclude", bool(modifier)
-    source_type, _, rest = value.partition(":")
-    parameter, _, target = rest.partition(":")
-    if source_type == "*" and not rest and not reverse:
-        source_type, parameter = query.type, "*"
-    for type_name in filter(None, (source_type, target)):
+    source_type, _, parameter_and_target = value.partition(":")
+    parameter_name, _, target_type = parameter_and_target.partition(":")
+    if source_type == "*" and not parameter_and_target and not reverse:
+        source_type, parameter_name = query.type, "*"
+    for type_name in filter(None, (source_type, target_type)):
         if type_name not in resource_types():
             raise _unknown_parameter(f"{base_name}={value[:80]}: {type_name[:40]} is not a resource type")
-    if parameter == "*":
+    if parameter_name == "*":
         reference_parameters = tuple(
             definition for definition in parameters(source_type).values() if definition.type == "reference"
         )
     else:
-        reference_parameters = (parameter_of(source_type, parameter),)
+        reference_parameters = (parameter_of(source_type, parameter_name),)
     if any(definition.type != "reference" for definition in reference_parameters):
         raise bad_value(value, "is not a reference parameter")
-    if target and not any(target in definition.leads_to for definition in reference_parameters):
-        raise bad_value(value, f"cannot refer to {target}")
-    query.including.append(IncludeRule(source_type, reference_parameters, target, reverse, iterate))
+    if target_type and not any(target_type in definition.leads_to for definition in reference_parameters):
+        raise bad_value(value, f"cannot refer to {target_type}")
+    query.including.append(IncludeRule(source_type, reference_parameters, target_type, reverse, iterate))
 
 
 _RESULT_PARAMETER_HANDLERS: Final[Mapping[str, Callable[[Query, str, str], None]]] = {

@@ -21,14 +21,14 @@ _LITERAL: Final = re.compile(
 _ID: Final = re.compile(r"[A-Za-z0-9.-]{1,64}")
 
 
-def read(value: Any, data_type: str, targets: Collection[str] = ()) -> Iterator[Key]:
-    """Yield an element's index keys. If `targets` is given, only references to those types count."""
-    reference = value.get("reference") if data_type == "Reference" else value
+def read(element: Any, data_type: str, target_types: Collection[str] = ()) -> Iterator[Key]:
+    """Yield an element's index keys. If `target_types` is given, only references to those types count."""
+    reference = element.get("reference") if data_type == "Reference" else element
     if not isinstance(reference, str):
         return
     match = _LITERAL.fullmatch(reference)
-    resource_type = match["type"] if match else value.get("type") if data_type == "Reference" else None
-    if targets and resource_type not in targets:
+    resource_type = match["type"] if match else element.get("type") if data_type == "Reference" else None
+    if target_types and resource_type not in target_types:
         return
     if match and not match["server"]:
         yield match["type"], match["id"]
@@ -39,14 +39,14 @@ def read(value: Any, data_type: str, targets: Collection[str] = ()) -> Iterator[
             yield ADDRESS, reference.partition("|")[0]
 
 
-def parse_reference_predicate(text: str, base: str, target: str = "") -> ValuePredicate:
-    """Parse `Patient/1`, `1` or a URL. URLs under `base` are local. `target` is the type modifier. Raises Refused."""
+def parse_reference_predicate(text: str, base: str, target_type: str = "") -> ValuePredicate:
+    """Parse `Patient/1`, `1` or a URL. URLs under `base` are local. `target_type` is the type modifier. Raises Refused."""
     reference = remove_escapes(text).removeprefix(f"{base}/")
     match = _LITERAL.fullmatch(reference)
     if match and not match["server"]:
-        if target and match["type"] != target:
-            raise bad_value(text, f"is not a reference to {target}")
+        if target_type and match["type"] != target_type:
+            raise bad_value(text, f"is not a reference to {target_type}")
         return equal_to((match["type"], match["id"]))
     if _ID.fullmatch(reference):
-        return equal_to((target, reference))
+        return equal_to((target_type, reference))
     return equal_to((ADDRESS, reference))

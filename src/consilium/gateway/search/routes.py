@@ -232,13 +232,15 @@ class _Searcher:
         self,
         requester: FhirRequester,
         query: Query,
-        patient: str | None,
+        compartment_id: str | None,
         translated_search: TranslatedSearch,
-        writes: OwnWrites | None,
+        own_writes: OwnWrites | None,
         finder: PatientFinder | None,
     ) -> SearchScope:
-        chart_source = writes or self._charts
-        patient_ids = patients_of(query, with_foreign=True) if patient is None else [chart_of(patient)]
+        chart_source = own_writes or self._charts
+        patient_ids = (
+            patients_of(query, with_foreign=True) if compartment_id is None else [chart_of(compartment_id)]
+        )
         if not patient_ids and requester.patient is not None:
             patient_ids = [requester.patient]
         if len(patient_ids) == 1:
@@ -256,8 +258,8 @@ class _Searcher:
             ]
             charts += (
                 open_charts
-                if writes is None
-                else [await writes.with_writes(requester, open_chart) for open_chart in open_charts]
+                if own_writes is None
+                else [await own_writes.with_writes(requester, open_chart) for open_chart in open_charts]
             )
             charts += await _open_subjects(chart_source, requester, query, charts)
         finder_scope = (

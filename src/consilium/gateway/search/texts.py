@@ -17,13 +17,13 @@ _PARTS: Final = {
 }
 
 
-def read(value: Any, data_type: str) -> Iterator[str]:
+def read(element: Any, data_type: str) -> Iterator[str]:
     """Yield an element's strings unchanged."""
     if data_type not in _PARTS:
-        yield value
+        yield element
         return
     for name in _PARTS[data_type]:
-        part = value.get(name, ())
+        part = element.get(name, ())
         yield from (text for text in ([part] if isinstance(part, str) else part) if text is not None)
 
 

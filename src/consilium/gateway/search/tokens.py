@@ -23,23 +23,23 @@ _MEMBERS: Final[Mapping[str, tuple[str | None, str]]] = {
 }
 
 
-def read(value: Any, data_type: str, systems: Iterable[str] = ()) -> Iterator[Key]:
+def read(element: Any, data_type: str, systems: Iterable[str] = ()) -> Iterator[Key]:
     """Yield an element's index keys. `systems` are the code systems that its binding implies."""
     if data_type == "CodeableConcept":
-        for coding in value.get("coding", ()):
+        for coding in element.get("coding", ()):
             yield from read(coding, "Coding")
     elif data_type in _MEMBERS:
         system_field, code_field = _MEMBERS[data_type]
-        yield from _keys(value.get(system_field, ""), value.get(code_field))
+        yield from _keys(element.get(system_field, ""), element.get(code_field))
     elif data_type == "boolean":
-        yield from _keys("", "true" if value else "false")
+        yield from _keys("", "true" if element else "false")
     elif data_type == "id":
-        yield None, str(value)
-        yield "", str(value)
+        yield None, str(element)
+        yield "", str(element)
     else:
-        yield from _keys("", value)
+        yield from _keys("", element)
         for system in systems:
-            yield system, value.casefold()
+            yield system, element.casefold()
             yield system, None
 
 
@@ -52,16 +52,16 @@ def _keys(system: str, code: str | None) -> Iterator[Key]:
         yield system, None
 
 
-def texts(value: Any, data_type: str) -> Iterator[str]:
+def texts(element: Any, data_type: str) -> Iterator[str]:
     """Yield a code's display texts, for `:text`."""
     if data_type == "CodeableConcept":
-        yield from (value[name] for name in ("text",) if name in value)
-        for coding in value.get("coding", ()):
+        yield from (element[name] for name in ("text",) if name in element)
+        for coding in element.get("coding", ()):
             yield from texts(coding, "Coding")
-    elif data_type == "Coding" and "display" in value:
-        yield value["display"]
-    elif data_type == "Identifier" and "text" in value.get("type", ()):
-        yield value["type"]["text"]
+    elif data_type == "Coding" and "display" in element:
+        yield element["display"]
+    elif data_type == "Identifier" and "text" in element.get("type", ()):
+        yield element["type"]["text"]
 
 
 def parse_token_predicate(text: str, *, exact_case: bool = False) -> ValuePredicate:

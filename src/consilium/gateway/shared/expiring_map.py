@@ -68,8 +68,8 @@ class ExpiringMap(Generic[T]):
         is_entry = SECRETS.c.digest == self._digest(secret)
         with self._database.write() as transaction:
             if (row := rows.first(transaction, SECRETS, is_entry)) is not None:
-                packed = transaction.pack(row.patient, value)
-                transaction.execute(SECRETS.update().where(is_entry).values(value=packed))
+                packed_value = transaction.pack(row.patient, value)
+                transaction.execute(SECRETS.update().where(is_entry).values(value=packed_value))
 
     def take(self, secret: str) -> T | None:
         """Remove an entry and return its value. If several gateways try this at once, only one gets the value."""

@@ -74,7 +74,7 @@ class BrowserSessions:
         database = self._database
         async with locks.exclusive(database, "browser-keys", grant.practitioner):
             is_own = BROWSER_KEYS.c.practitioner == lookup(database, "practitioner", grant.practitioner)
-            practitioner_keys = await database.query(self._screens, is_own)
+            practitioner_keys = await database.query(self._load_browser_keys, is_own)
             await self._revoke(
                 practitioner_keys[: max(0, len(practitioner_keys) - SCREENS_PER_PERSON_MAX + 1)]
             )
@@ -91,55 +91,57 @@ class BrowserSessions:
         now_ms = self._institution.clock_ms
         await self._database.run(rows.delete_expired, self._database, BROWSER_KEYS, now_ms)
         has_login = sa.exists().where(GRANTS.c.id == BROWSER_KEYS.c.grant_id, GRANTS.c.until_ms > now_ms)
-        await self._revoke(await self._database.query(self._screens, ~has_login))
+        await self._revoke(await self._database.query(self._load_browser_keys, ~has_login))
 
-    async def _revoke(self, screens: Collection[Screen]) -> None:
-        for screen in screens:
+    async def _revoke(self, browser_keys: Collection[Screen]) -> None:
+        for browser_key in browser_keys:
             try:
                 await sessions.end(
-                    self._institution, bytes.fromhex(screen.practitioner), bytes.fromhex(screen.key)
+                    self._institution, bytes.fromhex(browser_key.practitioner), bytes.fromhex(browser_key.key)
                 )
             except Refused as refusal:
                 if refusal.code != "session.unknown":
                     raise
-            await self._database.run(self._delete, screen)
+            await self._database.run(self._delete, browser_key)
 
-    def _screens(self, condition: sa.ColumnElement[bool]) -> list[Screen]:
+    def _load_browser_keys(self, condition: sa.ColumnElement[bool]) -> list[Screen]:
         statement = sa.select(BROWSER_KEYS.c.value).where(condition).order_by(BROWSER_KEYS.c.position)
         with self._database.read() as transaction:
             return [
-                transaction.unpack(packed_screen, Screen)
-                for packed_screen in transaction.execute(statement).scalars().all()
+                transaction.unpack(packed_key, Screen)
+                for packed_key in transaction.execute(statement).scalars().all()
             ]
 
-    def _add(self, screen: Screen) -> None:
+    def _add(self, browser_key: Screen) -> None:
         with self._database.write() as transaction:
             if rows.count(transaction, BROWSER_KEYS) >= GRANTS_MAX:
                 raise Refused(
                     "smart.busy", f"at most {GRANTS_MAX} browser sessions can be open at the same time"
                 )
-            save_screen(transaction, screen)
+            save_browser_key(transaction, browser_key)
 
-    def _delete(self, screen: Screen) -> None:
+    def _delete(self, browser_key: Screen) -> None:
         with self._database.write() as transaction:
-            transaction.execute(BROWSER_KEYS.delete().where(BROWSER_KEYS.c.id == _id(self._database, screen)))
+            transaction.execute(
+                BROWSER_KEYS.delete().where(BROWSER_KEYS.c.id == _id(self._database, browser_key))
+            )
 
 
-def save_screen(transaction: DatabaseTransaction, screen: Screen) -> None:
+def save_browser_key(transaction: DatabaseTransaction, browser_key: Screen) -> None:
     """Write a browser key's row."""
     row = {
-        "id": _id(transaction.database, screen),
+        "id": _id(transaction.database, browser_key),
         "position": transaction.next_number("logins"),
-        "practitioner": lookup(transaction.database, "practitioner", bytes.fromhex(screen.practitioner)),
-        "grant_id": bytes.fromhex(screen.grant),
-        "value": transaction.pack(None, screen),
-        "until_ms": screen.until_ms,
+        "practitioner": lookup(transaction.database, "practitioner", bytes.fromhex(browser_key.practitioner)),
+        "grant_id": bytes.fromhex(browser_key.grant),
+        "value": transaction.pack(None, browser_key),
+        "until_ms": browser_key.until_ms,
     }
     transaction.insert_new(BROWSER_KEYS, row)
 
 
-def _id(database: Database, screen: Screen) -> bytes:
+def _id(database: Database, browser_key: Screen) -> bytes:
     """Return a browser key's row id. It hashes all fields, so a request with another user's public key cannot replace
     their row.
     """
-    return lookup(database, "browser key", msgspec.json.encode(screen))
+    return lookup(database, "browser key", msgspec.json.encode(browser_key))

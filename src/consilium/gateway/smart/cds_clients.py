@@ -39,10 +39,12 @@ class _Claims(msgspec.Struct, frozen=True):
 class CdsClients:
     """Resolves the tokens and the users of the backend services that are registered with a CDS Hooks issuer."""
 
-    def __init__(self, clients: Clients, store: Store, shifts: SessionKeyManager, fetcher: Fetcher) -> None:
+    def __init__(
+        self, clients: Clients, store: Store, session_keys: SessionKeyManager, fetcher: Fetcher
+    ) -> None:
         self._clients = clients
         self._store = store
-        self._shifts = shifts
+        self._session_keys = session_keys
         self._fetcher = fetcher
 
     async def requester(self, token: str, audience: str) -> FhirRequester:
@@ -64,7 +66,7 @@ class CdsClients:
             raise _unauthorised("the token has been used before: sign a new one for each request")
         granted_scopes = scopes.read(AuthlibClient(client).get_allowed_scope(None))
         return FhirRequester(
-            session=await self._shifts.session(bytes.fromhex(client.answers)),
+            session=await self._session_keys.session(bytes.fromhex(client.answers)),
             purpose=granted_scopes.purpose or client.purposes[0],
             scopes=granted_scopes,
             application=bytes.fromhex(client.application) if client.application else None,
@@ -74,8 +76,8 @@ class CdsClients:
             is_service=True,
         )
 
-    async def for_user(self, requester: FhirRequester, user: str) -> FhirRequester | None:
-        """Return a requester that acts as the staff member `user`, or None if there is no such staff member.
+    async def for_user(self, requester: FhirRequester, user_reference: str) -> FhirRequester | None:
+        """Return a requester that acts as the staff member `user_reference`, or None if there is no such staff member.
 
         If the requester is not trusted to name a user, it is returned unchanged.
         """
@@ -83,15 +85,15 @@ class CdsClients:
         client = await query(self._clients.find, requester.client) if requester.automated else None
         if client is None or not client.cds_issuer:
             return requester
-        if (person := await query(self._find_person, user)) is None:
+        if (person := await query(self._find_person, user_reference)) is None:
             return None
-        session = await self._shifts.session(person.practitioner)
+        session = await self._session_keys.session(person.practitioner)
         return replace(requester, session=session, name=person.name, is_service=False)
 
-    def _find_person(self, user: str) -> Person | None:
+    def _find_person(self, user_reference: str) -> Person | None:
         """Find the staff member for a `Practitioner/[id]` reference, by their login subject or their ledger id."""
-        reference_prefix, _, identifier = user.rpartition("/")
-        if (person := self._store.person(user)) is not None or reference_prefix.rpartition("/")[
+        reference_prefix, _, identifier = user_reference.rpartition("/")
+        if (person := self._store.person(user_reference)) is not None or reference_prefix.rpartition("/")[
             2
         ] != "Practitioner":
             return person

@@ -52,14 +52,14 @@ class Clients:
         """Return every client's description, ordered by id."""
         return [describe_client(client) for _, client in sorted(self.all().items())]
 
-    def find(self, identifier: str) -> Client | None:
+    def find(self, client_id: str) -> Client | None:
         """Return a client by id, or None. Raises Refused `smart.suspended` after a restore without the journal."""
         with self._database.read() as transaction:
             if suspensions.is_suspended(transaction, CLIENT_ACCESS):
                 raise Refused("smart.suspended")
-            if identifier in self._built_in:
-                return self._built_in[identifier]
-            row = transaction.execute(_CLIENT, {"of": lookup(self._database, "client", identifier)}).first()
+            if client_id in self._built_in:
+                return self._built_in[client_id]
+            row = transaction.execute(_CLIENT, {"of": lookup(self._database, "client", client_id)}).first()
             return None if row is None else transaction.unpack(row.value, Client)
 
     def add(self, client: Client) -> None:

@@ -160,11 +160,11 @@ def validate_client(client: Client) -> None:
     if client.offline and client.is_service:
         raise _bad_client("a backend service needs no offline access, because it has no user")
     try:
-        dropped = scopes.read(client.scope).dropped
+        drop_reasons = scopes.read(client.scope).dropped
     except scopes.BadScope as error:
         raise _bad_client(str(error)) from None
-    if dropped:
-        raise _bad_client(dropped[0])
+    if drop_reasons:
+        raise _bad_client(drop_reasons[0])
     if client.for_patients:
         _validate_patient_app(client)
 
@@ -192,9 +192,11 @@ def _validate_patient_app(client: Client) -> None:
         )
     if client.purposes != (PATIENT_REQUEST,):
         raise _bad_client(f"the only purpose of an application for patients is {PATIENT_REQUEST}")
-    for right in scopes.read(client.scope).rights:
-        if right.whose != scopes.PATIENT or set(right.letters) - set("rs"):
-            raise _bad_client(f"{right}: an application for patients can only read, with patient/ scopes")
+    for resource_scope in scopes.read(client.scope).rights:
+        if resource_scope.whose != scopes.PATIENT or set(resource_scope.letters) - set("rs"):
+            raise _bad_client(
+                f"{resource_scope}: an application for patients can only read, with patient/ scopes"
+            )
 
 
 def _bad_client(reason: str) -> Refused:

@@ -15,7 +15,7 @@ from consilium.config.loader import Config
 from consilium.database import DatabaseTransaction, read_sqlite
 from consilium.gateway.shared.legacy import endpoint_paths, require_stopped
 from consilium.gateway.smart import store
-from consilium.gateway.smart.browser_sessions import Screen, save_screen
+from consilium.gateway.smart.browser_sessions import Screen, save_browser_key
 from consilium.gateway.smart.client_registry import save_client
 from consilium.gateway.smart.clients import Client
 from consilium.gateway.smart.schema import ASSERTIONS
@@ -47,9 +47,9 @@ def _load_clients(transaction: DatabaseTransaction, path: Path) -> None:
             raise Refused("smart.client_exists", client.id)
 
 
-def _load_screens(transaction: DatabaseTransaction, path: Path) -> None:
-    for screen in msgspec.json.decode(read_bounded(path, JSON_BYTES_MAX), type=list[Screen]):
-        save_screen(transaction, screen)
+def _load_browser_keys(transaction: DatabaseTransaction, path: Path) -> None:
+    for browser_key in msgspec.json.decode(read_bounded(path, JSON_BYTES_MAX), type=list[Screen]):
+        save_browser_key(transaction, browser_key)
 
 
 def _load_signing_key(transaction: DatabaseTransaction, path: Path) -> None:
@@ -62,30 +62,30 @@ def _load_signing_key(transaction: DatabaseTransaction, path: Path) -> None:
 
 def _load_logins(transaction: DatabaseTransaction, path: Path) -> None:
     try:
-        with read_sqlite(path) as file:
-            if file.execute("SELECT 1 FROM sqlite_master").fetchone():
-                _copy_logins(transaction, file)
+        with read_sqlite(path) as legacy_db:
+            if legacy_db.execute("SELECT 1 FROM sqlite_master").fetchone():
+                _copy_logins(transaction, legacy_db)
     except sqlite3.Error as error:
         raise Refused("smart.store_unusable", str(error)) from None
 
 
-def _copy_logins(transaction: DatabaseTransaction, file: sqlite3.Connection) -> None:
-    for row in file.execute("SELECT subject, practitioner, name, sealed FROM staff"):
+def _copy_logins(transaction: DatabaseTransaction, legacy_db: sqlite3.Connection) -> None:
+    for row in legacy_db.execute("SELECT subject, practitioner, name, sealed FROM staff"):
         store.save_person(transaction, store.Person(*row))
-    for row in file.execute("SELECT key, practitioner, sealed, until_ms FROM shift"):
+    for row in legacy_db.execute("SELECT key, practitioner, sealed, until_ms FROM shift"):
         store.save_shift(transaction, store.Shift(*row))
     token_rows_by_grant = defaultdict(list)
-    for row in file.execute("SELECT granted, digest, kind, scope, since_ms, until_ms, used FROM token"):
+    for row in legacy_db.execute("SELECT granted, digest, kind, scope, since_ms, until_ms, used FROM token"):
         token_rows_by_grant[row["granted"]].append(row)
     columns = "id, client, practitioner, scope, patient, until_ms, subject, name, login, browser"
-    for row in file.execute(f"SELECT {columns} FROM granted ORDER BY rowid"):
+    for row in legacy_db.execute(f"SELECT {columns} FROM granted ORDER BY rowid"):
         grant = store.Grant(*row)
         grant_tokens = [
             store.Token(digest, grant, kind, scope, since_ms, until_ms, bool(is_used))
             for _, digest, kind, scope, since_ms, until_ms, is_used in token_rows_by_grant[grant.id]
         ]
         store.save_tokens(transaction, grant, grant_tokens)
-    for digest, until_ms in file.execute("SELECT digest, until_ms FROM seen"):
+    for digest, until_ms in legacy_db.execute("SELECT digest, until_ms FROM seen"):
         assertion_hash = store.lookup(transaction.database, "assertion", digest)
         transaction.upsert(ASSERTIONS, {"digest": assertion_hash, "until_ms": until_ms})
 
@@ -93,6 +93,6 @@ def _copy_logins(transaction: DatabaseTransaction, file: sqlite3.Connection) -> 
 _LOADERS: Final = {
     "clients.json": _load_clients,
     "logins.sqlite": _load_logins,
-    "screens.json": _load_screens,
+    "screens.json": _load_browser_keys,
     "id-tokens.jwk": _load_signing_key,
 }

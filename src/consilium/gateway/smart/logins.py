@@ -77,20 +77,20 @@ class Logins:
         server: Server,
         provider: Provider,
         staff: Staff,
-        shifts: SessionKeyManager,
+        session_keys: SessionKeyManager,
         patients: Patients,
         patient_apps: PatientApps,
     ) -> None:
         self._server = server
         self._provider = provider
         self._staff = staff
-        self._shifts = shifts
+        self._session_keys = session_keys
         self._patients = patients
         self._patient_apps = patient_apps
         self._database = server.store.database
-        self._pending = ExpiringMap(self._database, "logins", _Pending, PENDING_MAX, server.clock_ms)
+        self._pending_logins = ExpiringMap(self._database, "logins", _Pending, PENDING_MAX, server.clock_ms)
 
-    async def begin(self, parameters: dict[str, str], browser: str) -> OAuthResponse:
+    async def begin(self, parameters: dict[str, str], browser_cookie: str) -> OAuthResponse:
         """Start a login and return the redirect.
 
         Raises OAuth2Error if there is no valid redirect URI to report it to.
@@ -98,12 +98,12 @@ class Logins:
         request = self._request(parameters)
         try:
             require_plain(parameters)
-            pending = await self._database.query(self._validate_request, request, browser)
+            pending_login = await self._database.query(self._validate_request, request, browser_cookie)
             if request.client.client.for_patients:
-                redirect_url = await self._patient_apps.begin(pending.parameters, browser)
+                redirect_url = await self._patient_apps.begin(pending_login.parameters, browser_cookie)
             else:
-                await self._store(pending.attempt.state, pending)
-                redirect_url = await self._provider.address(pending.attempt)
+                await self._store(pending_login.attempt.state, pending_login)
+                redirect_url = await self._provider.address(pending_login.attempt)
         except OAuth2Error as error:
             if not error.redirect_uri:
                 raise
@@ -114,47 +114,47 @@ class Logins:
         return OAuthResponse(302, "", (("Location", redirect_url),))
 
     async def handle_callback(
-        self, parameters: Mapping[str, str], browser: str
+        self, parameters: Mapping[str, str], browser_cookie: str
     ) -> OAuthResponse | PatientPrompt:
         """Handle the identity provider's callback. Return a redirect or a patient prompt. Raises OAuth2Error."""
-        pending = await self._take_pending(parameters.get("state", ""), browser)
+        pending_login = await self._take_pending(parameters.get("state", ""), browser_cookie)
         try:
-            user = await self._provider.identify_user(pending.attempt, parameters)
+            user = await self._provider.identify_user(pending_login.attempt, parameters)
             person = await self._staff.find(user.subject, user.name)
-            shift = await self._shifts.begin(person.practitioner)
+            session_key = await self._session_keys.begin(person.practitioner)
         except Refused as refusal:
-            return await self._access_denied_response(pending.parameters, refusal)
+            return await self._access_denied_response(pending_login.parameters, refusal)
         login = Login(
             subject=person.subject,
             practitioner=person.practitioner,
-            until_ms=shift.until_ms,
+            until_ms=session_key.until_ms,
             since_s=user.authenticated_s,
-            patient=pending.patient,
+            patient=pending_login.patient,
             name=person.name or user.name,
             login=user.login,
             browser=user.browser,
-            encounter=pending.encounter,
+            encounter=pending_login.encounter,
         )
-        if not pending.asks_patient:
-            return await self._issue_code(pending, login)
-        return await self._prompt_for_patient(replace(pending, login=login))
+        if not pending_login.asks_patient:
+            return await self._issue_code(pending_login, login)
+        return await self._prompt_for_patient(replace(pending_login, login=login))
 
     async def select_patient(
-        self, parameters: Mapping[str, str], browser: str
+        self, parameters: Mapping[str, str], browser_cookie: str
     ) -> OAuthResponse | PatientPrompt:
         """Handle the patient selection. Return the redirect with a code, or prompt again. Raises OAuth2Error."""
-        pending = await self._take_pending(parameters.get("choice", ""), browser)
-        if pending.login is None:
+        pending_login = await self._take_pending(parameters.get("choice", ""), browser_cookie)
+        if pending_login.login is None:
             raise InvalidRequestError("The user has not logged in yet.")
         try:
             patient = await self._patients.find(parameters.get("patient", ""))
         except Refused as refusal:
-            return await self._access_denied_response(pending.parameters, refusal)
+            return await self._access_denied_response(pending_login.parameters, refusal)
         if patient is None:
             return await self._prompt_for_patient(
-                pending, "No patient has this number, or more than one patient has it."
+                pending_login, "No patient has this number, or more than one patient has it."
             )
-        return await self._issue_code(pending, replace(pending.login, patient=patient))
+        return await self._issue_code(pending_login, replace(pending_login.login, patient=patient))
 
     async def handle_logout(self, token: str) -> None:
         """Handle a back-channel logout by revoking the user's tokens and session.
@@ -172,23 +172,25 @@ class Logins:
                 return store.revoke_for_logout(logout.login, logout.browser) if is_new else set()
 
         for practitioner in await self._database.run(revoke):
-            await self._shifts.end(practitioner)
+            await self._session_keys.end(practitioner)
 
     def _request(self, parameters: dict[str, str]) -> Request:
         return Request("GET", f"{self._server.place.issuer}/authorize", {}, parameters)
 
-    async def _store(self, secret: str, pending: _Pending) -> None:
-        await self._database.run(self._pending.add, secret, pending, pending.until_ms, pending.patient)
+    async def _store(self, secret: str, pending_login: _Pending) -> None:
+        await self._database.run(
+            self._pending_logins.add, secret, pending_login, pending_login.until_ms, pending_login.patient
+        )
 
     async def _consent_grant(self, parameters: dict[str, str]) -> Any:
         """Return Authlib's grant for a request. Raises OAuth2Error, for example if the client has been removed."""
         return await self._database.query(self._server.get_consent_grant, self._request(parameters))
 
-    def _validate_request(self, request: Request, browser: str) -> _Pending:
+    def _validate_request(self, request: Request, browser_cookie: str) -> _Pending:
         grant = self._server.get_consent_grant(request)
         parameters = request.payload.data
-        if (unsupported := _unsupported(parameters)) is not None:
-            code, description = unsupported
+        if (unsupported_error := _unsupported(parameters)) is not None:
+            code, description = unsupported_error
             raise OAuth2Error(
                 sanitise_description(description),
                 state=request.payload.state,
@@ -214,7 +216,7 @@ class Logins:
         )
         return _Pending(
             parameters=request.form,
-            browser=browser,
+            browser=browser_cookie,
             attempt=Attempt(
                 prompt="login" if "login" in parameters.get("prompt", "").split() else "",
                 max_age=parameters.get("max_age", ""),
@@ -245,27 +247,32 @@ class Logins:
         error_response: OAuthResponse = self._server.handle_error_response(request, error)
         return error_response
 
-    async def _prompt_for_patient(self, pending: _Pending, error_message: str = "") -> PatientPrompt:
-        grant, choice = await self._consent_grant(pending.parameters), secrets.token_urlsafe(BROWSER_BYTES)
-        await self._store(choice, pending)
-        return PatientPrompt(grant.request.client.client.name, choice, error_message)
+    async def _prompt_for_patient(self, pending_login: _Pending, error_message: str = "") -> PatientPrompt:
+        grant, choice_token = (
+            await self._consent_grant(pending_login.parameters),
+            secrets.token_urlsafe(BROWSER_BYTES),
+        )
+        await self._store(choice_token, pending_login)
+        return PatientPrompt(grant.request.client.client.name, choice_token, error_message)
 
-    async def _issue_code(self, pending: _Pending, login: Login) -> OAuthResponse:
-        grant = await self._consent_grant(pending.parameters)
+    async def _issue_code(self, pending_login: _Pending, login: Login) -> OAuthResponse:
+        grant = await self._consent_grant(pending_login.parameters)
         respond = self._server.create_authorization_response
         return await self._server.transact(lambda: respond(grant.request, grant_user=login, grant=grant))
 
-    async def _take_pending(self, secret: str, browser: str) -> _Pending:
-        pending = await self._database.query(self._pending.find, secret)
-        if pending is not None and not hmac.compare_digest(pending.browser.encode(), browser.encode()):
+    async def _take_pending(self, secret: str, browser_cookie: str) -> _Pending:
+        pending_login = await self._database.query(self._pending_logins.find, secret)
+        if pending_login is not None and not hmac.compare_digest(
+            pending_login.browser.encode(), browser_cookie.encode()
+        ):
             raise InvalidRequestError(
                 "This login was started in another browser, or this browser blocks cookies."
             )
-        if pending is None or await self._database.run(self._pending.take, secret) is None:
+        if pending_login is None or await self._database.run(self._pending_logins.take, secret) is None:
             raise InvalidRequestError(
                 f"This login is unknown, or has taken more than {LOGIN_S // 60} minutes."
             )
-        return pending
+        return pending_login
 
 
 def _unsupported(parameters: Mapping[str, str]) -> tuple[str, str] | None:

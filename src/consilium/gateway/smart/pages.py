@@ -60,13 +60,13 @@ def failed(sentence: str, remedy: str = "", status: int = 400) -> web.Response:
     return page("You could not be logged in", paragraphs_html, status)
 
 
-def patient_selection_page(application: str, choice: str, error_message: str = "") -> web.Response:
+def patient_selection_page(application_name: str, choice_token: str, error_message: str = "") -> web.Response:
     """Return the patient selection page."""
     error_html = f'<p class="wrong" role="alert">{escape(error_message)}</p>' if error_message else ""
     return page(
         "Which patient?",
-        f"<p>{escape(application)} opens the chart of one patient.</p>{error_html}"
-        f'<form method="post" action="patient"><input type="hidden" name="choice" value="{escape(choice)}">'
+        f"<p>{escape(application_name)} opens the chart of one patient.</p>{error_html}"
+        f'<form method="post" action="patient"><input type="hidden" name="choice" value="{escape(choice_token)}">'
         '<label for="patient">Patient’s id or record number</label>'
         '<input id="patient" name="patient" required autofocus autocomplete="off" spellcheck="false" maxlength="512">'
         "<button>Open the chart</button></form>",

@@ -23,14 +23,14 @@ class Patients:
         self._known_patients = known_patients
         self._systems = systems
 
-    async def find(self, name: str) -> bytes | None:
+    async def find(self, id_or_number: str) -> bytes | None:
         """Return the account (16 bytes) for an id or record number, or None unless exactly one matches.
 
         Accepts `9f3e…`, `Patient/9f3e…`, `https://hospital.example/mrn|12345` or `12345`.
         """
-        if len(name) > NAME_CHARS_MAX:
+        if len(id_or_number) > NAME_CHARS_MAX:
             return None
-        lookup_list = {"entry": [{"item": reference} for reference in self._references(name.strip())]}
+        lookup_list = {"entry": [{"item": reference} for reference in self._references(id_or_number.strip())]}
         now_ms = self._institution.clock_ms
         account_ids = await asyncio.to_thread(
             members, lookup_list, self._known_patients, self._systems, now_ms
@@ -40,11 +40,12 @@ class Patients:
         account = await self._institution.state(identity.IDENTITIES, account_ids[0])
         return account_ids[0] if account is not None and account.kind == identity.PATIENT else None
 
-    def _references(self, name: str) -> list[dict[str, Any]]:
-        system, separator, value = name.rpartition("|")
+    def _references(self, id_or_number: str) -> list[dict[str, Any]]:
+        system, separator, value = id_or_number.rpartition("|")
         if separator:
             return [{"identifier": {"system": system, "value": value}}]
         number_references = [
-            {"identifier": {"system": number_system, "value": name}} for number_system in self._systems
+            {"identifier": {"system": number_system, "value": id_or_number}}
+            for number_system in self._systems
         ]
-        return [{"reference": f"Patient/{name.removeprefix('Patient/')}"}, *number_references]
+        return [{"reference": f"Patient/{id_or_number.removeprefix('Patient/')}"}, *number_references]

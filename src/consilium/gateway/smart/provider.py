@@ -153,8 +153,12 @@ class OpenIdProvider:
             raise Refused(
                 "smart.login_failed", f"neither the id token nor UserInfo has the claim {self._claim}"
             )
-        name, login, browser = (_text(claims.get(claim_name)) for claim_name in ("name", "sub", "sid"))
-        return AuthenticatedUser(subject, name, login, browser, int(claims.get("auth_time") or 0))
+        name, provider_subject, provider_session_id = (
+            _text(claims.get(claim_name)) for claim_name in ("name", "sub", "sid")
+        )
+        return AuthenticatedUser(
+            subject, name, provider_subject, provider_session_id, int(claims.get("auth_time") or 0)
+        )
 
     async def validate_logout(self, token: str) -> LogoutEvent:
         """Validate a back-channel logout token and return its contents."""
@@ -266,11 +270,11 @@ class OpenIdProvider:
             raise Refused("smart.unreachable", f"{url}: {str(error) or 'no answer'}") from None
 
     async def _claims(self, tokens: dict[str, Any], attempt: Attempt) -> Mapping[str, Any]:
-        raw = tokens.get("id_token")
-        if not isinstance(raw, str):
+        id_token = tokens.get("id_token")
+        if not isinstance(id_token, str):
             raise Refused("smart.login_failed", "the provider sent no id token")
         try:
-            token = await self._verify_token(raw)
+            token = await self._verify_token(id_token)
             claims = CodeIDToken(
                 token.claims,
                 token.header,
@@ -290,13 +294,13 @@ class OpenIdProvider:
             raise Refused("smart.login_failed", f"the id token is invalid: {error}") from None
         return dict(claims)
 
-    async def _verify_token(self, raw: str) -> jwt.Token:
+    async def _verify_token(self, encoded_token: str) -> jwt.Token:
         """Verify a token's signature with the provider's keys, and decode it."""
         metadata = await self._provider_metadata()
         try:
-            key_id = jws.extract_compact(raw.encode()).headers().get("kid")
+            key_id = jws.extract_compact(encoded_token.encode()).headers().get("kid")
             keys = await self._fetcher.keys(metadata["jwks_uri"], key_id if isinstance(key_id, str) else None)
-            return jwt.decode(raw, keys, algorithms=ALGORITHMS)
+            return jwt.decode(encoded_token, keys, algorithms=ALGORITHMS)
         except (JoseError, ValueError, TypeError) as error:
             raise Refused("smart.login_failed", f"the id token is invalid: {error}") from None
 

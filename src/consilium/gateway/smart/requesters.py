@@ -23,13 +23,13 @@ class TokenAskers:
         self,
         clients: Clients,
         store: Store,
-        shifts: SessionKeyManager,
+        session_keys: SessionKeyManager,
         only_client: str | None = None,
         patient_apps: PatientApps | None = None,
     ) -> None:
         self._clients = clients
         self._store = store
-        self._shifts = shifts
+        self._session_keys = session_keys
         self._only_client = only_client
         self._patient_apps = patient_apps or NoPatientApps()
 
@@ -79,7 +79,7 @@ class TokenAskers:
 
     async def _session(self, grant: Grant) -> Session:
         if not grant.guest_key:
-            return await self._shifts.session(grant.practitioner)
+            return await self._session_keys.session(grant.practitioner)
         if (session := await self._patient_apps.session(grant)) is None:
             raise Refused("gateway.unauthorised", "the patient has ended this application's access")
         return session

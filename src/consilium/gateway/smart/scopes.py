@@ -72,13 +72,13 @@ class ResourceScope:
     restriction: Restriction = ()
     is_version_1: bool = field(default=False, compare=False)
 
-    def includes(self, other: ResourceScope) -> bool:
+    def includes(self, other_scope: ResourceScope) -> bool:
         """Return whether this scope allows everything that the other allows."""
         return (
-            self.whose == other.whose
-            and self.type in (ALL, other.type)
-            and set(other.letters) <= set(self.letters)
-            and set(self.restriction) <= set(other.restriction)
+            self.whose == other_scope.whose
+            and self.type in (ALL, other_scope.type)
+            and set(other_scope.letters) <= set(self.letters)
+            and set(self.restriction) <= set(other_scope.restriction)
         )
 
     def __str__(self) -> str:
@@ -176,13 +176,13 @@ class ScopeSet:
         return " ".join([*self.plain, *map(str, self.rights), *self.permissions, *purpose])
 
 
-def read(text: str) -> ScopeSet:
+def read(scope_text: str) -> ScopeSet:
     """Parse a scope string, and leave out the unsupported scopes.
 
     Raises:
         BadScope: If the text is too long or has an invalid purpose. Dropping a purpose would select another one.
     """
-    if len(text) > SCOPE_CHARS_MAX or len(scope_names := text.split()) > WORDS_MAX:
+    if len(scope_text) > SCOPE_CHARS_MAX or len(scope_names := scope_text.split()) > WORDS_MAX:
         raise BadScope(f"The limit is {WORDS_MAX} scopes and {SCOPE_CHARS_MAX} characters.")
     plain_scopes: dict[str, None] = {}
     rights: dict[ResourceScope, None] = {}
@@ -204,43 +204,54 @@ def read(text: str) -> ScopeSet:
     return ScopeSet(tuple(plain_scopes), tuple(rights), purpose, tuple(drop_reasons), permissions)
 
 
-def grant(requested: ScopeSet, allowed: ScopeSet, purposes: Iterable[str] = (TREATMENT,)) -> ScopeSet:
+def grant(
+    requested_scopes: ScopeSet, allowed_scopes: ScopeSet, purposes: Iterable[str] = (TREATMENT,)
+) -> ScopeSet:
     """Narrow the requested scopes to the allowed ones. The first of `purposes` is the default. Raises BadScope.
 
     If offline access is requested and not allowed, online access is granted instead.
     """
     default_purpose, *other_purposes = purposes
-    purpose = requested.purpose or default_purpose
+    purpose = requested_scopes.purpose or default_purpose
     if purpose not in (default_purpose, *other_purposes):
         raise BadScope(f"{PURPOSE}{purpose}: the application is not registered for this purpose.")
     requested_plain = (
-        ONLINE if scope == OFFLINE and scope not in allowed.plain else scope for scope in requested.plain
+        ONLINE if scope == OFFLINE and scope not in allowed_scopes.plain else scope
+        for scope in requested_scopes.plain
     )
-    plain_scopes = tuple(scope for scope in dict.fromkeys(requested_plain) if scope in allowed.plain)
+    plain_scopes = tuple(scope for scope in dict.fromkeys(requested_plain) if scope in allowed_scopes.plain)
     rights = (
         right
-        for requested_right in requested.rights
-        for allowed_right in allowed.rights
+        for requested_right in requested_scopes.rights
+        for allowed_right in allowed_scopes.rights
         for right in _intersect(requested_right, allowed_right)
     )
     permissions = tuple(
-        permission for permission in requested.permissions if permission in allowed.permissions
+        permission for permission in requested_scopes.permissions if permission in allowed_scopes.permissions
     )
     return ScopeSet(plain_scopes, _without_redundant(rights), purpose, permissions=permissions)
 
 
-def beyond(requested: ScopeSet, granted: ScopeSet) -> list[str]:
+def beyond(requested_scopes: ScopeSet, granted_scopes: ScopeSet) -> list[str]:
     """Return the requested scopes that an earlier grant does not include."""
-    granted_plain = {*granted.plain, *((OFFLINE,) if ONLINE in granted.plain else ())}
+    granted_plain = {*granted_scopes.plain, *((OFFLINE,) if ONLINE in granted_scopes.plain else ())}
     return [
-        *(scope for scope in requested.plain if scope not in granted_plain),
+        *(scope for scope in requested_scopes.plain if scope not in granted_plain),
         *(
             str(right)
-            for right in requested.rights
-            if not any(granted_right.includes(right) for granted_right in granted.rights)
+            for right in requested_scopes.rights
+            if not any(granted_right.includes(right) for granted_right in granted_scopes.rights)
         ),
-        *(permission for permission in requested.permissions if permission not in granted.permissions),
-        *([f"{PURPOSE}{requested.purpose}"] if requested.purpose not in (None, granted.purpose) else []),
+        *(
+            permission
+            for permission in requested_scopes.permissions
+            if permission not in granted_scopes.permissions
+        ),
+        *(
+            [f"{PURPOSE}{requested_scopes.purpose}"]
+            if requested_scopes.purpose not in (None, granted_scopes.purpose)
+            else []
+        ),
     ]
 
 
@@ -265,22 +276,30 @@ def _without_redundant(rights: Iterable[ResourceScope]) -> tuple[ResourceScope, 
     return tuple(distinct_rights)
 
 
-def _intersect(first: ResourceScope, second: ResourceScope) -> list[ResourceScope]:
+def _intersect(first_scope: ResourceScope, second_scope: ResourceScope) -> list[ResourceScope]:
     """Return the intersection of two scopes, limited to supported interactions."""
-    if first.whose != second.whose or (ALL not in (first.type, second.type) and first.type != second.type):
+    if first_scope.whose != second_scope.whose or (
+        ALL not in (first_scope.type, second_scope.type) and first_scope.type != second_scope.type
+    ):
         return []
-    resource_type = second.type if first.type == ALL else first.type
-    restriction = tuple(dict.fromkeys((*first.restriction, *second.restriction)))
+    resource_type = second_scope.type if first_scope.type == ALL else first_scope.type
+    restriction = tuple(dict.fromkeys((*first_scope.restriction, *second_scope.restriction)))
     supported_letters = (
         READS
         if restriction
-        else (SERVED_TO_SYSTEMS if first.whose == SYSTEM else SERVED).get(resource_type, RECORDS)
+        else (SERVED_TO_SYSTEMS if first_scope.whose == SYSTEM else SERVED).get(resource_type, RECORDS)
     )
     common_letters = "".join(
-        letter for letter in first.letters if letter in second.letters and letter in supported_letters
+        letter
+        for letter in first_scope.letters
+        if letter in second_scope.letters and letter in supported_letters
     )
     return (
-        [ResourceScope(first.whose, resource_type, common_letters, restriction, first.is_version_1)]
+        [
+            ResourceScope(
+                first_scope.whose, resource_type, common_letters, restriction, first_scope.is_version_1
+            )
+        ]
         if common_letters
         else []
     )

@@ -128,13 +128,13 @@ def save_person(transaction: DatabaseTransaction, person: Person) -> None:
     transaction.upsert(STAFF, {"subject": subject, "value": transaction.pack(None, person)})
 
 
-def save_shift(transaction: DatabaseTransaction, shift: Shift) -> None:
+def save_shift(transaction: DatabaseTransaction, session_key: Shift) -> None:
     """Write a session key's row."""
     row = {
-        "id": lookup(transaction.database, "key", shift.key),
-        "practitioner": lookup(transaction.database, "practitioner", shift.practitioner),
-        "value": transaction.pack(None, shift),
-        "until_ms": shift.until_ms,
+        "id": lookup(transaction.database, "key", session_key.key),
+        "practitioner": lookup(transaction.database, "practitioner", session_key.practitioner),
+        "value": transaction.pack(None, session_key),
+        "until_ms": session_key.until_ms,
     }
     transaction.upsert(SESSION_KEYS, row)
 
@@ -171,8 +171,8 @@ def save_tokens(transaction: DatabaseTransaction, grant: Grant, tokens: list[Tok
 
 def revoke_grants(transaction: DatabaseTransaction, *conditions: sa.ColumnElement[bool]) -> None:
     """Delete the matching grants and their tokens."""
-    matching = sa.select(GRANTS.c.id).where(*conditions)
-    transaction.execute(TOKENS.delete().where(TOKENS.c.grant_id.in_(matching)))
+    matching_ids_query = sa.select(GRANTS.c.id).where(*conditions)
+    transaction.execute(TOKENS.delete().where(TOKENS.c.grant_id.in_(matching_ids_query)))
     transaction.execute(GRANTS.delete().where(*conditions))
 
 
@@ -247,10 +247,10 @@ class Store:
             packed_keys = transaction.execute(_SESSION_KEYS, bindings).scalars().all()
             return [transaction.unpack(packed_key, Shift) for packed_key in packed_keys]
 
-    def put_shift(self, shift: Shift) -> None:
+    def put_shift(self, session_key: Shift) -> None:
         """Store a session key."""
         with self.database.write() as transaction:
-            save_shift(transaction, shift)
+            save_shift(transaction, session_key)
 
     def take_unused_shifts(self, practitioner: bytes) -> list[Shift]:
         """Delete and return a practitioner's session keys, unless they still have an active login."""
@@ -264,21 +264,23 @@ class Store:
 
     # --- grants and tokens ---
 
-    def add_tokens(self, grant: Grant, tokens: dict[str, tuple[str, str, int]], spent: Token | None) -> None:
+    def add_tokens(
+        self, grant: Grant, tokens_by_kind: dict[str, tuple[str, str, int]], used_token: Token | None
+    ) -> None:
         """Store tokens, and their grant if it is new. Raises Refused `smart.busy`.
 
-        `tokens` maps each kind to a token, scope and expiry. `spent` is the refresh token that was exchanged.
+        `tokens_by_kind` maps each kind to a token, scope and expiry. `used_token` is the refresh token that was exchanged.
         """
         with self.database.write() as transaction:
             if rows.first(transaction, GRANTS, GRANTS.c.id == grant.id) is None:
                 self._make_room(transaction, grant)
             now_ms = self._clock_ms()
-            if spent is not None:
-                values = {"used": True, "until_ms": min(spent.until_ms, now_ms + SPENT_KEPT_MS)}
-                transaction.execute(TOKENS.update().where(self._is_token(spent)).values(values))
+            if used_token is not None:
+                values = {"used": True, "until_ms": min(used_token.until_ms, now_ms + SPENT_KEPT_MS)}
+                transaction.execute(TOKENS.update().where(self._is_token(used_token)).values(values))
             new_tokens = [
                 Token(digest(token), grant, kind, scope, now_ms, until_ms, False)
-                for kind, (token, scope, until_ms) in tokens.items()
+                for kind, (token, scope, until_ms) in tokens_by_kind.items()
             ]
             save_tokens(transaction, grant, new_tokens)
 
@@ -308,29 +310,37 @@ class Store:
         with self.database.write() as transaction:
             revoke_grants(transaction, GRANTS.c.id == grant.id)
 
-    def revoke_for_logout(self, login: str, browser: str) -> set[bytes]:
+    def revoke_for_logout(self, provider_subject: str, provider_session_id: str) -> set[bytes]:
         """Revoke the grants that match a logout's `sub` and `sid`, either of which may be empty.
 
         A logout with a `sid` ends one browser session and keeps offline grants. A logout without a `sid` also revokes
         offline grants. Return the practitioners whose grants were revoked.
         """
-        if not login and not browser:
+        if not provider_subject and not provider_session_id:
             return set()
-        is_match = self._equals(GRANTS.c.login, login) if login else self._equals(GRANTS.c.browser, browser)
-        if login and browser:
-            is_match &= self._equals(GRANTS.c.browser, browser) | self._equals(GRANTS.c.browser, "")
+        is_match = (
+            self._equals(GRANTS.c.login, provider_subject)
+            if provider_subject
+            else self._equals(GRANTS.c.browser, provider_session_id)
+        )
+        if provider_subject and provider_session_id:
+            is_match &= self._equals(GRANTS.c.browser, provider_session_id) | self._equals(
+                GRANTS.c.browser, ""
+            )
         with self.database.write() as transaction:
             revoked_grants = [
-                grant for grant in _grants(transaction, is_match) if not (browser and grant.is_offline)
+                grant
+                for grant in _grants(transaction, is_match)
+                if not (provider_session_id and grant.is_offline)
             ]
             revoke_grants(transaction, GRANTS.c.id.in_([grant.id for grant in revoked_grants]))
         return {grant.practitioner for grant in revoked_grants}
 
     # --- assertions ---
 
-    def see(self, client: str, jti: str, until_ms: int) -> bool:
+    def see(self, client_id: str, jti: str, until_ms: int) -> bool:
         """Record an assertion's `jti`, and return whether it is new. Raises Refused `smart.busy`."""
-        assertion_hash = lookup(self.database, "assertion", digest(f"{len(client)}:{client}{jti}"))
+        assertion_hash = lookup(self.database, "assertion", digest(f"{len(client_id)}:{client_id}{jti}"))
         is_current = ASSERTIONS.c.until_ms > self._clock_ms()
         with self.database.write() as transaction:
             if rows.first(transaction, ASSERTIONS, ASSERTIONS.c.digest == assertion_hash, is_current):

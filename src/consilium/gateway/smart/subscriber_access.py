@@ -25,10 +25,10 @@ ACCESS_ENDED_PREFIXES: Final = ("identity.", "session")
 class SubscriberAccess:
     """Implements `subscribers.Subscribers` with the login store and the client registry."""
 
-    def __init__(self, clients: Clients, store: Store, shifts: SessionKeyManager) -> None:
+    def __init__(self, clients: Clients, store: Store, session_keys: SessionKeyManager) -> None:
         self._clients = clients
         self._store = store
-        self._shifts = shifts
+        self._session_keys = session_keys
 
     async def client_of(self, token: str) -> str:
         """Return the client id to which a token was issued. Raises Refused `gateway.unauthorised`."""
@@ -47,7 +47,7 @@ class SubscriberAccess:
             return None
         client, granted_scopes = access
         try:
-            session = await self._shifts.session(subscriber.practitioner)
+            session = await self._session_keys.session(subscriber.practitioner)
         except Refused as refusal:
             if not refusal.code.startswith(ACCESS_ENDED_PREFIXES):
                 raise

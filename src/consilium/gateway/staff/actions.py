@@ -22,16 +22,16 @@ DESK: Final = f"{ROOT}/desk"
 
 
 def routes(
-    askers: TokenResolver,
+    token_resolver: TokenResolver,
     institution: Session,
     folder: Path,
-    desks: StaffActionsByApplication,
+    staff_actions: StaffActionsByApplication,
     database: Database,
 ) -> list[web.RouteDef]:
     """Return a route for each staff action. `folder` is the gateway's folder."""
 
     async def handle(action: Act, request: web.Request) -> web.Response:
-        requester = await person(request, askers)
+        requester = await person(request, token_resolver)
         body = await read_value(request, action.asked)
         return private_json_response(
             await action.perform(Desk(institution, requester.session.identity, folder, database), body)
@@ -39,6 +39,6 @@ def routes(
 
     return [
         web.post(f"{DESK}/{application}/{name}", partial(handle, action))
-        for application, actions in desks.items()
+        for application, actions in staff_actions.items()
         for name, action in actions.items()
     ]

@@ -42,14 +42,17 @@ class OpenRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def routes(
-    askers: TokenResolver, charts: OpenCharts, shared: SharedCharts | None = None
+    token_resolver: TokenResolver, charts: OpenCharts, shared_charts: SharedCharts | None = None
 ) -> list[web.RouteDef]:
-    """Return the chart status routes. `shared` wraps `charts`, if several gateways serve the institution."""
+    """Return the chart status routes. `shared_charts` wraps `charts`, if several gateways serve the institution."""
 
     async def status(request: web.Request) -> web.Response:
-        requester, patient = await person(request, askers), bytes.fromhex(request.match_info["patient"])
-        if shared is not None:
-            await opened_anywhere(shared, replace(requester, patient=patient), lambda chart: True)
+        requester, patient = (
+            await person(request, token_resolver),
+            bytes.fromhex(request.match_info["patient"]),
+        )
+        if shared_charts is not None:
+            await opened_anywhere(shared_charts, replace(requester, patient=patient), lambda chart: True)
         displayed_chart = next(
             (
                 candidate_chart
@@ -67,7 +70,10 @@ def routes(
         )
 
     async def open_chart(request: web.Request) -> web.Response:
-        requester, patient = await person(request, askers), bytes.fromhex(request.match_info["patient"])
+        requester, patient = (
+            await person(request, token_resolver),
+            bytes.fromhex(request.match_info["patient"]),
+        )
         automated = (await read_value(request, OpenRequest)).automated
         chart_read, is_unreachable = None, False
         try:
@@ -78,8 +84,8 @@ def routes(
             if refusal.code not in ("gateway.denied", "gateway.unreachable"):
                 raise
             is_unreachable = refusal.code == "gateway.unreachable"
-        if shared is not None and chart_read is not None:
-            await shared.record(requester, [chart_read.chart])
+        if shared_charts is not None and chart_read is not None:
+            await shared_charts.record(requester, [chart_read.chart])
         session = requester.session
         institution = (await session.identity_of(session.identity)).sponsor or session.identity
         scope = (
@@ -121,12 +127,12 @@ def _contents(chart_read: ReadChart | None, institution: bytes) -> dict[str, Any
         return {"mark": "", "sensitive": [], "releasable": [], "large": []}
     large_records = [
         {
-            "record": line.record.hex(),
-            "author": line.author.hex(),
-            "recorded_ms": line.anchored_ms,
-            "confirmed": line.written is None or line.written.is_confirmed,
+            "record": large_record.record.hex(),
+            "author": large_record.author.hex(),
+            "recorded_ms": large_record.anchored_ms,
+            "confirmed": large_record.written is None or large_record.written.is_confirmed,
         }
-        for line in chart_read.large
+        for large_record in chart_read.large
     ]
     sensitive_ids = sorted(record_id.hex() for record_id in chart_read.sensitive)
     releasable_ids = [

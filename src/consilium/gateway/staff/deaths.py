@@ -31,11 +31,16 @@ ALREADY_DONE: Final = frozenset({"death.already_attested", "death.already_disput
 Operation = Callable[[Session, bytes], Awaitable[object]]
 
 
-def routes(askers: TokenResolver, institution: Session) -> list[web.RouteDef]:
-    """Return the routes. Each answers with the patient's stage (`death.DeathStatus`)."""
+def routes(token_resolver: TokenResolver, institution: Session) -> list[web.RouteDef]:
+    """Return the routes that attest or reverse a death. Each responds with the resulting stage of the death report
+    (`death.DeathStatus`).
+    """
 
     async def handle(submit: Operation, request: web.Request) -> web.Response:
-        requester, patient = await person(request, askers), bytes.fromhex(request.match_info["patient"])
+        requester, patient = (
+            await person(request, token_resolver),
+            bytes.fromhex(request.match_info["patient"]),
+        )
         request_facts.report(requester=requester, patients=[patient])
         await _require_licence(institution, requester.session.identity)
         try:

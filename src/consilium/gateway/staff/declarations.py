@@ -71,13 +71,13 @@ class Declarations:
         self._database = database
         self._pending_by_code = ExpiringMap(database, "declarations", Waiting, WAITING_MAX, clock_ms)
 
-    def begin(self, sender: bytes, name: str, request: Asked) -> tuple[str, Waiting]:
+    def begin(self, signer_id: bytes, signer_name: str, request: Asked) -> tuple[str, Waiting]:
         """Store an emergency declaration; return its code and entry. Raises Refused `codec.malformed`, `smart.busy`."""
         patient = decode_declaration(request.body).patient
         code = "".join(secrets.choice(LETTERS) for _ in range(CODE_LETTERS))
         until_ms = self._clock_ms() + LIFE_MS
         declaration = Waiting(
-            sender.hex(), name, self._institution.hex(), request.body, request.patient, until_ms
+            signer_id.hex(), signer_name, self._institution.hex(), request.body, request.patient, until_ms
         )
         self._pending_by_code.add(code, declaration, until_ms, patient)
         return code, declaration
@@ -120,7 +120,7 @@ class Declarations:
             raise Refused("attestation.bad_signature", co_signature.identity)
 
 
-def decode_declaration(body: str) -> Declare:
+def decode_declaration(body_hex: str) -> Declare:
     """Decode an emergency declaration and remove any co-signer fields. Raises Refused `codec.*`."""
-    declaration = codec.decode(bytes.fromhex(body), Declare, BODY_BYTES_MAX)
+    declaration = codec.decode(bytes.fromhex(body_hex), Declare, BODY_BYTES_MAX)
     return msgspec.structs.replace(declaration, second_credential=None, second=None)

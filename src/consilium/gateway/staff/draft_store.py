@@ -48,21 +48,23 @@ class DraftStore:
         self._limits = limits
         self._clock_s = clock_s
 
-    def put(self, owner: bytes, subject: str, value: bytes) -> None:
+    def put(self, owner_id: bytes, subject: str, content: bytes) -> None:
         """Create or replace an item. Raises Refused `staffroom.full`."""
-        life_s, bytes_max, own_max, items_max = self._limits
-        if len(value) > bytes_max:
-            raise Refused("staffroom.full", f"{len(value)} bytes; the limit is {bytes_max}")
+        life_s, bytes_max, per_owner_max, items_max = self._limits
+        if len(content) > bytes_max:
+            raise Refused("staffroom.full", f"{len(content)} bytes; the limit is {bytes_max}")
         is_current = self._is_current()
         with self.database.write() as transaction:
-            if rows.first(transaction, ITEMS, self._is_item(owner, subject), is_current) is None and (
-                rows.count(transaction, ITEMS, self._belongs_to(owner), is_current) >= own_max
+            if rows.first(transaction, ITEMS, self._is_item(owner_id, subject), is_current) is None and (
+                rows.count(transaction, ITEMS, self._belongs_to(owner_id), is_current) >= per_owner_max
                 or rows.count(transaction, ITEMS, ITEMS.c.kind == self._kind, is_current) >= items_max
             ):
                 raise Refused(
-                    "staffroom.full", f"the limits are {own_max} per person and {items_max} in total"
+                    "staffroom.full", f"the limits are {per_owner_max} per person and {items_max} in total"
                 )
-            save_item(transaction, self._kind, owner, subject, value, int((self._clock_s() + life_s) * 1_000))
+            save_item(
+                transaction, self._kind, owner_id, subject, content, int((self._clock_s() + life_s) * 1_000)
+            )
 
     def find(self, owner: bytes, subject: str) -> bytes | None:
         """Return an item, or None if it is missing or has expired."""
@@ -96,25 +98,25 @@ class DraftStore:
 
 
 def save_item(
-    transaction: DatabaseTransaction, kind: str, owner: bytes, subject: str, value: bytes, until_ms: int
+    transaction: DatabaseTransaction, kind: str, owner_id: bytes, subject: str, content: bytes, until_ms: int
 ) -> None:
     """Write an item's rows."""
-    database, item_id = transaction.database, _item_id(transaction.database, kind, owner, subject)
+    database, item_id = transaction.database, _item_id(transaction.database, kind, owner_id, subject)
     is_about_one_patient = _ID.fullmatch(subject) is not None
     patient_ids = (
-        [subject] if is_about_one_patient else dict.fromkeys(_ID.findall(value.decode(errors="replace")))
+        [subject] if is_about_one_patient else dict.fromkeys(_ID.findall(content.decode(errors="replace")))
     )
     patient_refs = [database.patient_ref(bytes.fromhex(patient_id)) for patient_id in patient_ids]
     layers: Sequence[PatientRef | None] = patient_refs[:LAYERS_MAX] if patient_refs else (None,)
     if len(patient_refs) > 1:
         database.keys.create(patient_refs[:LAYERS_MAX])
-    ciphertext = msgspec.msgpack.encode((subject, value))
+    ciphertext = msgspec.msgpack.encode((subject, content))
     for patient_ref in layers:
         ciphertext = transaction.encrypt(patient_ref, ciphertext)
     row = {
         "id": item_id,
         "kind": kind,
-        "owner": database.lookup("workspace.owner", kind, owner),
+        "owner": database.lookup("workspace.owner", kind, owner_id),
         "patient": layers[-1],
         "layers": len(layers),
         "value": ciphertext,
@@ -135,12 +137,12 @@ def _item_id(database: Database, kind: str, owner: bytes, subject: str) -> bytes
 
 def _decrypt(transaction: DatabaseTransaction, row: sa.Row[Any]) -> tuple[str, bytes] | None:
     """Return an item's subject and value, or None if it was restored from a backup and mentions an erased patient."""
-    value: bytes = row.value
+    content: bytes = row.value
     try:
         for _ in range(row.layers):
-            value = transaction.decrypt(value)
+            content = transaction.decrypt(content)
     except Refused as refusal:
         if refusal.code != "database.erased":
             raise
         return None
-    return msgspec.msgpack.decode(value, type=tuple[str, bytes])
+    return msgspec.msgpack.decode(content, type=tuple[str, bytes])

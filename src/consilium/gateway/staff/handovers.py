@@ -59,14 +59,14 @@ class Handovers:
         database.prepare(SCHEMA)
         self._database = database
 
-    def give(self, giver: bytes, request: Asked, now_ms: int) -> Handover:
+    def give(self, sender_id: bytes, request: Asked, now_ms: int) -> Handover:
         """Store a handover. Resending an identical unconfirmed one returns the original.
 
         Raises Refused `staffroom.full`.
         """
-        expected_fields = (giver.hex(), request.to, None, request.lines)
+        expected_fields = (sender_id.hex(), request.to, None, request.lines)
         with self._database.write() as transaction:
-            for existing_handover in self.of(giver):
+            for existing_handover in self.of(sender_id):
                 if (
                     existing_handover.giver,
                     existing_handover.taker,
@@ -75,7 +75,7 @@ class Handovers:
                 ) == expected_fields:
                     return existing_handover
             is_current = HANDOVERS.c.until_ms > wall_ms()
-            is_own = HANDOVERS.c.giver == _person_hash(self._database, giver.hex())
+            is_own = HANDOVERS.c.giver == _person_hash(self._database, sender_id.hex())
             if (
                 rows.count(transaction, HANDOVERS, is_current, is_own) >= HANDOVERS_PER_GIVER_MAX
                 or rows.count(transaction, HANDOVERS, is_current) >= HANDOVERS_MAX
@@ -84,15 +84,15 @@ class Handovers:
                     "staffroom.full",
                     f"the limits are {HANDOVERS_PER_GIVER_MAX} per person and {HANDOVERS_MAX} in total",
                 )
-            handover = Handover(new_id().hex(), giver.hex(), request.to, now_ms, None, request.lines)
+            handover = Handover(new_id().hex(), sender_id.hex(), request.to, now_ms, None, request.lines)
             save_handover(transaction, handover, wall_ms())
         return handover
 
-    def confirm(self, taker: bytes, identifier: str, now_ms: int) -> Handover:
+    def confirm(self, recipient_id: bytes, handover_id: str, now_ms: int) -> Handover:
         """Record that the recipient has read a handover. Raises Refused `gateway.not_found`."""
         with self._database.write() as transaction:
-            handover = next(iter(self._read(HANDOVERS.c.id == identifier)), None)
-            if handover is None or handover.taker != taker.hex():
+            handover = next(iter(self._read(HANDOVERS.c.id == handover_id)), None)
+            if handover is None or handover.taker != recipient_id.hex():
                 raise Refused("gateway.not_found", "this handover was not sent to you, or has expired")
             if handover.confirmed_ms is not None:
                 return handover
@@ -100,9 +100,9 @@ class Handovers:
             save_handover(transaction, confirmed_handover, wall_ms())
         return confirmed_handover
 
-    def of(self, person: bytes) -> list[Handover]:
+    def of(self, practitioner_id: bytes) -> list[Handover]:
         """Return the handovers that a person sent or received, newest first."""
-        person_hash = _person_hash(self._database, person.hex())
+        person_hash = _person_hash(self._database, practitioner_id.hex())
         handovers = self._read((HANDOVERS.c.giver == person_hash) | (HANDOVERS.c.taker == person_hash))
         return sorted(handovers, key=lambda handover: (handover.given_ms, handover.id), reverse=True)
 
@@ -112,18 +112,18 @@ class Handovers:
             for row in transaction.execute(
                 HANDOVERS.select().where(condition, HANDOVERS.c.until_ms > wall_ms())
             ).all():
-                lines_query = HANDOVER_LINES.select().where(HANDOVER_LINES.c.handover == row.id)
-                line_rows = transaction.execute(lines_query.order_by(HANDOVER_LINES.c.position)).all()
-                transaction.load_keys([line.patient for line in line_rows])
-                if lines := [transaction.unpack(line.value, Line) for line in line_rows]:
+                notes_query = HANDOVER_LINES.select().where(HANDOVER_LINES.c.handover == row.id)
+                note_rows = transaction.execute(notes_query.order_by(HANDOVER_LINES.c.position)).all()
+                transaction.load_keys([note_row.patient for note_row in note_rows])
+                if notes := [transaction.unpack(note_row.value, Line) for note_row in note_rows]:
                     handovers.append(
-                        msgspec.structs.replace(transaction.unpack(row.value, Handover), lines=lines)
+                        msgspec.structs.replace(transaction.unpack(row.value, Handover), lines=notes)
                     )
         return handovers
 
 
 def save_handover(transaction: DatabaseTransaction, handover: Handover, written_ms: int) -> None:
-    """Write a handover's rows. Each line is encrypted under its patient's key."""
+    """Write a handover's rows. Each note is encrypted under its patient's key."""
     database, until_ms = transaction.database, written_ms + LIFETIME_MS
     row = {
         "id": handover.id,
@@ -134,20 +134,20 @@ def save_handover(transaction: DatabaseTransaction, handover: Handover, written_
     }
     transaction.upsert(HANDOVERS, row)
     transaction.execute(HANDOVER_LINES.delete().where(HANDOVER_LINES.c.handover == handover.id))
-    patient_refs = [database.patient_ref(bytes.fromhex(line.patient)) for line in handover.lines]
+    patient_refs = [database.patient_ref(bytes.fromhex(note.patient)) for note in handover.lines]
     database.keys.create(patient_refs)
     transaction.load_keys(patient_refs)
-    lines = [
+    note_rows = [
         {
             "handover": handover.id,
             "position": position,
-            "patient": ref,
-            "value": transaction.pack(ref, line),
+            "patient": patient_ref,
+            "value": transaction.pack(patient_ref, note),
             "until_ms": until_ms,
         }
-        for position, (ref, line) in enumerate(zip(patient_refs, handover.lines, strict=True))
+        for position, (patient_ref, note) in enumerate(zip(patient_refs, handover.lines, strict=True))
     ]
-    transaction.insert(HANDOVER_LINES, lines)
+    transaction.insert(HANDOVER_LINES, note_rows)
 
 
 def _person_hash(database: Database, identity: str) -> bytes:

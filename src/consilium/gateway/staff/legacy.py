@@ -33,12 +33,12 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
     require_stopped(path)
     for file in path.glob("*.sealed"):
         try:
-            value = boxes.open_sealed(wallet_of(transaction).encryption, file.read_bytes())
+            plaintext = boxes.open_sealed(wallet_of(transaction).encryption, file.read_bytes())
         except Refused:
             raise ValueError(f"{file.name} cannot be decrypted") from None
         if path.name == HANDOVERS_FOLDER:
-            save_handover(transaction, msgspec.json.decode(value, type=Handover), modified_ms(file))
+            save_handover(transaction, msgspec.json.decode(plaintext, type=Handover), modified_ms(file))
         else:
-            owner, subject = file.stem.split(".")
+            owner_hex, subject = file.stem.split(".")
             until_ms = modified_ms(file) + _LIMITS[path.name].life_s * 1_000
-            save_item(transaction, path.name, bytes.fromhex(owner), subject, value, until_ms)
+            save_item(transaction, path.name, bytes.fromhex(owner_hex), subject, plaintext, until_ms)

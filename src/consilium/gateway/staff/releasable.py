@@ -15,14 +15,16 @@ from consilium.ingest.classification.links import is_document
 from consilium.ingest.classification.table import network_table
 
 
-def releasable_documents(chart: OpenChart, sensitive: Collection[bytes], institution: bytes) -> list[bytes]:
+def releasable_documents(
+    chart: OpenChart, sensitive_ids: Collection[bytes], institution: bytes
+) -> list[bytes]:
     """Return the record ids of the documents that would stop being sensitive if labelled N (normal). This is
     CPU-heavy.
     """
     table = network_table()
     label = {"security": [{"system": table.confidentiality_system, "code": "N"}]}
     restricted_entries = [
-        entry for entry in chart if entry.author == institution and entry.record in sensitive
+        entry for entry in chart if entry.author == institution and entry.record in sensitive_ids
     ]
 
     def is_candidate(entry: Entry) -> bool:

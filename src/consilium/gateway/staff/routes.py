@@ -64,17 +64,17 @@ class StaffWorkspace:
     """Handles the staff workspace's requests. The constructor blocks."""
 
     def __init__(
-        self, askers: TokenResolver, institution: Session, database: Database, people: People
+        self, token_resolver: TokenResolver, institution: Session, database: Database, list_staff: People
     ) -> None:
-        self._askers = askers
-        self._people = people
+        self._token_resolver = token_resolver
+        self._list_staff = list_staff
         self._database = database
         self._clock_ms: Callable[[], int] = lambda: institution.clock_ms
         self._limiter = RateLimiter(CODES_PER_MINUTE_MAX, clock_ms=self._clock_ms)
         self._declarations = Declarations(
             database, institution.chain_id, institution.identity, self._clock_ms
         )
-        self._unfinished = DraftTexts(DraftStore(database, draft_texts.KIND, draft_texts.LIMITS))
+        self._draft_texts = DraftTexts(DraftStore(database, draft_texts.KIND, draft_texts.LIMITS))
         self._handovers = Handovers(database)
         self._patients = Patients(DraftStore(database, patients.KIND, patients.LIMITS))
 
@@ -131,20 +131,20 @@ class StaffWorkspace:
     async def _list_drafts(self, request: web.Request) -> web.Response:
         requester = await self._person(request)
         return private_json_response(
-            await self._database.query(self._unfinished.of, requester.session.identity)
+            await self._database.query(self._draft_texts.of, requester.session.identity)
         )
 
     async def _get_draft(self, request: web.Request) -> web.Response:
         requester = await self._person(request)
         subject = request.match_info["about"]
         return private_json_response(
-            await self._database.query(self._unfinished.find, requester.session.identity, subject)
+            await self._database.query(self._draft_texts.find, requester.session.identity, subject)
         )
 
     async def _save_draft(self, request: web.Request) -> web.Response:
         requester = await self._person(request)
         body, subject = await read_value(request, Kept), request.match_info["about"]
-        save, practitioner = self._unfinished.keep, requester.session.identity
+        save, practitioner = self._draft_texts.keep, requester.session.identity
         return private_json_response(
             await self._database.run(save, practitioner, subject, body.text, body.after, self._clock_ms())
         )
@@ -159,7 +159,7 @@ class StaffWorkspace:
                 "gateway.bad_request", "after: expected the version that you last saw, or 0 for none"
             )
         await self._database.run(
-            self._unfinished.drop, requester.session.identity, subject, int(version_text)
+            self._draft_texts.drop, requester.session.identity, subject, int(version_text)
         )
         return private_json_response({})
 
@@ -185,21 +185,21 @@ class StaffWorkspace:
     async def _send_handover(self, request: web.Request) -> web.Response:
         requester = await self._person(request)
         body = await read_value(request, handovers.Asked)
-        people = await self._database.query(self._people)
+        staff_members = await self._database.query(self._list_staff)
         if body.to == requester.session.identity.hex() or body.to not in {
-            colleague_id.hex() for colleague_id, _ in people
+            colleague_id.hex() for colleague_id, _ in staff_members
         }:
             raise Refused("gateway.bad_request", "to: expected a colleague at this institution")
-        give = self._handovers.give
+        save_handover = self._handovers.give
         return private_json_response(
-            await self._database.run(give, requester.session.identity, body, self._clock_ms()), 201
+            await self._database.run(save_handover, requester.session.identity, body, self._clock_ms()), 201
         )
 
     async def _confirm(self, request: web.Request) -> web.Response:
         requester = await self._person(request)
-        recipient, identifier = requester.session.identity, request.match_info["id"]
+        recipient, handover_id = requester.session.identity, request.match_info["id"]
         stored_handover = await self._database.run(
-            self._handovers.confirm, recipient, identifier, self._clock_ms()
+            self._handovers.confirm, recipient, handover_id, self._clock_ms()
         )
         (confirmed_handover,) = await _redact_handovers(request, requester, [stored_handover])
         await self._database.run(self._take_over, recipient, confirmed_handover)
@@ -208,22 +208,22 @@ class StaffWorkspace:
     def _take_over(self, recipient: bytes, handover: Handover) -> None:
         """Add a handover's patients to the recipient's list."""
         try:
-            for line in handover.lines:
-                self._patients.attend(recipient, Attended(line.patient, line.name))
+            for note in handover.lines:
+                self._patients.attend(recipient, Attended(note.patient, note.name))
         except Refused as refusal:
             if refusal.code != "staffroom.full":  # A full patient list must not block the handover.
                 raise
 
     async def _colleagues(self, request: web.Request) -> web.Response:
         requester = await self._person(request)
-        names_by_id = dict(await self._database.query(self._people))
+        names_by_id = dict(await self._database.query(self._list_staff))
         staff_members = [{"id": staff_id.hex(), "name": name} for staff_id, name in names_by_id.items()]
         return private_json_response(
             [member for member in staff_members if member["id"] != requester.session.identity.hex()]
         )
 
     async def _person(self, request: web.Request) -> FhirRequester:
-        return await person(request, self._askers)
+        return await person(request, self._token_resolver)
 
 
 async def _redact_handovers(
@@ -233,7 +233,7 @@ async def _redact_handovers(
 
     Dropping the note would hide the fact that no clinician has taken over the patient.
     """
-    patient_ids = {bytes.fromhex(line.patient) for handover in stored_handovers for line in handover.lines}
+    patient_ids = {bytes.fromhex(note.patient) for handover in stored_handovers for note in handover.lines}
     gate = request.app[GATE]
     is_barred = patient_ids and await gate.lacks_licence(requester)
     hidden_ids = {
@@ -244,21 +244,21 @@ async def _redact_handovers(
         msgspec.structs.replace(
             handover,
             lines=[
-                Line(line.patient, "", WITHHELD_MESSAGE) if line.patient in hidden_ids else line
-                for line in handover.lines
+                Line(note.patient, "", WITHHELD_MESSAGE) if note.patient in hidden_ids else note
+                for note in handover.lines
             ],
         )
         for handover in stored_handovers
     ]
 
 
-async def person(request: web.Request, askers: TokenResolver) -> FhirRequester:
+async def person(request: web.Request, token_resolver: TokenResolver) -> FhirRequester:
     """Authenticate a staff member.
 
     Raises:
         Refused: `gateway.unauthorised`, or `gateway.denied` for a backend service or a single-patient token.
     """
-    requester = await authenticate_request(request, askers)
+    requester = await authenticate_request(request, token_resolver)
     if requester.automated or requester.patient is not None:
         raise Refused("gateway.denied")
     return requester

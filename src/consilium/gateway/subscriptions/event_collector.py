@@ -170,45 +170,51 @@ class EventCollector:
 
     async def _scan_tasks(self) -> None:
         """Queue events for the tasks that applications have published since the last scan."""
-        topic = frozenset({topics.TASK.url})
+        topic_urls = frozenset({topics.TASK.url})
         for application, feed in self._feeds.items():
             last_position = await self._database.query(self._store.last_task, application)
             while tasks := await feed.after(self._database, last_position):
                 active_subscriptions = await self._active_subscriptions()
                 task_recipients = [
-                    (task, self._matching_ids(active_subscriptions, topic, task.patient, None))
+                    (task, self._matching_ids(active_subscriptions, topic_urls, task.patient, None))
                     for task in tasks
                 ]
                 await self._database.run(
                     self._store.queue_tasks, application, task_recipients, self._clock_ms()
                 )
-                for identifier in {
+                for notified_id in {
                     subscription_id
                     for _, subscription_ids in task_recipients
                     for subscription_id in subscription_ids
                 }:
-                    self._on_queued(identifier)
+                    self._on_queued(notified_id)
                 last_position = tasks[-1].position
 
     async def scan(self) -> None:
         """Queue events for the consents proposed since the last scan."""
         async with self._scan_lock:
             last_position = await self._database.query(self._store.last_proposal)
-            while proposals := await self._database.query(self._drafts.after, last_position):
+            while proposed_consents := await self._database.query(self._drafts.after, last_position):
                 active_subscriptions = await self._active_subscriptions()
-                topic = frozenset({topics.CONSENT.url})
+                topic_urls = frozenset({topics.CONSENT.url})
                 ids_per_proposal = [
-                    self._matching_ids(active_subscriptions, topic, proposal.patient, None)
-                    for proposal in proposals
+                    self._matching_ids(active_subscriptions, topic_urls, proposed_consent.patient, None)
+                    for proposed_consent in proposed_consents
                 ]
-                await self._database.run(self._queue_proposals, proposals, ids_per_proposal)
-                for identifier in set().union(*ids_per_proposal):
-                    self._on_queued(identifier)
-                last_position = proposals[-1].position
+                await self._database.run(self._queue_proposals, proposed_consents, ids_per_proposal)
+                for subscription_id in set().union(*ids_per_proposal):
+                    self._on_queued(subscription_id)
+                last_position = proposed_consents[-1].position
 
-    def _queue_proposals(self, proposals: list[ProposalEntry], ids_per_proposal: list[list[str]]) -> None:
+    def _queue_proposals(
+        self, proposed_consents: list[ProposalEntry], ids_per_proposal: list[list[str]]
+    ) -> None:
         with self._database.write():
-            for proposal, subscription_ids in zip(proposals, ids_per_proposal, strict=True):
+            for proposed_consent, subscription_ids in zip(proposed_consents, ids_per_proposal, strict=True):
                 self._store.queue_proposal(
-                    proposal.position, proposal.id, subscription_ids, proposal.patient, self._clock_ms()
+                    proposed_consent.position,
+                    proposed_consent.id,
+                    subscription_ids,
+                    proposed_consent.patient,
+                    self._clock_ms(),
                 )

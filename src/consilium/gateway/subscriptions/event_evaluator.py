@@ -63,9 +63,9 @@ class EventEvaluator:
                     notified_records := await self._notified_records(subscription, queued_event)
                 ):
                     records_by_focus = {
-                        focus: record
-                        for focus, record in records_by_focus.items()
-                        if notified_records.get(focus) != record
+                        focus: record_id
+                        for focus, record_id in records_by_focus.items()
+                        if notified_records.get(focus) != record_id
                     }
                     records_by_focus = (
                         await source.changes(requester, queued_event.patient, notified_records)
@@ -151,17 +151,17 @@ class EventEvaluator:
         self,
         subscription: Subscription,
         requester: FhirRequester | None,
-        kind: str,
+        notification_type: str,
         events: Sequence[NumberedEvent] = (),
-        content: str = "",
+        content_mode: str = "",
     ) -> bytes:
         """Encode a notification, including the currently readable resources if requested.
 
         Raises the same errors as `process`.
         """
-        content, remaining_bytes = content or subscription.asked.content, NOTIFICATION_BYTES_MAX
+        content_mode, remaining_bytes = content_mode or subscription.asked.content, NOTIFICATION_BYTES_MAX
         resources: dict[str, Entry] = {}
-        if content == requests.FULL and requester is not None:
+        if content_mode == requests.FULL and requester is not None:
             for event in (numbered_event for numbered_event in events if numbered_event.ledger_id != REMOVED):
                 entry = await self._read_focus(subscription, requester, event)
                 remaining_bytes -= 0 if entry is None else len(entry.body or encode(entry.resource))
@@ -169,7 +169,9 @@ class EventEvaluator:
                     resources[event.focus] = entry
         now_ms = self._clock_ms()
         return encode(
-            notifications.notification(subscription, kind, self._base, now_ms, events, content, resources)
+            notifications.notification(
+                subscription, notification_type, self._base, now_ms, events, content_mode, resources
+            )
         )
 
     async def message(
@@ -208,8 +210,8 @@ class EventEvaluator:
             if refusal.code not in DENIED:
                 raise
             return None
-        resource_type, _, identifier = event.focus.partition("/")
-        return chart.find(resource_type, identifier)
+        resource_type, _, resource_id = event.focus.partition("/")
+        return chart.find(resource_type, resource_id)
 
 
 def _disclosure(patient: bytes, focus: str, ledger_id: bytes) -> Disclosure:

@@ -32,29 +32,30 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
     """Import the subscriptions with their queues, event numbers and cursor."""
     require_stopped(path)
     try:
-        with read_sqlite(path) as file:
-            if file.execute("SELECT 1 FROM sqlite_master").fetchone():
-                _copy(transaction, file)
+        with read_sqlite(path) as legacy_db:
+            if legacy_db.execute("SELECT 1 FROM sqlite_master").fetchone():
+                _copy(transaction, legacy_db)
     except sqlite3.Error as error:
         raise Refused("gateway.subscriptions_unusable", str(error)) from None
 
 
-def _copy(transaction: DatabaseTransaction, file: sqlite3.Connection) -> None:
+def _copy(transaction: DatabaseTransaction, legacy_db: sqlite3.Connection) -> None:
     key = SETTINGS_KEY.digest(wallet_of(transaction).root)
-    for identifier, subscriber_json, encrypted_settings, *other_fields in file.execute(
+    for subscription_id, subscriber_json, encrypted_settings, *other_fields in legacy_db.execute(
         "SELECT id, who, asked, status, error, since, told FROM subscription ORDER BY rowid"
     ):
         settings = msgspec.json.decode(boxes.unlock(key, encrypted_settings), type=Asked)
         subscriber = msgspec.json.decode(subscriber_json, type=Subscriber)
-        save_subscription(transaction, Subscription(identifier, subscriber, settings, *other_fields))
-    for row in file.execute("SELECT subscription, patient, about, time_ms FROM waiting ORDER BY place"):
+        save_subscription(transaction, Subscription(subscription_id, subscriber, settings, *other_fields))
+    for row in legacy_db.execute("SELECT subscription, patient, about, time_ms FROM waiting ORDER BY place"):
         enqueue(transaction, *row)
-    for identifier, is_sent, *event_fields in file.execute(
+    for subscription_id, is_sent, *event_fields in legacy_db.execute(
         "SELECT subscription, sent, number, patient, about, focus, time_ms FROM event"
     ):
-        save_event(transaction, identifier, NumberedEvent(*event_fields), is_sent=bool(is_sent))
-    for (cursor,) in file.execute("SELECT cursor FROM heard WHERE what = 'ledger'"):
+        save_event(transaction, subscription_id, NumberedEvent(*event_fields), is_sent=bool(is_sent))
+    for (cursor,) in legacy_db.execute("SELECT cursor FROM heard WHERE what = 'ledger'"):
         transaction.upsert(PROGRESS, {"name": LEDGER, "value": cursor})
     transaction.insert_new(
-        QUEUED_PROPOSALS, [{"id": proposal_id} for (proposal_id,) in file.execute("SELECT id FROM proposal")]
+        QUEUED_PROPOSALS,
+        [{"id": proposal_id} for (proposal_id,) in legacy_db.execute("SELECT id FROM proposal")],
     )

@@ -23,17 +23,17 @@ BUNDLE_PROFILE: Final = f"{DEFINITIONS}backport-subscription-notification-r4"
 
 def status_of(
     subscription: Subscription,
-    kind: str,
+    notification_type: str,
     base: str,
     events: Sequence[NumberedEvent] = (),
-    content: str = EMPTY,
+    content_mode: str = EMPTY,
 ) -> dict[str, Any]:
     """Return the Parameters resource with a subscription's status and events."""
     parameters: list[dict[str, Any]] = [
         {"name": "subscription", "valueReference": {"reference": f"{base}/Subscription/{subscription.id}"}},
         {"name": "topic", "valueCanonical": subscription.asked.topic},
         {"name": "status", "valueCode": subscription.status},
-        {"name": "type", "valueCode": kind},
+        {"name": "type", "valueCode": notification_type},
         {"name": "events-since-subscription-start", "valueString": str(subscription.told)},
     ]
     for event in events:
@@ -41,7 +41,7 @@ def status_of(
             {"name": "event-number", "valueString": str(event.number)},
             {"name": "timestamp", "valueInstant": instant(event.time_ms)},
         ]
-        if content != EMPTY:
+        if content_mode != EMPTY:
             event_parts.append({"name": "focus", "valueReference": {"reference": f"{base}/{event.focus}"}})
         parameters.append({"name": "notification-event", "part": event_parts})
     if subscription.error:
@@ -56,18 +56,18 @@ def status_of(
 
 def notification(
     subscription: Subscription,
-    kind: str,
+    notification_type: str,
     base: str,
     now_ms: int,
     events: Sequence[NumberedEvent] = (),
-    content: str = EMPTY,
+    content_mode: str = EMPTY,
     resources: Mapping[str, Entry] | None = None,
 ) -> dict[str, Any]:
     """Return a notification Bundle. `resources` maps each event's focus to the resource to include."""
     entries: list[dict[str, Any]] = [
         {
             "fullUrl": uuid.uuid4().urn,
-            "resource": status_of(subscription, kind, base, events, content),
+            "resource": status_of(subscription, notification_type, base, events, content_mode),
             "request": {"method": "GET", "url": f"Subscription/{subscription.id}/$status"},
             "response": {"status": "200"},
         }
@@ -81,7 +81,7 @@ def notification(
                 "response": {"status": "200"},
             }
         )
-    latest_id_by_focus = {event.focus: event.ledger_id for event in events} if content != EMPTY else {}
+    latest_id_by_focus = {event.focus: event.ledger_id for event in events} if content_mode != EMPTY else {}
     entries += [
         {
             "fullUrl": f"{base}/{focus}",

@@ -214,11 +214,11 @@ def patients(settings: Asked, launch_patient: bytes | None, base: str = "") -> f
     return None if covers_everyone else frozenset().union(*patients_per_filter)
 
 
-def to_resource(settings: Asked, identifier: str, status: str, error: str) -> dict[str, Any]:
+def to_resource(settings: Asked, subscription_id: str, status: str, error: str) -> dict[str, Any]:
     """Return the Subscription resource. Its headers are omitted because they may contain credentials."""
     resource: dict[str, Any] = {
         "resourceType": "Subscription",
-        "id": identifier,
+        "id": subscription_id,
         "status": status,
         **({} if settings.end_ms is None else {"end": instant(settings.end_ms)}),
         "reason": settings.reason or topic_name(TOPICS[settings.topic]),

@@ -60,7 +60,9 @@ _SEARCH_PARAMETERS: Final = {"_id": "token", "status": "token", "url": "uri"}
 SERVED: Final = DeclaredCapabilities(
     interactions={TYPE: ("create", "read", "update", "delete", "search-type")},
     operations={TYPE: {name: f"{_OPERATION}{name}" for name in ("status", "events", _TOKEN_OPERATION[1:])}},
-    parameters={TYPE: [{"name": name, "type": kind} for name, kind in _SEARCH_PARAMETERS.items()]},
+    parameters={
+        TYPE: [{"name": name, "type": parameter_type} for name, parameter_type in _SEARCH_PARAMETERS.items()]
+    },
     details={
         TYPE: {
             "extension": [
@@ -81,7 +83,7 @@ class SubscriptionHandler:
 
     def __init__(
         self,
-        askers: TokenResolver,
+        token_resolver: TokenResolver,
         subscribers: Subscribers,
         store: Store,
         collector: EventCollector,
@@ -92,7 +94,7 @@ class SubscriptionHandler:
         tasks: Tasks,
     ) -> None:
         self._tasks = tasks
-        self._askers = askers
+        self._token_resolver = token_resolver
         self._subscribers = subscribers
         self._store = store
         self._database = store.database
@@ -105,7 +107,7 @@ class SubscriptionHandler:
     def routes(self) -> list[web.RouteDef]:
         """Return the routes. Register them before the generic read routes."""
         return [
-            *self._tasks.routes(self._askers),
+            *self._tasks.routes(self._token_resolver),
             web.post(_PATH, self.create),
             web.get(_PATH, self.search),
             web.post(f"{_PATH}/_search", self.search_by_form),
@@ -221,11 +223,11 @@ class SubscriptionHandler:
         requester, _, subscription = await self._own_subscription(request)
         requester = _as_subscriber(requester, subscription)
         parameters = await read_parameters(request, {"eventsSinceNumber", "eventsUntilNumber", "content"})
-        since, until = (
+        since_number, until_number = (
             parameters.number("eventsSinceNumber", EVENT_DIGITS_MAX) or 0,
             parameters.number("eventsUntilNumber", EVENT_DIGITS_MAX),
         )
-        content = parameters.one("content") or subscription.asked.content
+        content = parameters.single_value("content") or subscription.asked.content
         if content not in (requests.EMPTY, requests.ID_ONLY, requests.FULL):
             raise Refused(
                 "gateway.bad_request",
@@ -238,9 +240,9 @@ class SubscriptionHandler:
             await self._evaluator.process(subscription, requester, queued_event)
         refreshed_subscription = await self._database.query(self._store.find, subscription.id)
         subscription = refreshed_subscription or subscription
-        last_number = subscription.told if until is None else until
+        last_number = subscription.told if until_number is None else until_number
         stored_events = await self._database.query(
-            self._store.events, subscription.id, since, last_number, EVENTS_PER_RESPONSE
+            self._store.events, subscription.id, since_number, last_number, EVENTS_PER_RESPONSE
         )
         visible_events = await self._evaluator.visible_events(subscription, requester, stored_events)
         body = await self._evaluator.notification(
@@ -289,7 +291,7 @@ class SubscriptionHandler:
     async def connect(self, request: web.Request) -> web.StreamResponse:
         """Accept a WebSocket. Its access token, if it has one, is checked for each `bind` command."""
 
-        async def owns(identifier: str) -> bool:
+        async def owns(subscription_id: str) -> bool:
             try:
                 requester, subscriber = await self._authenticate(request)
             except Refused as refusal:
@@ -297,7 +299,7 @@ class SubscriptionHandler:
                     raise
                 return False
             return any(
-                subscription.id == identifier
+                subscription.id == subscription_id
                 and requester.scopes.narrowed_to(subscription.who.scope) is not None
                 for subscription in await self._owned_by(subscriber)
             )
@@ -318,7 +320,7 @@ class SubscriptionHandler:
             {*parameters.all_values("id"), *parameters.all_values("_id")},
             parameters.all_values("status"),
         )
-        url = parameters.one("url")
+        url = parameters.single_value("url")
         subscriptions = [
             subscription
             for subscription in await self._owned_by(subscriber)
@@ -336,7 +338,7 @@ class SubscriptionHandler:
     # --- authentication -----------------------------------------------------------------------------------------------
 
     async def _authenticate(self, request: web.Request) -> tuple[FhirRequester, Subscriber]:
-        requester = await authenticate_request(request, self._askers)
+        requester = await authenticate_request(request, self._token_resolver)
         token = request.headers[hdrs.AUTHORIZATION].partition(" ")[2].strip()
         client = await self._subscribers.client_of(token)
         scope = str(requester.scopes)

@@ -97,7 +97,9 @@ CONNECTIONS: Final = SCHEMA.table(
 def save_subscription(transaction: DatabaseTransaction, subscription: Subscription) -> None:
     """Write a subscription, except for its event number. If it is switched off, clear its queue."""
     database = transaction.database
-    filter_patients = {patient for text in subscription.asked.filters for patient in _ids_in(text)}
+    filter_patients = {
+        patient for filter_text in subscription.asked.filters for patient in _ids_in(filter_text)
+    }
     sole_patient = subscription.who.patient
     if sole_patient is None and len(filter_patients) == 1 and all(map(_ids_in, subscription.asked.filters)):
         (sole_patient,) = filter_patients
@@ -127,11 +129,11 @@ def save_subscription(transaction: DatabaseTransaction, subscription: Subscripti
         transaction.execute(EVENTS.delete().where(EVENTS.c.subscription == subscription.id, ~EVENTS.c.sent))
 
 
-def delete_subscription(transaction: DatabaseTransaction, identifier: str) -> None:
+def delete_subscription(transaction: DatabaseTransaction, subscription_id: str) -> None:
     """Delete a subscription and its events."""
-    transaction.execute(SUBSCRIPTIONS.delete().where(SUBSCRIPTIONS.c.id == identifier))
+    transaction.execute(SUBSCRIPTIONS.delete().where(SUBSCRIPTIONS.c.id == subscription_id))
     for table in (MENTIONS, EVENT_NUMBERS, QUEUE, EVENTS, NOTIFIED, CONNECTIONS):
-        transaction.execute(table.delete().where(table.c.subscription == identifier))
+        transaction.execute(table.delete().where(table.c.subscription == subscription_id))
     _next_revision(transaction)
 
 
@@ -168,7 +170,11 @@ def _forget_patient(transaction: DatabaseTransaction, patient: bytes) -> None:
         subscription = transaction.unpack(row.value, Subscription)
         settings = msgspec.structs.replace(
             subscription.asked,
-            filters=tuple(text for text in subscription.asked.filters if patient not in _ids_in(text)),
+            filters=tuple(
+                filter_text
+                for filter_text in subscription.asked.filters
+                if patient not in _ids_in(filter_text)
+            ),
         )
         save_subscription(
             transaction, msgspec.structs.replace(subscription, asked=settings, status=OFF, error=ERASED)
@@ -178,7 +184,7 @@ def _forget_patient(transaction: DatabaseTransaction, patient: bytes) -> None:
 @SCHEMA.after_restore
 def _skip_event_numbers(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
     """After a restore, skip all the event numbers that a subscription may have used, and renumber its unsent events."""
-    subscriptions = transaction.execute(sa.select(SUBSCRIPTIONS.c.id)).scalars().all()
+    subscription_ids = transaction.execute(sa.select(SUBSCRIPTIONS.c.id)).scalars().all()
     for table in (
         MENTIONS,
         EVENT_NUMBERS,
@@ -187,9 +193,9 @@ def _skip_event_numbers(transaction: DatabaseTransaction, has_journal: bool) -> 
         NOTIFIED,
     ):  # The journal or an erasure may have removed subscriptions.
         transaction.execute(table.delete().where(table.c.subscription.not_in(sa.select(SUBSCRIPTIONS.c.id))))
-    for subscription in subscriptions:
+    for subscription_id in subscription_ids:
         last_number_query = sa.select(EVENT_NUMBERS.c.last).where(
-            EVENT_NUMBERS.c.subscription == subscription
+            EVENT_NUMBERS.c.subscription == subscription_id
         )
         last_number = transaction.execute(last_number_query).scalar() or 0
         # The time differs for each restore, so two restores of one backup do not continue at the same number.
@@ -198,17 +204,17 @@ def _skip_event_numbers(transaction: DatabaseTransaction, has_journal: bool) -> 
             if has_journal
             else max(last_number + SKIPPED_WITHOUT_JOURNAL, wall_ms())
         )
-        is_own = EVENTS.c.subscription == subscription
+        is_own = EVENTS.c.subscription == subscription_id
         unsent_query = sa.select(EVENTS.c.number).where(is_own, ~EVENTS.c.sent).order_by(EVENTS.c.number)
         for number in transaction.execute(unsent_query).scalars().all():
             last_number += 1
             transaction.execute(
                 EVENTS.update().where(is_own, EVENTS.c.number == number).values(number=last_number)
             )
-        transaction.upsert(EVENT_NUMBERS, {"subscription": subscription, "last": last_number})
-    if not subscriptions:
+        transaction.upsert(EVENT_NUMBERS, {"subscription": subscription_id, "last": last_number})
+    if not subscription_ids:
         return []
     return [
-        f"The event numbers of {len(subscriptions)} subscriptions skip ahead. Events since the backup may be "
+        f"The event numbers of {len(subscription_ids)} subscriptions skip ahead. Events since the backup may be "
         "delivered again under new numbers."
     ]

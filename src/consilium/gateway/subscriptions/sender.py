@@ -121,14 +121,14 @@ class NotificationSender:
         self._revisions: dict[str, int] = {}
         self._position = 0
 
-    def notify_queued(self, identifier: str) -> None:
+    def notify_queued(self, subscription_id: str) -> None:
         """Wake a subscription's task because an event was queued."""
-        if (signals := self._signals_by_id.get(identifier)) is not None:
+        if (signals := self._signals_by_id.get(subscription_id)) is not None:
             signals.queued.set()
 
-    def changed(self, identifier: str) -> None:
+    def changed(self, subscription_id: str) -> None:
         """Signal that a subscription was created, modified or deleted."""
-        if (signals := self._signals_by_id.get(identifier)) is not None:
+        if (signals := self._signals_by_id.get(subscription_id)) is not None:
             signals.changed.set()
             signals.queued.set()
         self._poll_requested.set()
@@ -141,9 +141,11 @@ class NotificationSender:
                 while True:
                     self._poll_requested.clear()
                     try:
-                        for identifier in await self._poll():
-                            signals = self._signals_by_id[identifier] = _Signals()
-                            group.create_task(self._serve(identifier, signals), name="gateway.subscription")
+                        for subscription_id in await self._poll():
+                            signals = self._signals_by_id[subscription_id] = _Signals()
+                            group.create_task(
+                                self._serve(subscription_id, signals), name="gateway.subscription"
+                            )
                         last_error_code = ""
                     except Refused as refusal:
                         if refusal.code != last_error_code:
@@ -158,9 +160,9 @@ class NotificationSender:
     async def _poll(self) -> list[str]:
         """Renew the lease and wake the tasks that have work. Return the subscriptions that need a task."""
         active_by_id = await self._database.query(self._store.active)
-        revisions = {identifier: revision for identifier, (revision, _) in active_by_id.items()}
-        for identifier, signals in self._signals_by_id.items():
-            if revisions.get(identifier) != self._revisions.get(identifier):
+        revisions = {subscription_id: revision for subscription_id, (revision, _) in active_by_id.items()}
+        for subscription_id, signals in self._signals_by_id.items():
+            if revisions.get(subscription_id) != self._revisions.get(subscription_id):
                 signals.changed.set()
                 signals.queued.set()
         self._revisions = revisions
@@ -169,13 +171,13 @@ class NotificationSender:
         had_lease = self._lease.is_held
         await self._database.run(self._lease.renew)
         if self._lease.is_held and not had_lease:  # The previous holder may have left undelivered events.
-            for identifier in self._signals_by_id:
-                self.changed(identifier)
-        for identifier, position in (
+            for subscription_id in self._signals_by_id:
+                self.changed(subscription_id)
+        for subscription_id, position in (
             await self._database.query(self._store.queued_after, self._position)
         ).items():
             self._position = max(self._position, position)
-            self.notify_queued(identifier)
+            self.notify_queued(subscription_id)
         return [
             subscription.id
             for _, subscription in active_by_id.values()
@@ -191,7 +193,7 @@ class NotificationSender:
             subscription.asked.channel != HOOK and self._channels.is_open(subscription)
         )
 
-    async def _serve(self, identifier: str, signals: _Signals) -> None:
+    async def _serve(self, subscription_id: str, signals: _Signals) -> None:
         try:
             state = _DeliveryState(signals)
             is_served = True
@@ -199,7 +201,7 @@ class NotificationSender:
                 signals.queued.clear()
                 signals.changed.clear()
                 try:
-                    subscription = await self._database.query(self._store.find, identifier)
+                    subscription = await self._database.query(self._store.find, subscription_id)
                     if (
                         subscription is None
                         or subscription.status == OFF
@@ -215,7 +217,7 @@ class NotificationSender:
                     state.retry_delay_s = min(ACCESS_CHECK_INTERVAL_S, 2 * state.retry_delay_s)
                     await _wait_for(signals.changed, state.retry_delay_s)
         finally:
-            del self._signals_by_id[identifier]
+            del self._signals_by_id[subscription_id]
             self._poll_requested.set()  # The subscription may have been reactivated meanwhile.
 
     async def _step(self, subscription: Subscription, state: _DeliveryState) -> None:

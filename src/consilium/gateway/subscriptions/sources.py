@@ -39,7 +39,7 @@ News = tuple[Entry, bytes]
 class OpenedCharts(Charts, Protocol):
     """The chart cache, with the methods needed to refresh a chart."""
 
-    def note_news(self, patient: bytes) -> None:
+    def mark_outdated(self, patient: bytes) -> None:
         """Mark a patient's cached charts as outdated."""
         ...
 
@@ -81,21 +81,21 @@ class Records:
         return [(entry, entry.record) for entry in entries]
 
     async def _bundle_entries(
-        self, requester: FhirRequester, patient: bytes, bundle: bytes
+        self, requester: FhirRequester, patient: bytes, bundle_id: bytes
     ) -> tuple[OpenChart | None, list[Entry]]:
         """Return the refreshed chart and the bundle's records in it."""
-        readable_records = await self._readable_records(requester, patient, bundle)
-        if not readable_records:
+        readable_ids = await self._readable_records(requester, patient, bundle_id)
+        if not readable_ids:
             return None, []
-        chart = await self._refresh_chart(requester, patient, readable_records)
-        return chart, [entry for entry in chart if entry.record in readable_records]
+        chart = await self._refresh_chart(requester, patient, readable_ids)
+        return chart, [entry for entry in chart if entry.record in readable_ids]
 
     async def _refresh_chart(
         self, requester: FhirRequester, patient: bytes, record_ids: set[bytes]
     ) -> OpenChart:
         """Reopen the chart until it contains those of `record_ids` that the subscriber may read, and return it."""
         for _ in range(READS_MAX):
-            self._charts.note_news(patient)
+            self._charts.mark_outdated(patient)
             chart = await self._charts.open(requester, patient)
             older_versions = (entry for versions in chart.older.values() for entry in versions)
             if record_ids <= {entry.record for entry in (*chart, *older_versions)}:
@@ -104,23 +104,26 @@ class Records:
             raise Refused("gateway.unreachable", "access decisions are still missing for some records")
         return chart
 
-    async def _readable_records(self, requester: FhirRequester, patient: bytes, bundle: bytes) -> set[bytes]:
-        if bundle == RECHECK:
+    async def _readable_records(
+        self, requester: FhirRequester, patient: bytes, bundle_id: bytes
+    ) -> set[bytes]:
+        if bundle_id == RECHECK:
             return set()
-        return await self._ledger.readable(requester, await self._ledger.records_in(patient, bundle))
+        return await self._ledger.readable(requester, await self._ledger.records_in(patient, bundle_id))
 
-    async def has_changes(self, patient: bytes, notified: Mapping[str, bytes]) -> bool:
+    async def has_changes(self, patient: bytes, notified_ids_by_reference: Mapping[str, bytes]) -> bool:
         """Return whether any version that a subscriber has received is no longer current."""
-        return bool(await self._ledger.successors(patient, notified.values()))
+        return bool(await self._ledger.successors(patient, notified_ids_by_reference.values()))
 
     async def changes(
-        self, requester: FhirRequester, patient: bytes, notified: Mapping[str, bytes]
+        self, requester: FhirRequester, patient: bytes, notified_ids_by_reference: Mapping[str, bytes]
     ) -> dict[str, bytes]:
-        """Map each changed resource among those in `notified` to its new version's ledger id, or to REMOVED.
+        """Map each resource that has changed since the subscriber was notified to its new version's ledger id, or to
+        REMOVED.
 
         A resource whose new version the subscriber may not read looks the same as a deleted one.
         """
-        successors = await self._ledger.successors(patient, notified.values())
+        successors = await self._ledger.successors(patient, notified_ids_by_reference.values())
         focus_by_record: dict[bytes, str] = {}
         if readable_records := await self._ledger.readable(
             requester, list(filter(None, successors.values()))
@@ -133,14 +136,20 @@ class Records:
             except Refused as refusal:
                 if refusal.code not in DENIED:
                     raise
-        removals = {focus: REMOVED for focus, record in notified.items() if record in successors}
+        removals = {
+            focus: REMOVED
+            for focus, record_id in notified_ids_by_reference.items()
+            if record_id in successors
+        }
         records_by_focus = {
             focus_by_record[successor]: successor
             for successor in successors.values()
             if successor is not None and successor in focus_by_record
         }
         return removals | {
-            focus: record for focus, record in records_by_focus.items() if notified.get(focus) != record
+            focus: record_id
+            for focus, record_id in records_by_focus.items()
+            if notified_ids_by_reference.get(focus) != record_id
         }
 
     async def may_be(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:

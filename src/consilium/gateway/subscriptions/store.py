@@ -98,10 +98,10 @@ class Store:
                 self._active, self._revision = active_by_id, revision
             return self._active
 
-    def find(self, identifier: str) -> Subscription | None:
+    def find(self, subscription_id: str) -> Subscription | None:
         """Return a subscription by id, or None."""
         with self.database.read() as transaction:
-            return next(iter(_subscriptions(transaction, SUBSCRIPTIONS.c.id == identifier)), None)
+            return next(iter(_subscriptions(transaction, SUBSCRIPTIONS.c.id == subscription_id)), None)
 
     def of(self, practitioner: bytes) -> list[Subscription]:
         """Return a practitioner's subscriptions in creation order."""
@@ -137,14 +137,14 @@ class Store:
             save_subscription(transaction, subscription)
 
     def change(
-        self, identifier: str, settings: Asked, status: str, since: str, scope: str = ""
+        self, subscription_id: str, settings: Asked, status: str, start_cursor: str, scope: str = ""
     ) -> Subscription | None:
         """Replace a subscription's settings and scope and return it, or return None if it no longer exists."""
         with self.database.write() as transaction:
-            if (subscription := self.find(identifier)) is not None:
+            if (subscription := self.find(subscription_id)) is not None:
                 subscriber = msgspec.structs.replace(subscription.who, scope=scope)
                 subscription = msgspec.structs.replace(
-                    subscription, who=subscriber, asked=settings, status=status, error="", since=since
+                    subscription, who=subscriber, asked=settings, status=status, error="", since=start_cursor
                 )
                 save_subscription(transaction, subscription)
         return subscription
@@ -164,10 +164,10 @@ class Store:
                     transaction, msgspec.structs.replace(stored_subscription, status=status, error=error)
                 )
 
-    def remove(self, identifier: str) -> None:
+    def remove(self, subscription_id: str) -> None:
         """Delete a subscription and its events."""
         with self.database.write() as transaction:
-            delete_subscription(transaction, identifier)
+            delete_subscription(transaction, subscription_id)
 
     # --- queuing ------------------------------------------------------------------------------------------------------
 
@@ -224,16 +224,16 @@ class Store:
             return int(_progress(transaction, PROPOSALS) or 0)
 
     def queue_proposal(
-        self, position: int, identifier: str, subscription_ids: Iterable[str], patient: bytes, time_ms: int
+        self, position: int, proposal_id: str, subscription_ids: Iterable[str], patient: bytes, time_ms: int
     ) -> None:
         """Queue a proposed consent for the subscriptions in `subscription_ids`, unless it has been queued before."""
         with self.database.write() as transaction:
             if position <= self.last_proposal():
                 return
             if not transaction.execute(
-                QUEUED_PROPOSALS.delete().where(QUEUED_PROPOSALS.c.id == identifier)
+                QUEUED_PROPOSALS.delete().where(QUEUED_PROPOSALS.c.id == proposal_id)
             ).rowcount:
-                self._add(transaction, subscription_ids, patient, bytes.fromhex(identifier), time_ms)
+                self._add(transaction, subscription_ids, patient, bytes.fromhex(proposal_id), time_ms)
             transaction.upsert(PROGRESS, {"name": PROPOSALS, "value": str(position)})
 
     def last_task(self, application: str) -> int:
@@ -261,22 +261,28 @@ class Store:
         ledger_id: bytes,
         time_ms: int,
     ) -> None:
-        for identifier in subscription_ids:
-            if (subscription := self.find(identifier)) is None or subscription.status == OFF:
+        for subscription_id in subscription_ids:
+            if (subscription := self.find(subscription_id)) is None or subscription.status == OFF:
                 continue
-            if ledger_id == RECHECK and not self._may_have_received(transaction, identifier, patient):
+            if ledger_id == RECHECK and not self._may_have_received(transaction, subscription_id, patient):
                 continue
-            queued_count = rows.count(transaction, QUEUE, QUEUE.c.subscription == identifier)
-            unsent_count = rows.count(transaction, EVENTS, EVENTS.c.subscription == identifier, _IS_UNSENT)
+            queued_count = rows.count(transaction, QUEUE, QUEUE.c.subscription == subscription_id)
+            unsent_count = rows.count(
+                transaction, EVENTS, EVENTS.c.subscription == subscription_id, _IS_UNSENT
+            )
             if queued_count + unsent_count >= QUEUE_MAX:
                 self.set_status(subscription, OFF, f"More than {QUEUE_MAX} events were waiting for delivery.")
             else:
-                enqueue(transaction, identifier, patient, ledger_id, time_ms)
+                enqueue(transaction, subscription_id, patient, ledger_id, time_ms)
 
-    def _may_have_received(self, transaction: DatabaseTransaction, identifier: str, patient: bytes) -> bool:
+    def _may_have_received(
+        self, transaction: DatabaseTransaction, subscription_id: str, patient: bytes
+    ) -> bool:
         patient_ref = self.database.patient_ref(patient)
         return any(
-            rows.first(transaction, table, table.c.subscription == identifier, table.c.patient == patient_ref)
+            rows.first(
+                transaction, table, table.c.subscription == subscription_id, table.c.patient == patient_ref
+            )
             for table in (NOTIFIED, QUEUE)
         )
 
@@ -293,10 +299,10 @@ class Store:
                 for row in transaction.execute(last_positions_query.group_by(QUEUE.c.subscription))
             }
 
-    def next_queued(self, identifier: str, after: int = 0) -> QueuedEvent | None:
+    def next_queued(self, subscription_id: str, after: int = 0) -> QueuedEvent | None:
         """Return a subscription's oldest queued event after a queue position, or None."""
         later_events_query = QUEUE.select().where(
-            QUEUE.c.subscription == identifier, QUEUE.c.position > after
+            QUEUE.c.subscription == subscription_id, QUEUE.c.position > after
         )
         with self.database.read() as transaction:
             if (
@@ -305,12 +311,12 @@ class Store:
                 return None
             return QueuedEvent(row.position, *transaction.unpack(row.value, tuple[bytes, bytes, int]))
 
-    def notified(self, identifier: str, patient: bytes) -> dict[str, bytes]:
+    def notified(self, subscription_id: str, patient: bytes) -> dict[str, bytes]:
         """Return the ledger id of the last version that a subscriber was notified of, for each of a patient's
         resources.
         """
         is_own = (
-            NOTIFIED.c.subscription == identifier,
+            NOTIFIED.c.subscription == subscription_id,
             NOTIFIED.c.patient == self.database.patient_ref(patient),
         )
         with self.database.read() as transaction:
@@ -318,36 +324,44 @@ class Store:
             return dict(transaction.unpack(packed_pair, tuple[str, bytes]) for packed_pair in packed_pairs)
 
     def number_event(
-        self, identifier: str, queued_event: QueuedEvent, visible_resources: Sequence[tuple[str, bytes]]
+        self, subscription_id: str, queued_event: QueuedEvent, visible_resources: Sequence[tuple[str, bytes]]
     ) -> None:
         """Dequeue an event, and store a numbered event for each `(focus, ledger_id)` pair in `visible_resources`."""
         with self.database.write() as transaction:
             deleted_count = transaction.execute(
                 QUEUE.delete().where(QUEUE.c.position == queued_event.position)
             ).rowcount
-            if not deleted_count or not visible_resources or (subscription := self.find(identifier)) is None:
+            if (
+                not deleted_count
+                or not visible_resources
+                or (subscription := self.find(subscription_id)) is None
+            ):
                 return
             for number, (focus, ledger_id) in enumerate(visible_resources, subscription.told + 1):
                 event = NumberedEvent(number, queued_event.patient, ledger_id, focus, queued_event.time_ms)
-                save_event(transaction, identifier, event, is_sent=False)
+                save_event(transaction, subscription_id, event, is_sent=False)
             transaction.upsert(
                 EVENT_NUMBERS,
-                {"subscription": identifier, "last": subscription.told + len(visible_resources)},
+                {"subscription": subscription_id, "last": subscription.told + len(visible_resources)},
             )
 
-    def unsent(self, identifier: str, limit: int) -> list[NumberedEvent]:
+    def unsent(self, subscription_id: str, limit: int) -> list[NumberedEvent]:
         """Return the numbered events that are not delivered yet, oldest first."""
-        return self._events(identifier, _IS_UNSENT, limit)
+        return self._events(subscription_id, _IS_UNSENT, limit)
 
-    def events(self, identifier: str, since: int, until: int, limit: int) -> list[NumberedEvent]:
+    def events(
+        self, subscription_id: str, first_number: int, last_number: int, limit: int
+    ) -> list[NumberedEvent]:
         """Return the stored events in an inclusive range of numbers."""
-        return self._events(identifier, EVENTS.c.number.between(since, until), limit)
+        return self._events(subscription_id, EVENTS.c.number.between(first_number, last_number), limit)
 
-    def mark_sent(self, identifier: str, numbers: Sequence[int]) -> None:
+    def mark_sent(self, subscription_id: str, event_numbers: Sequence[int]) -> None:
         """Mark events as delivered, and delete delivered events older than the last EVENTS_KEPT_MAX."""
-        is_own = EVENTS.c.subscription == identifier
+        is_own = EVENTS.c.subscription == subscription_id
         with self.database.write() as transaction:
-            transaction.execute(EVENTS.update().where(is_own, EVENTS.c.number.in_(numbers)).values(sent=True))
+            transaction.execute(
+                EVENTS.update().where(is_own, EVENTS.c.number.in_(event_numbers)).values(sent=True)
+            )
             last_number = (
                 transaction.execute(sa.select(sa.func.max(EVENTS.c.number)).where(is_own)).scalar() or 0
             )
@@ -355,27 +369,31 @@ class Store:
                 EVENTS.delete().where(is_own, EVENTS.c.sent, EVENTS.c.number <= last_number - EVENTS_KEPT_MAX)
             )
 
-    def forget(self, identifier: str, numbers: Sequence[int]) -> None:
+    def forget(self, subscription_id: str, event_numbers: Sequence[int]) -> None:
         """Delete events that the subscriber may no longer see."""
         with self.database.write() as transaction:
             transaction.execute(
-                EVENTS.delete().where(EVENTS.c.subscription == identifier, EVENTS.c.number.in_(numbers))
+                EVENTS.delete().where(
+                    EVENTS.c.subscription == subscription_id, EVENTS.c.number.in_(event_numbers)
+                )
             )
 
-    def connect(self, identifier: str, gateway: str) -> None:
+    def connect(self, subscription_id: str, gateway_id: str) -> None:
         """Record the gateway that has a subscription's newest WebSocket."""
         with self.database.write() as transaction:
-            if self.find(identifier) is not None:
-                transaction.upsert(CONNECTIONS, {"subscription": identifier, "gateway": gateway})
+            if self.find(subscription_id) is not None:
+                transaction.upsert(CONNECTIONS, {"subscription": subscription_id, "gateway": gateway_id})
 
-    def is_connected(self, identifier: str, gateway: str) -> bool:
+    def is_connected(self, subscription_id: str, gateway_id: str) -> bool:
         """Return whether a gateway has a subscription's newest WebSocket."""
         with self.database.read() as transaction:
-            row = rows.first(transaction, CONNECTIONS, CONNECTIONS.c.subscription == identifier)
-        return row is not None and row.gateway == gateway
+            row = rows.first(transaction, CONNECTIONS, CONNECTIONS.c.subscription == subscription_id)
+        return row is not None and row.gateway == gateway_id
 
-    def _events(self, identifier: str, condition: sa.ColumnElement[bool], limit: int) -> list[NumberedEvent]:
-        events_query = EVENTS.select().where(EVENTS.c.subscription == identifier, condition)
+    def _events(
+        self, subscription_id: str, condition: sa.ColumnElement[bool], limit: int
+    ) -> list[NumberedEvent]:
+        events_query = EVENTS.select().where(EVENTS.c.subscription == subscription_id, condition)
         with self.database.read() as transaction:
             return [
                 NumberedEvent(row.number, *transaction.unpack(row.value, tuple[bytes, bytes, str, int]))
@@ -389,13 +407,13 @@ class Store:
 
 
 def enqueue(
-    transaction: DatabaseTransaction, identifier: str, patient: bytes, ledger_id: bytes, time_ms: int
+    transaction: DatabaseTransaction, subscription_id: str, patient: bytes, ledger_id: bytes, time_ms: int
 ) -> None:
     """Append an event to a subscription's queue."""
     patient_ref = transaction.database.patient_ref(patient)
     row = {
         "position": transaction.next_number("subscriptions.queue"),
-        "subscription": identifier,
+        "subscription": subscription_id,
         "patient": patient_ref,
         "value": transaction.pack(patient_ref, (patient, ledger_id, time_ms)),
     }
@@ -403,21 +421,21 @@ def enqueue(
 
 
 def save_event(
-    transaction: DatabaseTransaction, identifier: str, event: NumberedEvent, *, is_sent: bool
+    transaction: DatabaseTransaction, subscription_id: str, event: NumberedEvent, *, is_sent: bool
 ) -> None:
     """Write a numbered event's row, and remember which version the subscriber receives."""
     patient_ref = transaction.database.patient_ref(event.patient)
-    value = transaction.pack(patient_ref, event[1:])
+    packed_event = transaction.pack(patient_ref, event[1:])
     row = {
-        "subscription": identifier,
+        "subscription": subscription_id,
         "number": event.number,
         "patient": patient_ref,
-        "value": value,
+        "value": packed_event,
         "sent": is_sent,
     }
     transaction.insert(EVENTS, row)
     key = {
-        "subscription": identifier,
+        "subscription": subscription_id,
         "patient": patient_ref,
         "focus": transaction.database.lookup("subscriptions.focus", event.focus),
     }

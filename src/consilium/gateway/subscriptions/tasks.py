@@ -72,14 +72,14 @@ class Tasks:
         ]
         return OpenChart(patient, entries, 0)
 
-    def routes(self, tokens: TokenResolver) -> list[web.RouteDef]:
+    def routes(self, token_resolver: TokenResolver) -> list[web.RouteDef]:
         """Return the routes that read one task. Register them before the generic read routes."""
 
         async def read(request: web.Request) -> web.StreamResponse:
-            requester = await authenticate_request(request, tokens)
+            requester = await authenticate_request(request, token_resolver)
             require_scope(requester, "r", TYPE)
-            application, _, identifier = request.match_info["id"].rpartition("-")
-            task = await self.feeds[application].find(self._database, bytes.fromhex(identifier))
+            application, _, task_id = request.match_info["id"].rpartition("-")
+            task = await self.feeds[application].find(self._database, bytes.fromhex(task_id))
             if (
                 task is None
                 or application not in await self._permitted_applications(requester, task.patient)
@@ -109,6 +109,6 @@ class Tasks:
 
 
 def _entry(application: str, task: StaffTask) -> Entry:
-    identifier = f"{application}-{task.id.hex()}"
-    resource = {**task.resource, "id": identifier, "for": {"reference": f"Patient/{task.patient.hex()}"}}
-    return Entry(TYPE, identifier, "1", resource, b"", b"", b"", 0, patient=task.patient)
+    resource_id = f"{application}-{task.id.hex()}"
+    resource = {**task.resource, "id": resource_id, "for": {"reference": f"Patient/{task.patient.hex()}"}}
+    return Entry(TYPE, resource_id, "1", resource, b"", b"", b"", 0, patient=task.patient)

@@ -129,8 +129,8 @@ class WebhookClient:
 class _FilteringResolver(AbstractResolver):
     """A DNS resolver that rejects disallowed addresses before aiohttp connects to them."""
 
-    def __init__(self, hooks: WebhookClient, resolver: AbstractResolver) -> None:
-        self._hooks = hooks
+    def __init__(self, webhook_client: WebhookClient, resolver: AbstractResolver) -> None:
+        self._webhook_client = webhook_client
         self._resolver = resolver
 
     async def resolve(
@@ -141,7 +141,7 @@ class _FilteringResolver(AbstractResolver):
         for resolved_host in resolved_hosts:
             address = resolved_host["host"]
             is_fake_loopback = host == LOOPBACK and not ipaddress.ip_address(address).is_loopback
-            if is_fake_loopback or not self._hooks.may_call(address):
+            if is_fake_loopback or not self._webhook_client.may_call(address):
                 raise ForbiddenAddress(f"{host} resolves to an address that is not allowed")
         return resolved_hosts
 

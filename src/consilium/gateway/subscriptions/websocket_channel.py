@@ -83,26 +83,26 @@ class WebSocketChannel:
         self._sockets_by_subscription: dict[str, SubscriptionSocket] = {}
         self._sockets: set[SubscriptionSocket] = set()
 
-    async def issue_token(self, subscriptions: Sequence[str]) -> str:
+    async def issue_token(self, subscription_ids: Sequence[str]) -> str:
         """Issue a single-use binding token for these subscriptions, which every gateway accepts."""
         token = secrets.token_urlsafe(TOKEN_BYTES)
         await self._database.run(
-            self._tokens.add, token, list(subscriptions), wall_ms() + int(TOKEN_LIFETIME_S * 1_000)
+            self._tokens.add, token, list(subscription_ids), wall_ms() + int(TOKEN_LIFETIME_S * 1_000)
         )
         return token
 
-    def has(self, subscription: str) -> bool:
+    def has(self, subscription_id: str) -> bool:
         """Return whether a subscription has a connection."""
-        return subscription in self._sockets_by_subscription
+        return subscription_id in self._sockets_by_subscription
 
-    async def post(self, subscription: str, body: bytes) -> str:
+    async def post(self, subscription_id: str, body: bytes) -> str:
         """Send a notification. Return an empty string on success, or else the reason for the failure."""
-        socket = self._sockets_by_subscription.get(subscription)
-        if not await self._database.query(self._store.is_connected, subscription, self._gateway):
+        socket = self._sockets_by_subscription.get(subscription_id)
+        if not await self._database.query(self._store.is_connected, subscription_id, self._gateway):
             if (
-                self._sockets_by_subscription.get(subscription) is socket
+                self._sockets_by_subscription.get(subscription_id) is socket
             ):  # The client has reconnected to another gateway.
-                self._sockets_by_subscription.pop(subscription, None)
+                self._sockets_by_subscription.pop(subscription_id, None)
             return "No WebSocket is connected."
         try:
             async with asyncio.timeout(SEND_TIMEOUT_S):
@@ -110,8 +110,8 @@ class WebSocketChannel:
                     await socket.send_str(body.decode())
                     return ""
         except (ConnectionError, TimeoutError):
-            if self._sockets_by_subscription.get(subscription) is socket:
-                del self._sockets_by_subscription[subscription]
+            if self._sockets_by_subscription.get(subscription_id) is socket:
+                del self._sockets_by_subscription[subscription_id]
         return "No WebSocket is connected."
 
     async def open(self, owns: Ownership) -> web.StreamResponse:
@@ -154,10 +154,10 @@ class WebSocketChannel:
 
     async def _run_command(self, command_text: str, owns: Ownership) -> Sequence[str]:
         """Execute a `bind` or `bind-with-token` command and return its subscriptions, or none if it is invalid."""
-        command, _, identifier = command_text.strip().partition(" ")
-        if command == BIND_BY_ID and await owns(identifier):
-            await self._database.run(self._store.connect, identifier, self._gateway)
-            return [identifier]
+        command, _, subscription_id = command_text.strip().partition(" ")
+        if command == BIND_BY_ID and await owns(subscription_id):
+            await self._database.run(self._store.connect, subscription_id, self._gateway)
+            return [subscription_id]
         command, _, token = command_text.partition(":")
         return await self._database.run(self._bind, token.strip()) if command.strip() == BIND else ()
 
@@ -165,7 +165,7 @@ class WebSocketChannel:
         if self._tokens.find(token) is None:
             return ()
         with self._database.write():
-            subscriptions = self._tokens.take(token) or []
-            for subscription_id in subscriptions:
+            subscription_ids = self._tokens.take(token) or []
+            for subscription_id in subscription_ids:
                 self._store.connect(subscription_id, self._gateway)
-        return subscriptions
+        return subscription_ids

@@ -53,7 +53,7 @@ class Subscriptions:
         self,
         database: Database,
         rpc: RpcClient,
-        askers: TokenResolver,
+        token_resolver: TokenResolver,
         subscribers: Subscribers,
         charts: OpenedCharts,
         accountings: AccountingCache,
@@ -69,12 +69,12 @@ class Subscriptions:
         permissions: Permissions | None = None,
     ) -> None:
         """Open the store and build the components. This blocks, and raises Refused `database.*`."""
-        ledger = LedgerAccessPredictor(rpc)
+        access_predictor = LedgerAccessPredictor(rpc)
         tasks = Tasks(database, feeds or {}, permissions, gate or Gate())
         sources: dict[str, Source] = {
-            topics.RECORD.url: Records(charts, ledger),
-            topics.RESULT.url: Results(charts, ledger),
-            topics.ACCESS.url: AccessLogSource(accountings, ledger),
+            topics.RECORD.url: Records(charts, access_predictor),
+            topics.RESULT.url: Results(charts, access_predictor),
+            topics.ACCESS.url: AccessLogSource(accountings, access_predictor),
             topics.CONSENT.url: Proposals(Consents(drafts)),
             topics.TASK.url: tasks,
         }
@@ -82,10 +82,10 @@ class Subscriptions:
         self._webhooks = WebhookClient(networks, is_tried=is_tried)
         evaluator = EventEvaluator(self._store, sources, base, clock_ms, gate)
 
-        async def greeting(identifier: str) -> bytes:
-            subscription = await database.query(self._store.find, identifier)
+        async def greeting(subscription_id: str) -> bytes:
+            subscription = await database.query(self._store.find, subscription_id)
             if subscription is not None and subscription.asked.plain_type:
-                return f"bound {identifier}".encode()
+                return f"bound {subscription_id}".encode()
             return (
                 b"{}"
                 if subscription is None
@@ -93,7 +93,7 @@ class Subscriptions:
             )
 
         self._websockets = websockets = WebSocketChannel(
-            self._store, greeting, lambda identifier: self._sender.changed(identifier)
+            self._store, greeting, lambda subscription_id: self._sender.changed(subscription_id)
         )
         self._sender = NotificationSender(
             self._store, evaluator, subscribers, _Channels(self._webhooks, websockets), clock_ms, audit
@@ -102,7 +102,7 @@ class Subscriptions:
             rpc, self._store, drafts, clock_ms, self._sender.notify_queued, base, feeds
         )
         self.routes = SubscriptionHandler(
-            askers,
+            token_resolver,
             subscribers,
             self._store,
             self._collector,

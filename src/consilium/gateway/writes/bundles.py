@@ -112,8 +112,8 @@ class BundleProcessor:
                     request = replace(
                         await self._request(index, entries[index], originals[index]), index=None
                     )
-                    (result,) = await self._writer.write(self._requester, [request], self._base)
-                    responses[index] = self._entry(result)
+                    (write_result,) = await self._writer.write(self._requester, [request], self._base)
+                    responses[index] = self._entry(write_result)
                 except Refused as refusal:
                     if refusal.code in TRANSIENT:
                         outages.append(refusal)
@@ -176,22 +176,22 @@ class BundleProcessor:
             return await _with_patch(write_request, resource, f"{path}.resource")
         return replace(write_request, raw=raw, value=resource) if resource is not None else write_request
 
-    def _entry(self, result: WriteResult) -> dict[str, Any]:
-        response: dict[str, Any] = {"status": _status_line(result.status)}
-        entry, resource_fields = result.entry, {}
+    def _entry(self, write_result: WriteResult) -> dict[str, Any]:
+        response: dict[str, Any] = {"status": _status_line(write_result.status)}
+        entry, resource_fields = write_result.entry, {}
         if entry is not None:
             if not entry.deleted:
                 response["location"] = f"{entry.type}/{entry.id}/_history/{entry.version}"
             response["etag"] = f'W/"{entry.version}"'
             if entry.recorded_ms:
                 response["lastModified"] = instant(entry.recorded_ms)
-            if self._prefer == "representation" and result.is_readable and not entry.deleted:
+            if self._prefer == "representation" and write_result.is_readable and not entry.deleted:
                 resource_fields = {
                     "fullUrl": f"{self._base}/{entry.type}/{entry.id}",
                     "resource": encoded(entry),
                 }
-        if self._prefer == "OperationOutcome" or result.warning:
-            response["outcome"] = result_outcome(result)
+        if self._prefer == "OperationOutcome" or write_result.warning:
+            response["outcome"] = result_outcome(write_result)
         return {**resource_fields, "response": response}
 
 

@@ -65,9 +65,9 @@ NOT_STORED: Final = (
 class ResourceWriter:
     """Performs writes. `is_shared` means that other gateways use the same database."""
 
-    def __init__(self, ids: SenderIds, finder: TargetFinder, *, is_shared: bool) -> None:
-        self._ids = ids
-        self._writes = ids.writes
+    def __init__(self, sender_ids: SenderIds, finder: TargetFinder, *, is_shared: bool) -> None:
+        self._sender_ids = sender_ids
+        self._pending_writes = sender_ids.writes
         self._finder = finder
         self._is_shared = is_shared
         self._locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
@@ -83,7 +83,9 @@ class ResourceWriter:
         digest = _digest(requester, requests)
 
         async def plan() -> list[Step]:
-            return await WritePlanner(self._ids, self._finder, requester, requests, digest, base).plan()
+            return await WritePlanner(
+                self._sender_ids, self._finder, requester, requests, digest, base
+            ).plan()
 
         steps = await plan()
         if all(
@@ -104,7 +106,7 @@ class ResourceWriter:
 
     @asynccontextmanager
     async def _lock_patients(self, patients: Collection[bytes]) -> AsyncIterator[None]:
-        database = self._writes.store.database
+        database = self._pending_writes.store.database
         async with AsyncExitStack() as stack:
             for patient in sorted(patients):
                 await stack.enter_async_context(self._locks.setdefault(patient, asyncio.Lock()))
@@ -124,19 +126,19 @@ class ResourceWriter:
             for step in steps
             for change in _changes(requester, step, validated_resource, has_subject=has_subject)
         ]
-        key = hashlib.sha256(b"".join(change.record or new_id() for _, change in changes)).digest()
-        await self._writes.retry_held(
+        batch_key = hashlib.sha256(b"".join(change.record or new_id() for _, change in changes)).digest()
+        await self._pending_writes.retry_held(
             planned_step.before.accepted
             for planned_step in steps
             if planned_step.before and planned_step.before.accepted
         )
         if changes:
-            accepted_batch = await self._enqueue(requester, key, changes)
+            accepted_batch = await self._enqueue(requester, batch_key, changes)
             await self._assign_patients(steps, changes, accepted_batch)
         request_facts.report(patients=_patients(steps) - {NEW_PATIENTS})
 
         def finish() -> tuple[WriteEffects, list[WriteResult]]:
-            effects = _Effects(requester, key, self._writes.clock_ms())
+            effects = _Effects(requester, batch_key, self._pending_writes.clock_ms())
             versions_by_step = {
                 step: self._current(step, effects.add(step)) for step in steps if step.same_as is None
             }
@@ -145,16 +147,16 @@ class ResourceWriter:
 
         effects, results = await compute(finish, size_of(steps))
         if any(effects):
-            await self._writes.save(effects)
+            await self._pending_writes.save(effects)
         return results
 
     async def _enqueue(
-        self, requester: FhirRequester, key: bytes, changes: Sequence[tuple[Step, Change]]
+        self, requester: FhirRequester, batch_key: bytes, changes: Sequence[tuple[Step, Change]]
     ) -> AcceptedBatch:
         source = f"FHIR {requester.sender.hex()}"
-        batch = IngestionBatch(key, source, tuple(change for _, change in changes), requester.session)
+        batch = IngestionBatch(batch_key, source, tuple(change for _, change in changes), requester.session)
         try:
-            accepted_batch = await self._writes.queue.take(batch)
+            accepted_batch = await self._pending_writes.queue.take(batch)
         except BundleRefused as refusal:
             request_indexes = {
                 f"entry[{index}]": step.request.index for index, (step, _) in enumerate(changes)
@@ -184,8 +186,8 @@ class ResourceWriter:
         self, steps: Sequence[Step], changes: Sequence[tuple[Step, Change]], accepted_batch: AcceptedBatch
     ) -> None:
         """Set the patient of each step that had none, from the chart in which the pipeline stored its resource."""
-        for (step, change), record in zip(changes, accepted_batch.records, strict=True):
-            if change.resource is not None and record is None:
+        for (step, change), record_id in zip(changes, accepted_batch.records, strict=True):
+            if change.resource is not None and record_id is None:
                 step.record, step.before, step.status, step.warning = b"", None, 204, NOT_STORED
         for step in sorted(
             (written_step for written_step in steps if written_step.record),
@@ -195,7 +197,7 @@ class ResourceWriter:
                 step.patient = (step.subject.same_as or step.subject).patient
             if (
                 step.patient is None
-                and (queued_record := await self._writes.queue.find(step.record)) is not None
+                and (queued_record := await self._pending_writes.queue.find(step.record)) is not None
             ):
                 step.patient = queued_record.patient
 
@@ -203,16 +205,16 @@ class ResourceWriter:
         return (
             step.before
             if version is None
-            else CurrentVersion(version.patient, self._writes.entry_of(version), version)
+            else CurrentVersion(version.patient, self._pending_writes.entry_of(version), version)
         )
 
 
 class _Effects:
     """Collects the versions and names of one accepted request."""
 
-    def __init__(self, requester: FhirRequester, batch: bytes, now_ms: int) -> None:
+    def __init__(self, requester: FhirRequester, batch_key: bytes, now_ms: int) -> None:
         self._requester = requester
-        self._batch = batch
+        self._batch_key = batch_key
         self._now_ms = now_ms
         self.versions: list[AcceptedVersion] = []
         self.names: list[NamedResource] = []
@@ -277,25 +279,25 @@ class _Effects:
         self,
         step: Step,
         patient: bytes,
-        identifier: str,
-        record: bytes,
-        original: bytes,
-        served: bytes = b"",
+        resource_id: str,
+        record_id: bytes,
+        original_json: bytes,
+        served_json: bytes = b"",
         *,
         deleted: bool = False,
     ) -> AcceptedVersion:
         version = AcceptedVersion(
             patient=patient,
             kind=step.kind,
-            id=identifier,
+            id=resource_id,
             number=step.number,
-            record=record,
-            original=original,
-            served=served,
+            record=record_id,
+            original=original_json,
+            served=served_json,
             address=step.address,
             writer=self._requester.session.identity,
             sender=self._requester.sender,
-            batch=self._batch,
+            batch=self._batch_key,
             accepted_ms=self._now_ms,
             deleted=deleted,
         )
@@ -320,12 +322,14 @@ def _changes(
             patient=f"Patient/{previous_version.patient.hex()}",
         )
     if step.record:
-        replaced_record = b"" if previous_version is None or step.moves else previous_version.entry.record
+        replaced_record_id = b"" if previous_version is None or step.moves else previous_version.entry.record
         condition = (
-            Condition(is_update=True, record=replaced_record) if replaced_record or step.own_id else None
+            Condition(is_update=True, record=replaced_record_id)
+            if replaced_record_id or step.own_id
+            else None
         )
-        needs_explicit_patient = step.is_shared and (bool(replaced_record) or not has_subject)
-        patient = (
+        needs_explicit_patient = step.is_shared and (bool(replaced_record_id) or not has_subject)
+        patient_reference = (
             f"Patient/{step.patient.hex()}" if needs_explicit_patient and step.patient is not None else ""
         )
         yield Change(
@@ -333,20 +337,22 @@ def _changes(
             step.raw,
             record=step.record,
             condition=condition,
-            patient=patient,
+            patient=patient_reference,
             validated=validated_resource,
         )
 
 
-def _result(requester: FhirRequester, step: Step, current: CurrentVersion | None) -> WriteResult:
-    if current is None:
+def _result(requester: FhirRequester, step: Step, current_version: CurrentVersion | None) -> WriteResult:
+    if current_version is None:
         return WriteResult(step.status, warning=step.warning)
     # A patch's result contains what others wrote, and so does an unchanged resource's `meta`.
-    is_visible = current.is_visible_to(requester) and (
+    is_visible = current_version.is_visible_to(requester) and (
         step.request.method != "PATCH" or step.before is None or step.before.is_visible_to(requester)
     )
-    is_readable = is_visible and may_read(requester, step.kind) and requester.scopes.covers(current.entry)
-    return WriteResult(step.status, current.entry, is_readable, step.warning)
+    is_readable = (
+        is_visible and may_read(requester, step.kind) and requester.scopes.covers(current_version.entry)
+    )
+    return WriteResult(step.status, current_version.entry, is_readable, step.warning)
 
 
 def _patients(steps: Sequence[Step]) -> set[bytes]:

@@ -54,10 +54,10 @@ async def resource(request: web.Request) -> tuple[bytes, dict[str, Any]]:
     raw = await body(request, *JSON_TYPES, *XML_TYPES)
     if request.content_type in XML_TYPES:
         raw = await json_of_xml(raw)
-    value = await parsed(raw)
-    if not isinstance(value, dict):
+    parsed_resource = await parsed(raw)
+    if not isinstance(parsed_resource, dict):
         raise Refused("gateway.bad_request", "the body is not a JSON object")
-    return raw.strip(b" \t\r\n"), value
+    return raw.strip(b" \t\r\n"), parsed_resource
 
 
 async def parsed(raw: bytes) -> Any:
@@ -85,11 +85,11 @@ def expected_version(request: web.Request) -> str | None:
     return version_of(request.headers.get(hdrs.IF_MATCH))
 
 
-def version_of(condition: object) -> str | None:
+def version_of(if_match: object) -> str | None:
     """Parse an `If-Match` or `ifMatch` value, which may be None. Raises Refused `gateway.bad_request`."""
-    if condition is None:
+    if if_match is None:
         return None
-    version = condition.strip().removeprefix("W/").strip('"') if isinstance(condition, str) else ""
+    version = if_match.strip().removeprefix("W/").strip('"') if isinstance(if_match, str) else ""
     if not version or len(version) > VERSION_CHARS_MAX:
         raise Refused("gateway.bad_request", 'If-Match must name a version, as in W/"3"')
     return version

@@ -74,12 +74,12 @@ def _encode_patched(patched_resource: Any, resource_type: str) -> bytes:
     return raw
 
 
-def _merged(value: Any, changes: Any) -> Any:
+def _merged(original: Any, merge_patch: Any) -> Any:
     """Apply a JSON Merge Patch: null removes a key, objects merge, and other values replace."""
-    if not isinstance(changes, dict):
-        return changes
-    merged_object = dict(value) if isinstance(value, dict) else {}
-    for name, change in changes.items():
+    if not isinstance(merge_patch, dict):
+        return merge_patch
+    merged_object = dict(original) if isinstance(original, dict) else {}
+    for name, change in merge_patch.items():
         if change is None:
             merged_object.pop(name, None)
         else:

@@ -153,18 +153,20 @@ class PendingWrites:
 
     # --- single resources ---------------------------------------------------------------------------------------------
 
-    async def versions(self, requester: FhirRequester, resource_type: str, identifier: str) -> list[Entry]:
+    async def versions(self, requester: FhirRequester, resource_type: str, resource_id: str) -> list[Entry]:
         """Return the versions of a resource that was written through the queue, newest first, or else an empty list."""
-        patient = await self.patient_of(requester, resource_type, identifier)
+        patient = await self.patient_of(requester, resource_type, resource_id)
         if patient is None:
             return []
         chart = await self.open(requester, patient)
         request_facts.report(patients=[patient])
-        return await self._versions_in(requester, chart, resource_type, identifier)
+        return await self._versions_in(requester, chart, resource_type, resource_id)
 
-    async def own_newest(self, requester: FhirRequester, resource_type: str, identifier: str) -> Entry | None:
+    async def own_newest(
+        self, requester: FhirRequester, resource_type: str, resource_id: str
+    ) -> Entry | None:
         """Return the requester's version of a resource if it is the newest and is still queued. This opens no chart."""
-        queued_version = await self._queued_version(resource_type, identifier)
+        queued_version = await self._queued_version(resource_type, resource_id)
         if (
             queued_version is None
             or not queued_version.is_visible_to(requester)
@@ -175,41 +177,43 @@ class PendingWrites:
         request_facts.report(patients=[queued_version.patient])
         return queued_version.entry
 
-    async def patient_of(self, requester: FhirRequester, resource_type: str, identifier: str) -> bytes | None:
+    async def patient_of(
+        self, requester: FhirRequester, resource_type: str, resource_id: str
+    ) -> bytes | None:
         """Return the patient id of a resource that is in an open chart or was written through the queue, or None."""
-        if not LEDGER_ID.fullmatch(identifier):
+        if not LEDGER_ID.fullmatch(resource_id):
             return None
         patient = next(
             (
                 chart.patient
                 for chart in self.charts.opened(requester)
-                if chart.versions(resource_type, identifier) and not is_foreign(chart.patient)
+                if chart.versions(resource_type, resource_id) and not is_foreign(chart.patient)
             ),
             None,
         )
         if resource_type == "Patient":
-            return patient or bytes.fromhex(identifier)
+            return patient or bytes.fromhex(resource_id)
         if patient is None:
             accepted_versions = await self._database.query_grouped(
-                self.store.versions_of, resource_type, identifier
+                self.store.versions_of, resource_type, resource_id
             )
             patient = accepted_versions[0].patient if accepted_versions else None
         if (
             patient is None
-            and (queued_record := await self.queue.find(bytes.fromhex(identifier))) is not None
+            and (queued_record := await self.queue.find(bytes.fromhex(resource_id))) is not None
         ):
             patient = queued_record.patient
         return patient if covers_patient(requester, patient) else None
 
     async def newest(
-        self, requester: FhirRequester, patient: bytes, resource_type: str, identifier: str
+        self, requester: FhirRequester, patient: bytes, resource_type: str, resource_id: str
     ) -> CurrentVersion | None:
         """Return a resource's newest version by any writer, or None. Raises the same errors as `Charts.open`."""
         require_patient(requester, patient)
-        if (queued_version := await self._queued_version(resource_type, identifier)) is not None:
+        if (queued_version := await self._queued_version(resource_type, resource_id)) is not None:
             return queued_version
         accepted_versions = await self._database.query_grouped(
-            self.store.versions_of, resource_type, identifier
+            self.store.versions_of, resource_type, resource_id
         )
         try:
             # A write must find its target even if a granular scope hides it from reads.
@@ -220,12 +224,12 @@ class PendingWrites:
             chart = OpenChart(patient, (), 0)
         if missing_versions := await self._missing_versions(chart, accepted_versions):
             return CurrentVersion(patient, self.entry_of(missing_versions[0]), missing_versions[0])
-        chart_versions = await self._versions_in(requester, chart, resource_type, identifier)
+        chart_versions = await self._versions_in(requester, chart, resource_type, resource_id)
         return CurrentVersion(patient, chart_versions[0]) if chart_versions else None
 
-    async def _queued_version(self, resource_type: str, identifier: str) -> CurrentVersion | None:
+    async def _queued_version(self, resource_type: str, resource_id: str) -> CurrentVersion | None:
         accepted_versions = await self._database.query_grouped(
-            self.store.versions_of, resource_type, identifier
+            self.store.versions_of, resource_type, resource_id
         )
         if accepted_versions and await self.status(accepted_versions[0]) is QueuedBatchStatus.PENDING:
             return CurrentVersion(
@@ -234,14 +238,14 @@ class PendingWrites:
         return None
 
     async def _versions_in(
-        self, requester: FhirRequester, chart: OpenChart, resource_type: str, identifier: str
+        self, requester: FhirRequester, chart: OpenChart, resource_type: str, resource_id: str
     ) -> list[Entry]:
         """Return a resource's versions. If the pipeline found it to be a duplicate, return those of the original."""
-        versions = chart.versions(resource_type, identifier)
-        entry = None if versions else await self._recorded_as(chart, bytes.fromhex(identifier))
+        versions = chart.versions(resource_type, resource_id)
+        entry = None if versions else await self._recorded_as(chart, bytes.fromhex(resource_id))
         if entry is None or entry.type != resource_type:
             return versions
-        await self.save(WriteEffects(moves=[_merge(requester.sender, chart.patient, identifier, entry)]))
+        await self.save(WriteEffects(moves=[_merge(requester.sender, chart.patient, resource_id, entry)]))
         return chart.versions(resource_type, entry.id)
 
     def entry_of(self, version: AcceptedVersion) -> Entry:
@@ -267,7 +271,7 @@ class PendingWrites:
         """Return the accepted versions that a chart lacks, except for those that the ledger has rejected."""
         missing_versions, moves = [], []
         statuses: dict[bytes, QueuedBatchStatus] = {}
-        duplicates: set[bytes] = chart.index.setdefault("duplicates", set())
+        duplicate_ids: set[bytes] = chart.index.setdefault("duplicates", set())
         for version in accepted_versions:
             chart_versions = chart.versions(version.kind, version.id)
             is_recorded = (
@@ -275,7 +279,7 @@ class PendingWrites:
                 and chart_versions[0].author == self.institution
                 and int(chart_versions[0].version) >= version.number
             )
-            if is_recorded or version.record in duplicates:
+            if is_recorded or version.record in duplicate_ids:
                 continue
             if version.batch not in statuses:
                 statuses[version.batch] = await self.status(version)
@@ -285,7 +289,7 @@ class PendingWrites:
                 and not version.deleted
                 and (entry := await self._recorded_as(chart, version.record))
             ):
-                duplicates.add(version.record)
+                duplicate_ids.add(version.record)
                 if version.kind != "Patient" and entry.id != version.id:
                     moves.append(_merge(version.sender, version.patient, version.id, entry))
             elif statuses[version.batch] is not QueuedBatchStatus.REFUSED:
@@ -294,9 +298,9 @@ class PendingWrites:
             await self.save(WriteEffects(moves=moves))
         return missing_versions
 
-    async def _recorded_as(self, chart: OpenChart, record: bytes) -> Entry | None:
+    async def _recorded_as(self, chart: OpenChart, record_id: bytes) -> Entry | None:
         """Return the chart entry for an accepted record, or for the original if the record was a duplicate."""
-        queued_record = await self.queue.find(record)
+        queued_record = await self.queue.find(record_id)
         return None if queued_record is None else _by_record(chart).get(queued_record.record)
 
     async def status(self, version: AcceptedVersion) -> QueuedBatchStatus:
@@ -319,8 +323,8 @@ class PendingWrites:
 
     async def retry_held(self, versions: Iterable[AcceptedVersion]) -> None:
         """Requeue any of these versions that are held for a retry, so that they are recorded before later writes."""
-        for patient, batch in {(version.patient, version.batch) for version in versions}:
-            accepted_batch = await self.queue.status(batch)
+        for patient, batch_key in {(version.patient, version.batch) for version in versions}:
+            accepted_batch = await self.queue.status(batch_key)
             if accepted_batch is not None and accepted_batch.status is QueuedBatchStatus.REFUSED:
                 await self.queue.retry_held(patient)
 

@@ -52,22 +52,22 @@ class WritePlanner:
 
     def __init__(
         self,
-        ids: SenderIds,
+        sender_ids: SenderIds,
         finder: TargetFinder,
         requester: FhirRequester,
         requests: Sequence[WriteRequest],
         digest: bytes,
         base: str,
     ) -> None:
-        self._ids = ids
-        self._writes = ids.writes
+        self._sender_ids = sender_ids
+        self._pending_writes = sender_ids.writes
         self._finder = finder
         self._requester = requester
         self._digest = digest
         self._base = base
         self._steps = [Step(request, request.raw, request.value) for request in requests]
         self._references = ReferenceResolver(finder, requester, base, self._steps)
-        self._creating: dict[tuple[str, str, object], Step] = {}
+        self._creates_by_condition: dict[tuple[str, str, object], Step] = {}
         self._owners: set[bytes | Step] = set()
         """The patients that the request writes about. A patient without an account is the step that creates them."""
         self._is_retry: bool | None = None
@@ -90,7 +90,7 @@ class WritePlanner:
         names = await compute(lambda: self._references.names_used(steps), size_of(steps))
         names |= {Name(step.kind, OWN_ID, step.request.id) for step in steps if step.request.id}
         if names:
-            store = self._writes.store
+            store = self._pending_writes.store
             read = store.database.query_grouped if len(steps) == 1 else store.database.query
             self._references.stored_names |= await read(
                 store.resources_by_name, names, self._requester.sender
@@ -102,7 +102,9 @@ class WritePlanner:
         requester, request = self._requester, step.request
         await self._find_target(step)
         if step.before is not None and step.same_as is None:
-            is_open = any(chart.patient == step.before.patient for chart in self._writes.opened(requester))
+            is_open = any(
+                chart.patient == step.before.patient for chart in self._pending_writes.opened(requester)
+            )
             step.is_account_known = bool(request.id) or await self._finder.knows(
                 requester, "Patient", step.id
             )
@@ -124,7 +126,11 @@ class WritePlanner:
                 step.is_account_known = True  # No record number would lead the pipeline to the account.
             step.record = new_id()
         step.patient = None if step.before is None else step.before.patient
-        if step.record and step.before is not None and step.before.entry.author != self._writes.institution:
+        if (
+            step.record
+            and step.before is not None
+            and step.before.entry.author != self._pending_writes.institution
+        ):
             step.before = None  # The institution's own Patient starts its own history.
         self._references.add_patient(step)
 
@@ -189,19 +195,21 @@ class WritePlanner:
 
     async def _plan_create(self, step: Step) -> None:
         """Derive the record's id from the request, so that a retry finds the resource instead of repeating it."""
-        requester, database = self._requester, self._writes.store.database
+        requester, database = self._requester, self._pending_writes.store.database
         legacy_record_id = await self._released_record(step)
         for repeat in range(REPEATS_MAX):
-            record = database.lookup("writes.record", self._digest, step.request.index or 0, repeat)
-            record = legacy_record_id if legacy_record_id is not None and not repeat else record
-            queued_record = None if self._is_retry is False else await self._writes.queue.find(record)
+            record_id = database.lookup("writes.record", self._digest, step.request.index or 0, repeat)
+            record_id = legacy_record_id if legacy_record_id is not None and not repeat else record_id
+            queued_record = (
+                None if self._is_retry is False else await self._pending_writes.queue.find(record_id)
+            )
             if self._is_retry is None:
                 self._is_retry = queued_record is not None
-            existing_version = queued_record and await self._writes.newest(
-                requester, queued_record.patient, step.kind, record.hex()
+            existing_version = queued_record and await self._pending_writes.newest(
+                requester, queued_record.patient, step.kind, record_id.hex()
             )
             if not existing_version:
-                step.record = record
+                step.record = record_id
                 return
             if existing_version.entry.version == "1":
                 step.before, step.patient = existing_version, existing_version.patient
@@ -216,7 +224,7 @@ class WritePlanner:
         digest = hashlib.sha256(requester.session.identity + (requester.application or bytes(16)))
         for part in (b"POST", step.kind.encode(), b"", request.raw):
             digest.update(len(part).to_bytes(8, "big") + part)
-        batch = await self._writes.queue.status(digest.digest())
+        batch = await self._pending_writes.queue.status(digest.digest())
         return batch.records[0] if batch is not None and batch.records else None
 
     # --- finding the target -------------------------------------------------------------------------------------------
@@ -257,16 +265,16 @@ class WritePlanner:
     def _is_own(self, version: CurrentVersion) -> bool:
         """Return whether the institution may change a resource. Each institution may describe the patient."""
         is_person = (version.entry.type, version.entry.id) == ("Patient", version.patient.hex())
-        return is_person or version.entry.author == self._writes.institution
+        return is_person or version.entry.author == self._pending_writes.institution
 
-    async def _find_by_id(self, step: Step, identifier: str) -> None:
-        named_resources = self._references.stored_names.get(Name(step.kind, OWN_ID, identifier), [])
+    async def _find_by_id(self, step: Step, resource_id: str) -> None:
+        named_resources = self._references.stored_names.get(Name(step.kind, OWN_ID, resource_id), [])
         if step.is_shared and len(self._steps) > 1:  # Each chart has its own copy.
             named_resources = [resource for resource in named_resources if resource.patient == step.patient]
-        step.before = await self._finder.by_id(self._requester, step.kind, identifier, named_resources)
+        step.before = await self._finder.by_id(self._requester, step.kind, resource_id, named_resources)
         step.is_named = bool(named_resources)
         if named_resources or step.before is None:
-            step.own_id = identifier
+            step.own_id = resource_id
 
     async def _find_by_condition(self, step: Step, condition: str) -> None:
         request, requester = step.request, self._requester
@@ -280,7 +288,7 @@ class WritePlanner:
         step.before = matches[0] if matches else None
         if step.before is None and request.method in ("POST", "PUT"):
             key = (step.kind, str(sorted(parse_condition(condition))), step.is_shared and step.patient)
-            first_step = self._creating.setdefault(key, step)
+            first_step = self._creates_by_condition.setdefault(key, step)
             if first_step is not step and request.method == "PUT":
                 raise Refused(
                     "gateway.bad_request", "another entry of the transaction has the same condition"
@@ -289,13 +297,13 @@ class WritePlanner:
         if request.method == "PUT" and "id" in step.value:
             await self._check_id(step, step.value["id"])
 
-    async def _check_id(self, step: Step, identifier: str) -> None:
+    async def _check_id(self, step: Step, resource_id: str) -> None:
         """Apply the id in the body of a conditional update. A sender may give its id to another source's resource."""
         requester, version_by_condition = self._requester, step.before
-        self._references.stored_names[Name(step.kind, OWN_ID, identifier)] = await self._finder.own(
-            requester, step.kind, identifier
+        self._references.stored_names[Name(step.kind, OWN_ID, resource_id)] = await self._finder.own(
+            requester, step.kind, resource_id
         )
-        await self._find_by_id(step, identifier)
+        await self._find_by_id(step, resource_id)
         version_by_id, step.before = step.before, version_by_condition or step.before
         if version_by_condition is None:
             if version_by_id is not None and not version_by_id.entry.deleted:
@@ -320,13 +328,15 @@ class WritePlanner:
             may_read_all(requester, step.kind) and current_version.is_visible_to(requester)
         ):
             raise Refused("gateway.out_of_scope", f"{step.kind}.r, which `test`, `copy` and `move` need")
-        target = dict(
+        current_resource = dict(
             decode(
-                await self._ids.with_own_ids(requester, encode(current_version.entry.resource), request.id)
+                await self._sender_ids.with_own_ids(
+                    requester, encode(current_version.entry.resource), request.id
+                )
             )
         )
-        step.value = await incoming.parsed(patched(target, request.patch, merges=request.merges))
-        if step.value.get("id") != target["id"]:
+        step.value = await incoming.parsed(patched(current_resource, request.patch, merges=request.merges))
+        if step.value.get("id") != current_resource["id"]:
             raise Refused("gateway.bad_request", "a patch cannot change the resource's id")
         await require_valid([replace(request, raw=encode(step.value), value=step.value)])
         meta = authors_meta(step.value)
@@ -433,7 +443,7 @@ def _require_evidence(step: Step, matched_version: CurrentVersion, *, is_searcha
             raise Refused("bundle.person_differs")
 
 
-def _with_first_version(resource: Mapping[str, Any], number: int) -> dict[str, Any]:
+def _with_first_version(resource: Mapping[str, Any], version_number: int) -> dict[str, Any]:
     meta = authors_meta(resource)
-    extensions = [*meta.get("extension", ()), {"url": FIRST_VERSION, "valuePositiveInt": number}]
+    extensions = [*meta.get("extension", ()), {"url": FIRST_VERSION, "valuePositiveInt": version_number}]
     return {**resource, "meta": {**meta, "extension": extensions}}

@@ -36,46 +36,48 @@ def rewritten(resource: Mapping[str, Any], replacement: Callable[[FoundLink], st
     return _walk(resource, str(resource.get("resourceType")), replacement, is_subject=False)
 
 
-def _walk(value: Any, path: str, replacement: Callable[[FoundLink], str | None], *, is_subject: bool) -> Any:
-    if isinstance(value, list):
+def _walk(
+    element: Any, path: str, replacement: Callable[[FoundLink], str | None], *, is_subject: bool
+) -> Any:
+    if isinstance(element, list):
         items = [
             _walk(item, f"{path}[{index}]", replacement, is_subject=is_subject)
-            for index, item in enumerate(value)
+            for index, item in enumerate(element)
         ]
         return (
             items
-            if any(new_item is not old_item for new_item, old_item in zip(items, value, strict=True))
-            else value
+            if any(new_item is not old_item for new_item, old_item in zip(items, element, strict=True))
+            else element
         )
-    if value.get("resourceType") == "Bundle":  # Its references resolve inside it.
-        return value
+    if element.get("resourceType") == "Bundle":  # Its references resolve inside it.
+        return element
     changed_members = {}
-    for name, part in value.items():
+    for name, part in element.items():
         if isinstance(part, _CONTAINERS) and name != "meta" and _has_objects(part):
-            new_part = _walk(part, f"{path}.{name}", replacement, is_subject=_is_subject(value, name))
+            new_part = _walk(part, f"{path}.{name}", replacement, is_subject=_is_subject(element, name))
             if new_part is not part:
                 changed_members[name] = new_part
-    link = _link(value, path, is_subject=is_subject)
+    link = _link(element, path, is_subject=is_subject)
     if link is not None and (text := replacement(link)) not in (None, link.text):
         changed_members["url" if link.is_url else "reference"] = text
-    return {**value, **changed_members} if changed_members else value
+    return {**element, **changed_members} if changed_members else element
 
 
 def _has_objects(part: dict[str, Any] | list[Any]) -> bool:
     return isinstance(part, dict) or all(isinstance(item, dict) for item in part)
 
 
-def _is_subject(holder: Mapping[str, Any], name: str) -> bool:
-    definition = types().get(str(holder.get("resourceType"))) if name in ABOUT else None
+def _is_subject(parent: Mapping[str, Any], name: str) -> bool:
+    definition = types().get(str(parent.get("resourceType"))) if name in ABOUT else None
     element = None if definition is None else definition.members.get(name)
     return element is not None and "Patient" in (element.targets or {"Patient"})
 
 
-def _link(value: Mapping[str, Any], path: str, *, is_subject: bool) -> FoundLink | None:
-    reference, identifier, url = value.get("reference"), value.get("identifier"), value.get("url")
+def _link(element: Mapping[str, Any], path: str, *, is_subject: bool) -> FoundLink | None:
+    reference, identifier, url = element.get("reference"), element.get("identifier"), element.get("url")
     if isinstance(reference, str):
         return None if reference.startswith("#") else FoundLink(reference, path, is_subject)
-    is_patient = is_subject and str(value.get("type", "Patient")).endswith("Patient")
+    is_patient = is_subject and str(element.get("type", "Patient")).endswith("Patient")
     if is_patient and isinstance(identifier, dict) and "value" in identifier:
         return FoundLink(f"?{identifier.get('system', '')}|{identifier['value']}", path, is_subject=True)
     if (

@@ -73,11 +73,11 @@ class Writer(Protocol):
         ...
 
 
-def result_outcome(result: WriteResult) -> dict[str, Any]:
+def result_outcome(write_result: WriteResult) -> dict[str, Any]:
     """Return the OperationOutcome that describes a successful write."""
-    if result.warning:
-        return outcome_of("warning", "not-found", result.warning)
-    if result.entry is None or result.entry.deleted:
+    if write_result.warning:
+        return outcome_of("warning", "not-found", write_result.warning)
+    if write_result.entry is None or write_result.entry.deleted:
         return outcome_of("information", "informational", "The resource has been deleted, or does not exist.")
     message = "The resource was saved and will be on the ledger shortly. Use $anchor to check."
     return outcome_of("information", "informational", message)

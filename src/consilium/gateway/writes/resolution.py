@@ -109,12 +109,12 @@ class ReferenceResolver:
             step.targets[link.text] = target
         return target
 
-    def _literal(self, step: Step, text: str) -> Step | Existing | None:
-        reference = reference_names.normalise_reference(text)
+    def _literal(self, step: Step, reference_text: str) -> Step | Existing | None:
+        reference = reference_names.normalise_reference(reference_text)
         relative_reference = reference.removeprefix(f"{self._base}/")
-        if (entry := self._entries.get(reference) or self._entries.get(relative_reference)) is not None:
-            return entry
-        name = self._name(text)
+        if (target_step := self._entries.get(reference) or self._entries.get(relative_reference)) is not None:
+            return target_step
+        name = self._name(reference_text)
         named_resources = [] if name is None else self.stored_names.get(name, [])
         # A shared resource has a copy in each chart.
         named_resource = next(
@@ -132,8 +132,8 @@ class ReferenceResolver:
             )
         return None
 
-    def _name(self, text: str) -> Name | None:
-        reference = reference_names.normalise_reference(text).removeprefix(f"{self._base}/")
+    def _name(self, reference_text: str) -> Name | None:
+        reference = reference_names.normalise_reference(reference_text).removeprefix(f"{self._base}/")
         if (relative_match := RELATIVE.fullmatch(reference)) is not None:
             return Name(relative_match[1], OWN_ID, relative_match[2])
         tail = reference_names.tail(reference)
@@ -148,8 +148,8 @@ class ReferenceResolver:
         resource_type = resource_type or "Patient"
         if resource_type in IDENTIFIED or reference_names.type_of(resource_type) is None:
             return None  # The chart resolves it if it has the target, which belongs to no patient.
-        if (entry := self._entries.get(Name(resource_type, IDENTIFIER, token))) is not None:
-            return entry
+        if (target_step := self._entries.get(Name(resource_type, IDENTIFIER, token))) is not None:
+            return target_step
         if resource_type == "Patient" and token:
             step.names += [Name(resource_type, IDENTIFIER, token)] if link.is_subject else []
         key = (link.text, None if resource_type == "Patient" else step.patient)
@@ -192,14 +192,14 @@ class ReferenceResolver:
         """Return a resource with the references that its record must have."""
         sender_url = sender_base(self._requester.sender)
 
-        def stored_reference(text: str) -> str | None:
-            target = _final(step.targets.get(text))
+        def stored_reference(reference_text: str) -> str | None:
+            target = _final(step.targets.get(reference_text))
             if target is None:
                 return None
             is_recorded_now = isinstance(target, Step) and bool(target.record)
             if not target.address or (target.kind == "Patient" and not is_recorded_now):
-                return _with_version(text, f"{target.kind}/{target.id}")
-            reference = reference_names.normalise_reference(text)
+                return _with_version(reference_text, f"{target.kind}/{target.id}")
+            reference = reference_names.normalise_reference(reference_text)
             if target.address == f"{sender_url}/{reference}" and base_in(step.address) == sender_url:
                 return None
             is_same = reference_names.normalise_reference(target.address) == reference
@@ -211,8 +211,8 @@ class ReferenceResolver:
 def served_form(step: Step) -> Mapping[str, Any]:
     """Return a resource with the references that its chart will serve."""
 
-    def served_reference(text: str) -> str | None:
-        target = _final(step.targets.get(text))
+    def served_reference(reference_text: str) -> str | None:
+        target = _final(step.targets.get(reference_text))
         return None if target is None or not target.id else f"{target.kind}/{target.id}"
 
     return _with_references(step, served_reference)
@@ -221,7 +221,9 @@ def served_form(step: Step) -> Mapping[str, Any]:
 def _with_references(step: Step, replacement: Callable[[str], str | None]) -> Mapping[str, Any]:
     """Return a step's resource with its resolved references replaced, or the same object if none changes."""
     replacements = {
-        text: new_text for text in step.targets if (new_text := replacement(text)) not in (None, text)
+        reference_text: new_text
+        for reference_text in step.targets
+        if (new_text := replacement(reference_text)) not in (None, reference_text)
     }
     return rewritten(step.value, lambda link: replacements.get(link.text)) if replacements else step.value
 
@@ -230,8 +232,8 @@ def _final(target: Step | Existing | None) -> Step | Existing | None:
     return target.same_as or target if isinstance(target, Step) else target
 
 
-def _with_version(text: str, reference: str) -> str:
-    _, history, version = text.partition("/_history/")
+def _with_version(original_reference: str, reference: str) -> str:
+    _, history, version = original_reference.partition("/_history/")
     return f"{reference}{history}{version}"
 
 

@@ -71,9 +71,9 @@ SERVED: Final = DeclaredCapabilities(
 )
 
 
-def routes(tokens: TokenResolver, ids: SenderIds, writer: Writer) -> list[web.RouteDef]:
+def routes(token_resolver: TokenResolver, sender_ids: SenderIds, writer: Writer) -> list[web.RouteDef]:
     """Return the write routes. Register them after the type-specific routes."""
-    handler = _WriteHandler(tokens, ids, writer)
+    handler = _WriteHandler(token_resolver, sender_ids, writer)
     return [
         web.post(ROOT, handler.bundle),
         web.post(f"{ROOT}/{_TYPE}", handler.write),
@@ -87,9 +87,9 @@ def routes(tokens: TokenResolver, ids: SenderIds, writer: Writer) -> list[web.Ro
 
 
 class _WriteHandler:
-    def __init__(self, tokens: TokenResolver, ids: SenderIds, writer: Writer) -> None:
-        self._tokens = tokens
-        self._ids = ids
+    def __init__(self, token_resolver: TokenResolver, sender_ids: SenderIds, writer: Writer) -> None:
+        self._token_resolver = token_resolver
+        self._sender_ids = sender_ids
         self._writer = writer
         self._waves = Waves()
 
@@ -103,97 +103,103 @@ class _WriteHandler:
         except Refused as refusal:
             raise as_http_error(refusal) from None
         async with self._waves.joined():
-            (result,) = await self._writer.write(requester, [write_request], base_of(request))
-        return await self._respond(request, requester, result)
+            (write_result,) = await self._writer.write(requester, [write_request], base_of(request))
+        return await self._respond(request, requester, write_result)
 
     async def bundle(self, request: web.Request) -> web.StreamResponse:
-        requester = await authenticate_request(request, self._tokens)
+        requester = await authenticate_request(request, self._token_resolver)
         format_of(request)
         try:
-            raw, value = await incoming.resource(request)
+            raw, parsed_bundle = await incoming.resource(request)
         except Refused as refusal:
             raise as_http_error(refusal) from None
         prefer = incoming.preferred_return(request, "minimal")
         response = await BundleProcessor(self._writer, requester, base_of(request), prefer).process(
-            raw, value
+            raw, parsed_bundle
         )
         return await fhir_response(request, response)
 
     async def anchor(self, request: web.Request) -> web.StreamResponse:
         """Report whether the current version is on the ledger, at which height, and whether it is durable."""
-        requester, writes = await self._authenticate(request), self._ids.writes
-        resource_type, identifier = request.match_info["type"], request.match_info["id"]
+        requester, pending_writes = await self._authenticate(request), self._sender_ids.writes
+        resource_type, resource_id = request.match_info["type"], request.match_info["id"]
         require_scope(requester, "r", resource_type)
-        await opened_anywhere(writes.charts, requester, containing(resource_type, identifier))
-        patient = await writes.patient_of(requester, resource_type, identifier) or requester.patient
+        await opened_anywhere(pending_writes.charts, requester, containing(resource_type, resource_id))
+        patient = await pending_writes.patient_of(requester, resource_type, resource_id) or requester.patient
         newest_version = (
-            None if patient is None else await writes.newest(requester, patient, resource_type, identifier)
+            None
+            if patient is None
+            else await pending_writes.newest(requester, patient, resource_type, resource_id)
         )
         if newest_version is None:
             # A write that release ef180154 accepted is only in the queue until the chart has it.
-            is_queued = patient is not None and LEDGER_ID.fullmatch(identifier)
-            queued_record = await writes.queue.find(bytes.fromhex(identifier)) if is_queued else None
+            is_queued = patient is not None and LEDGER_ID.fullmatch(resource_id)
+            queued_record = await pending_writes.queue.find(bytes.fromhex(resource_id)) if is_queued else None
             is_found = queued_record is not None and queued_record.patient == patient
-            record = queued_record.record if queued_record is not None and is_found else None
+            record_id = queued_record.record if queued_record is not None and is_found else None
         else:
             is_readable = newest_version.is_visible_to(requester) and requester.scopes.covers(
                 newest_version.entry
             )
-            record = newest_version.entry.record if is_readable else None
-        if record is None:
+            record_id = newest_version.entry.record if is_readable else None
+        if record_id is None:
             raise Refused(
-                "gateway.not_found", f"{resource_type}/{identifier} is not in any chart that you have open"
+                "gateway.not_found", f"{resource_type}/{resource_id} is not in any chart that you have open"
             )
         if newest_version is not None and newest_version.accepted is not None:
-            batch = await writes.batch_of(newest_version.accepted)
+            batch = await pending_writes.batch_of(newest_version.accepted)
         else:
-            batch = queued_record.batch if (queued_record := await writes.queue.find(record)) else None
+            batch = (
+                queued_record.batch if (queued_record := await pending_writes.queue.find(record_id)) else None
+            )
         status = QueuedBatchStatus.ANCHORED if batch is None else batch.status
         parameters: list[dict[str, Any]] = [
             {"name": "standing", "valueCode": status.value},
-            {"name": "record", "valueString": record.hex()},
+            {"name": "record", "valueString": record_id.hex()},
         ]
         if batch is not None and batch.height is not None:
             parameters.append({"name": "height", "valuePositiveInt": batch.height})
-        parameters += await _durability(requester, record)
+        parameters += await _durability(requester, record_id)
         return await fhir_response(request, {"resourceType": "Parameters", "parameter": parameters})
 
     async def _authenticate(self, request: web.Request) -> FhirRequester:
         resource_type = request.match_info["type"]
-        requester = await authenticate_request(request, self._tokens)
+        requester = await authenticate_request(request, self._token_resolver)
         if resource_type not in definitions.resource_types():
             raise Refused("gateway.not_found", f"FHIR R4 has no type {resource_type}")
         return requester
 
     async def _respond(
-        self, request: web.Request, requester: FhirRequester, result: WriteResult
+        self, request: web.Request, requester: FhirRequester, write_result: WriteResult
     ) -> web.StreamResponse:
         """Build a response according to the Prefer header. A token that may not read gets no resource."""
-        entry, headers = result.entry, dict[str, str]()
+        entry, headers = write_result.entry, dict[str, str]()
         if entry is not None:
             headers[hdrs.ETAG] = f'W/"{entry.version}"'
         if entry is not None and not entry.deleted:
             location = f"{entry.type}/{entry.id}/_history/{entry.version}"
             # A resource that a POST has just created has no own id, but a patient's account may be older.
-            if request.method != hdrs.METH_POST or result.status != 201 or entry.type == "Patient":
+            if request.method != hdrs.METH_POST or write_result.status != 201 or entry.type == "Patient":
                 link = encode({"location": location})
-                location = decode(await self._ids.with_own_ids(requester, link, request.path_qs))["location"]
+                location = decode(await self._sender_ids.with_own_ids(requester, link, request.path_qs))[
+                    "location"
+                ]
             headers[hdrs.LOCATION] = f"{base_of(request)}/{location}"
             if entry.recorded_ms:
                 headers[hdrs.LAST_MODIFIED] = http_date(entry.recorded_ms)
         prefer = incoming.preferred_return(request, "representation")
-        if prefer == "minimal" or (result.status == 204 and prefer == "representation"):
-            return web.Response(status=result.status, headers={**headers, **PRIVATE})
-        if prefer == "representation" and entry is not None and result.is_readable:
-            return await fhir_response(request, encoded(entry), status=result.status, headers=headers)
-        status = 200 if result.status == 204 else result.status
-        return await fhir_response(request, result_outcome(result), status=status, headers=headers)
+        if prefer == "minimal" or (write_result.status == 204 and prefer == "representation"):
+            return web.Response(status=write_result.status, headers={**headers, **PRIVATE})
+        if prefer == "representation" and entry is not None and write_result.is_readable:
+            return await fhir_response(request, encoded(entry), status=write_result.status, headers=headers)
+        status = 200 if write_result.status == 204 else write_result.status
+        return await fhir_response(request, result_outcome(write_result), status=status, headers=headers)
 
 
-async def _durability(requester: FhirRequester, record: bytes) -> list[dict[str, Any]]:
+async def _durability(requester: FhirRequester, record_id: bytes) -> list[dict[str, Any]]:
     """Return the parameters that say whether a record is durable. If the node cannot be reached, report false."""
     try:
-        (durability,) = await durability_of(requester.session.rpc, [record])
+        (durability,) = await durability_of(requester.session.rpc, [record_id])
     except Refused as refusal:
         if not is_transient_error(refusal):
             raise
@@ -206,9 +212,9 @@ async def _durability(requester: FhirRequester, record: bytes) -> list[dict[str,
 
 
 async def _parse(request: web.Request) -> WriteRequest:
-    method, identifier = request.method, request.match_info.get("id", "")
+    method, resource_id = request.method, request.match_info.get("id", "")
     criteria = [name for name in request.query if name == "_id" or not name.startswith("_")]
-    if identifier and criteria:
+    if resource_id and criteria:
         raise Refused(
             "gateway.bad_request", f"{criteria[0][:100]}: a URL with an id cannot have search parameters"
         )
@@ -218,13 +224,13 @@ async def _parse(request: web.Request) -> WriteRequest:
             request.rel_url.raw_query_string if criteria else None
         )
     else:
-        condition = None if identifier else request.rel_url.raw_query_string or None
+        condition = None if resource_id else request.rel_url.raw_query_string or None
     version = None if method == hdrs.METH_POST else incoming.expected_version(request)
-    write_request = WriteRequest(method, request.match_info["type"], identifier, condition, version)
+    write_request = WriteRequest(method, request.match_info["type"], resource_id, condition, version)
     if method == hdrs.METH_DELETE:
         return write_request
     if method == hdrs.METH_PATCH:
         patch = await incoming.parsed(await incoming.body(request, incoming.PATCH, *incoming.MERGES))
         return replace(write_request, patch=patch, merges=request.content_type in incoming.MERGES)
-    raw, value = await incoming.resource(request)
-    return replace(write_request, raw=raw, value=value)
+    raw, parsed_resource = await incoming.resource(request)
+    return replace(write_request, raw=raw, value=parsed_resource)

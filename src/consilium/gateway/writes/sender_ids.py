@@ -36,10 +36,10 @@ _OF_PATIENT: Final = re.compile(r"(?:patient|subject|beneficiary)(?::Patient)?[.
 class SenderIds:
     """Implements `rest.senders.SenderView`."""
 
-    def __init__(self, writes: PendingWrites) -> None:
-        self.writes: Final = writes
-        self._store = writes.store
-        self._database = writes.store.database
+    def __init__(self, pending_writes: PendingWrites) -> None:
+        self.writes: Final = pending_writes
+        self._store = pending_writes.store
+        self._database = pending_writes.store.database
 
     async def has_own_ids(self, requester: FhirRequester) -> bool:
         """Return whether the sender has assigned any id."""
@@ -70,13 +70,13 @@ class SenderIds:
         ):
             return TranslatedSearch(list(query_pairs))  # The parser rejects it.
         query_pairs = [_with_ledger_id(name, value) for name, value in query_pairs]
-        names_by_item = {
-            (name, item): list(_names_in(resource_type, name, item.removeprefix(f"{base}/")))
+        names_by_value = {
+            (name, search_value): list(_names_in(resource_type, name, search_value.removeprefix(f"{base}/")))
             for name, value in query_pairs
-            for item in split(value, ",")
+            for search_value in split(value, ",")
         }
         names_to_look_up = {
-            candidate_name for item_names in names_by_item.values() for candidate_name in item_names
+            candidate_name for value_names in names_by_value.values() for candidate_name in value_names
         }
         if not names_to_look_up or not await self._database.query_grouped(
             self._store.has_names, requester.sender
@@ -88,12 +88,12 @@ class SenderIds:
         patients: dict[bytes, None] = {}
         translated_pairs = []
         for name, value in query_pairs:
-            items = []
-            for item in split(value, ","):
+            translated_values = []
+            for search_value in split(value, ","):
                 resources = [
                     resource
-                    for item_name in names_by_item[name, item]
-                    for resource in resources_by_name.get(item_name, ())
+                    for value_name in names_by_value[name, search_value]
+                    for resource in resources_by_name.get(value_name, ())
                 ]
                 resources = [
                     resource for resource in resources if covers_patient(requester, resource.patient)
@@ -101,11 +101,11 @@ class SenderIds:
                 patients |= dict.fromkeys(resource.patient for resource in resources)
                 own_resources = [resource for resource in resources if resource.name.form == OWN_ID]
                 needs_type_prefix = name.rpartition(".")[2] != "_id"
-                items += [
+                translated_values += [
                     f"{resource.name.kind}/{resource.id}" if needs_type_prefix else resource.id
                     for resource in own_resources
-                ] or [item]
-            translated_pairs.append((name, ",".join(items)))
+                ] or [search_value]
+            translated_pairs.append((name, ",".join(translated_values)))
         is_by_name = any(
             name in ("_id", "identifier") or _OF_PATIENT.fullmatch(name) for name, _ in query_pairs
         )
@@ -122,9 +122,9 @@ class SenderIds:
             return {key for key in served_keys if key[1] not in url}
 
         is_heavy = len(body) >= HEAVY_BYTES
-        resources = await asyncio.to_thread(find_served_ids) if is_heavy else find_served_ids()
-        read = self._database.query_grouped if len(resources) == 1 else self._database.query
-        names = await read(self._store.names_of, requester.sender, resources) if resources else []
+        served_ids = await asyncio.to_thread(find_served_ids) if is_heavy else find_served_ids()
+        read = self._database.query_grouped if len(served_ids) == 1 else self._database.query
+        names = await read(self._store.names_of, requester.sender, served_ids) if served_ids else []
         # If a sender has several ids for one patient, the one in the URL or else the newest applies.
         url_segments = set(re.split(r"[^A-Za-z0-9.-]", url))
         sorted_names = sorted(

@@ -74,12 +74,12 @@ class Step:
 
     @property
     def deletes(self) -> bool:
-        """Whether it deletes an existing resource."""
+        """Whether this step deletes an existing resource."""
         return self.request.method == "DELETE" and self.before is not None and not self.before.entry.deleted
 
     @property
     def moves(self) -> bool:
-        """Whether it records an existing resource in another patient's chart."""
+        """Whether this step moves an existing resource to another patient's chart."""
         return bool(self.record) and self.before is not None and self.before.patient != self.patient
 
     @property
@@ -91,7 +91,7 @@ class Step:
 
     @property
     def number(self) -> int:
-        """The number of the version that it records."""
+        """The number of the resource version that this step records."""
         if self.before is None or not self.before.entry.record:
             return 1
         return int(self.before.entry.version) + 1
@@ -135,9 +135,9 @@ def element_path(request: WriteRequest, path: str) -> str:
     )
 
 
-def has_same_content(value: Mapping[str, Any], *other_resources: Mapping[str, Any] | bytes) -> bool:
+def has_same_content(resource: Mapping[str, Any], *other_resources: Mapping[str, Any] | bytes) -> bool:
     """Return whether a resource equals any of the others, apart from what the server sets. Decimal digits count."""
-    content = _content(value)
+    content = _content(resource)
     return any(
         content
         == _content(_decoder.decode(other_resource) if isinstance(other_resource, bytes) else other_resource)

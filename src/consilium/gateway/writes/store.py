@@ -226,9 +226,9 @@ class WriteStore:
 
     # --- versions -----------------------------------------------------------------------------------------------------
 
-    def versions_of(self, kind: str, identifier: str) -> list[AcceptedVersion]:
+    def versions_of(self, resource_type: str, resource_id: str) -> list[AcceptedVersion]:
         """Return a resource's recently accepted versions, newest first."""
-        return self._versions(_VERSIONS_OF, self._resource(kind, identifier))
+        return self._versions(_VERSIONS_OF, self._resource(resource_type, resource_id))
 
     def versions_in(self, patient: bytes) -> list[AcceptedVersion]:
         """Return the recently accepted versions in a patient's chart, newest first."""
@@ -239,20 +239,25 @@ class WriteStore:
         return self._versions(_EXPIRED, now_ms)
 
     def sweep(
-        self, settled: Sequence[AcceptedVersion], pending: Sequence[AcceptedVersion], now_ms: int
+        self,
+        settled_versions: Sequence[AcceptedVersion],
+        pending_versions: Sequence[AcceptedVersion],
+        now_ms: int,
     ) -> None:
-        """Delete the `settled` versions, and extend the expiry of the `pending` ones."""
+        """Delete the `settled_versions` versions, and extend the expiry of the `pending_versions` ones."""
         with self.database.write() as transaction:
-            is_pending = VERSIONS.c.version.in_([self._version(version) for version in pending])
+            is_pending = VERSIONS.c.version.in_([self._version(version) for version in pending_versions])
             transaction.execute(VERSIONS.update().where(is_pending).values(until_ms=now_ms + RETENTION_MS))
-            transaction.execute(VERSIONS.delete().where(VERSIONS.c.version.in_(map(self._version, settled))))
+            transaction.execute(
+                VERSIONS.delete().where(VERSIONS.c.version.in_(map(self._version, settled_versions)))
+            )
         with self._cache_lock:
-            for version in settled:
+            for version in settled_versions:
                 self._uncache(self._version(version))
 
-    def _versions(self, query: sa.Executable, value: bytes | int) -> list[AcceptedVersion]:
+    def _versions(self, query: sa.Executable, query_parameter: bytes | int) -> list[AcceptedVersion]:
         with self.database.read() as transaction:
-            keys = transaction.execute(query, {"of": value}).scalars()
+            keys = transaction.execute(query, {"of": query_parameter}).scalars()
             versions_by_key = {key: self._cache.get(key) for key in keys.all()}
             for key_batch in rows.batches(
                 [key for key, cached_version in versions_by_key.items() if cached_version is None]
@@ -300,8 +305,8 @@ class WriteStore:
     def _sender(self, sender: bytes) -> bytes:
         return self.database.lookup("writes.sender", sender)
 
-    def _resource(self, kind: str, identifier: str) -> bytes:
-        return self.database.lookup("writes.resource", kind, identifier)
+    def _resource(self, resource_type: str, resource_id: str) -> bytes:
+        return self.database.lookup("writes.resource", resource_type, resource_id)
 
     def _version(self, version: AcceptedVersion) -> bytes:
         return self.database.lookup("writes.version", version.kind, version.id, version.number, version.batch)

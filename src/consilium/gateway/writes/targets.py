@@ -49,11 +49,11 @@ _MEDICAL_RECORD: Final = {"coding": [{"code": "MR"}]}
 class TargetFinder:
     """Finds resources and patients. `systems` are the institution's medical record number systems."""
 
-    def __init__(self, ids: SenderIds, known_patients: KnownPatients, systems: Sequence[str]) -> None:
-        self._ids = ids
-        self._writes = ids.writes
-        self._store = ids.writes.store
-        self._database = ids.writes.store.database
+    def __init__(self, sender_ids: SenderIds, known_patients: KnownPatients, systems: Sequence[str]) -> None:
+        self._sender_ids = sender_ids
+        self._pending_writes = sender_ids.writes
+        self._store = sender_ids.writes.store
+        self._database = sender_ids.writes.store.database
         self._known_patients = known_patients
         self._systems = systems
 
@@ -61,7 +61,7 @@ class TargetFinder:
         self,
         requester: FhirRequester,
         resource_type: str,
-        identifier: str,
+        resource_id: str,
         own_resources: Sequence[NamedResource],
     ) -> CurrentVersion | None:
         """Return the newest version of a resource, or None. `own_resources` are the sender's resources with this id.
@@ -70,37 +70,37 @@ class TargetFinder:
             Refused: `gateway.denied` if the requester may not open the resource's chart.
         """
         if own_resources:
-            patient, identifier = own_resources[0].patient, own_resources[0].id
-        elif (owner := await self._patient_of(requester, resource_type, identifier)) is not None:
-            patient = owner
+            patient, resource_id = own_resources[0].patient, own_resources[0].id
+        elif (patient_id := await self._patient_of(requester, resource_type, resource_id)) is not None:
+            patient = patient_id
         else:
             return None
-        if resource_type == "Patient" and identifier == patient.hex():
+        if resource_type == "Patient" and resource_id == patient.hex():
             return await self.person(requester, patient)
-        newest_version = await self._writes.newest(requester, patient, resource_type, identifier)
+        newest_version = await self._pending_writes.newest(requester, patient, resource_type, resource_id)
         if newest_version is None and not own_resources:
             raise Refused(
-                "gateway.not_found", f"{resource_type}/{identifier} is not in any chart that you can open"
+                "gateway.not_found", f"{resource_type}/{resource_id} is not in any chart that you can open"
             )
         return newest_version
 
     async def _patient_of(
-        self, requester: FhirRequester, resource_type: str, identifier: str
+        self, requester: FhirRequester, resource_type: str, resource_id: str
     ) -> bytes | None:
         """Return the patient of the record or account with this ledger id, or None if the id is free."""
-        if not LEDGER_ID.fullmatch(identifier):
+        if not LEDGER_ID.fullmatch(resource_id):
             return None
-        session, key = requester.session, bytes.fromhex(identifier)
-        patient = await self._writes.patient_of(requester, resource_type, identifier)
-        if patient is not None and patient != key:
+        session, ledger_id = requester.session, bytes.fromhex(resource_id)
+        patient = await self._pending_writes.patient_of(requester, resource_type, resource_id)
+        if patient is not None and patient != ledger_id:
             return patient
         if resource_type == "Patient":
-            is_queued = await self._database.query(self._store.versions_of, resource_type, identifier)
-            if is_queued or await session.state(identity.IDENTITIES, key) is not None:
-                return key
-        elif (queued_record := await self._writes.queue.find(key)) is not None:
+            is_queued = await self._database.query(self._store.versions_of, resource_type, resource_id)
+            if is_queued or await session.state(identity.IDENTITIES, ledger_id) is not None:
+                return ledger_id
+        elif (queued_record := await self._pending_writes.queue.find(ledger_id)) is not None:
             return queued_record.patient
-        record = await session.state(records.RECORDS, key)
+        record = await session.state(records.RECORDS, ledger_id)
         compartment = (
             None if record is None else await session.state(records.COMPARTMENTS, record.compartment)
         )
@@ -109,7 +109,7 @@ class TargetFinder:
     async def person(self, requester: FhirRequester, patient: bytes) -> CurrentVersion:
         """Return an account's Patient. It is a placeholder if the requester can read none."""
         try:
-            version = await self._writes.newest(requester, patient, "Patient", patient.hex())
+            version = await self._pending_writes.newest(requester, patient, "Patient", patient.hex())
         except Refused as refusal:
             if refusal.code != "gateway.denied" or not covers_patient(requester, patient):
                 raise
@@ -138,13 +138,17 @@ class TargetFinder:
             accounts = await self.accounts_of({"identifier": [record_number]})
         return accounts
 
-    async def knows(self, requester: FhirRequester, kind: str, identifier: str) -> bool:
+    async def knows(self, requester: FhirRequester, resource_type: str, resource_id: str) -> bool:
         """Return whether the sender has an id or identifier for a resource."""
-        return bool(await self._database.query(self._store.names_of, requester.sender, [(kind, identifier)]))
+        return bool(
+            await self._database.query(self._store.names_of, requester.sender, [(resource_type, resource_id)])
+        )
 
-    async def own(self, requester: FhirRequester, kind: str, identifier: str) -> list[NamedResource]:
+    async def own(
+        self, requester: FhirRequester, resource_type: str, resource_id: str
+    ) -> list[NamedResource]:
         """Return the resources to which the sender has given an id, newest first."""
-        name = Name(kind, OWN_ID, identifier)
+        name = Name(resource_type, OWN_ID, resource_id)
         return (await self._database.query(self._store.resources_by_name, [name], requester.sender)).get(
             name, []
         )
@@ -158,8 +162,12 @@ class TargetFinder:
             Refused: `search.*`, `gateway.bad_request` or `gateway.out_of_scope`.
         """
         query_pairs = parse_condition(condition)
-        translated_search = await self._ids.translate_search(requester, resource_type, query_pairs, base)
-        query = parse(resource_type, translated_search.parameters, base=base, now_ms=self._writes.clock_ms())
+        translated_search = await self._sender_ids.translate_search(
+            requester, resource_type, query_pairs, base
+        )
+        query = parse(
+            resource_type, translated_search.parameters, base=base, now_ms=self._pending_writes.clock_ms()
+        )
         if not query.criteria or len(query.criteria) != len(query_pairs):
             message = "a condition needs at least one search parameter, and each must have a value and select resources"
             raise Refused("gateway.bad_request", message)
@@ -216,10 +224,10 @@ class TargetFinder:
         has_identifier = (
             any(name == "identifier" for name, _ in query.parameters) and len(query.criteria) == 1
         )
-        charts = self._writes.charts if has_identifier else self._writes
+        charts = self._pending_writes.charts if has_identifier else self._pending_writes
         open_charts = await charts.open_many(requester, allowed_patients) if allowed_patients else []
         if not patients and not identified_keys:
-            open_charts = await opened_anywhere(self._writes.charts, requester)
+            open_charts = await opened_anywhere(self._pending_writes.charts, requester)
         hits_by_key = {
             (chart.patient, entry.id): entry
             for chart in open_charts
@@ -232,11 +240,11 @@ class TargetFinder:
             for key in dict.fromkeys((*identified_keys, *hits_by_key))
             if covers_patient(requester, key[0])
         ]
-        for patient, identifier in candidate_keys[:CANDIDATES_MAX]:
-            newest_version = await self._writes.newest(requester, patient, query.type, identifier)
+        for patient, resource_id in candidate_keys[:CANDIDATES_MAX]:
+            newest_version = await self._pending_writes.newest(requester, patient, query.type, resource_id)
             if newest_version is None or newest_version.entry.deleted:
                 continue
-            hit = hits_by_key.get((patient, identifier))
+            hit = hits_by_key.get((patient, resource_id))
             if (hit is not None and hit.record == newest_version.entry.record) or _matches(
                 newest_version, query
             ):

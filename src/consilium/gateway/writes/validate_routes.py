@@ -46,12 +46,15 @@ _LIMITS: Final = (
 )
 
 
-def routes(tokens: TokenResolver) -> list[web.RouteDef]:
+def routes(token_resolver: TokenResolver) -> list[web.RouteDef]:
     """Return the `$validate` routes."""
 
     async def validate(request: web.Request) -> web.StreamResponse:
         identifier = request.match_info.get("id")  # Authentication replaces a sender's own id.
-        requester, resource_type = await authenticate_request(request, tokens), request.match_info["type"]
+        requester, resource_type = (
+            await authenticate_request(request, token_resolver),
+            request.match_info["type"],
+        )
         if resource_type not in definitions.resource_types():
             raise Refused("gateway.not_found", f"FHIR R4 has no type {resource_type}")
         if not any(requester.scopes.may(letter, resource_type) for letter in "cu"):
@@ -80,15 +83,18 @@ def _parameters(request: web.Request, resource_type: str, body: Mapping[str, Any
     pairs: list[tuple[str, Any]] = [
         pair for pair in request.query.items() if pair[0] not in FORMAT_PARAMETERS
     ]
-    items = parts(body.get("parameter")) if body.get("resourceType") == "Parameters" else None
-    if items is None or (
-        resource_type == "Parameters" and all(parameter.get("name") != "resource" for parameter in items)
+    body_parameters = parts(body.get("parameter")) if body.get("resourceType") == "Parameters" else None
+    if body_parameters is None or (
+        resource_type == "Parameters"
+        and all(parameter.get("name") != "resource" for parameter in body_parameters)
     ):
         pairs.append(("resource", body))
     else:
-        for item in items:
-            values = (value for key, value in item.items() if key == "resource" or key.startswith("value"))
-            pairs.append((text(item.get("name")), next(values, None)))
+        for body_parameter in body_parameters:
+            values = (
+                value for key, value in body_parameter.items() if key == "resource" or key.startswith("value")
+            )
+            pairs.append((text(body_parameter.get("name")), next(values, None)))
     values_by_name: dict[str, Any] = {}
     for name, value in pairs:
         if name not in _PARAMETERS:
@@ -102,7 +108,7 @@ def _parameters(request: web.Request, resource_type: str, body: Mapping[str, Any
     return values_by_name
 
 
-def _require_supported(parameters: Mapping[str, Any], resource_type: str, identifier: str | None) -> None:
+def _require_supported(parameters: Mapping[str, Any], resource_type: str, resource_id: str | None) -> None:
     mode, profile = parameters.get("mode"), parameters.get("profile")
     if mode not in (None, *_MODES):
         detail = f"mode={mode[:40]} is not supported"
@@ -117,7 +123,7 @@ def _require_supported(parameters: Mapping[str, Any], resource_type: str, identi
         raise HttpError("gateway.bad_request", detail, _NOT_SUPPORTED, remedy=remedy)
     if "resource" not in parameters:
         raise Refused("gateway.bad_request", "`resource` is missing: send the resource to validate")
-    if mode == "update" and identifier is None:
+    if mode == "update" and resource_id is None:
         raise Refused("gateway.bad_request", f"mode=update needs the URL {resource_type}/[id]/$validate")
 
 

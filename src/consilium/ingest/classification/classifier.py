@@ -127,12 +127,12 @@ class _Evidence:
     labelled: bool = False
     links: tuple[str, ...] = ()
 
-    def add(self, rule: str, classes: Iterable[int], because: str, *, firm: bool = True) -> None:
-        codes = tuple(sorted(classes))
-        if codes:
-            self.classes |= set(codes)
-            self.firm |= set(codes) if firm else set()
-            self.reasons.append(Reason(rule, codes, because[:BECAUSE_CHARS_MAX]))
+    def add(self, rule: str, classes: Iterable[int], evidence_text: str, *, firm: bool = True) -> None:
+        category_codes = tuple(sorted(classes))
+        if category_codes:
+            self.classes |= set(category_codes)
+            self.firm |= set(category_codes) if firm else set()
+            self.reasons.append(Reason(rule, category_codes, evidence_text[:BECAUSE_CHARS_MAX]))
 
 
 def classify(
@@ -153,22 +153,24 @@ def classify(
     for evidence, classes in zip(evidence_list, imported_classes, strict=False):
         evidence.add("label", classes, "its category in the exporting network")
     has_part2 = author != NOT_PART2
-    for evidence, sourced in zip(evidence_list, resources, strict=True):
-        _by_content(evidence, sourced.resource, table)
+    for evidence, sourced_resource in zip(evidence_list, resources, strict=True):
+        _by_content(evidence, sourced_resource.resource, table)
         if has_part2:
-            _by_author(evidence, sourced.resource, table, author)
+            _by_author(evidence, sourced_resource.resource, table, author)
     _follow_links(evidence_list, resources, table, classes_by_reference or {})
     born_ms = _birth_ms(resources, birth_date)
-    for evidence, sourced in zip(evidence_list, resources, strict=True):
-        _by_age(evidence, sourced.resource, table, born_ms)
-        _by_free_text(evidence, sourced.resource, table)
+    for evidence, sourced_resource in zip(evidence_list, resources, strict=True):
+        _by_age(evidence, sourced_resource.resource, table, born_ms)
+        _by_free_text(evidence, sourced_resource.resource, table)
     return [_final_classification(evidence) for evidence in evidence_list]
 
 
-def count_rules(classified: Iterable[Classified]) -> dict[str, int]:
+def count_rules(classifications: Iterable[Classified]) -> dict[str, int]:
     """Return the number of resources that each rule matched."""
     counts_by_rule = Counter(
-        rule for classification in classified for rule in {reason.rule for reason in classification.reasons}
+        rule
+        for classification in classifications
+        for rule in {reason.rule for reason in classification.reasons}
     )
     return {rule: counts_by_rule[rule] for rule in RULES}
 
@@ -391,7 +393,9 @@ def _inherit(evidence: _Evidence, linked_evidence: _Evidence, reference: str) ->
 
 def _birth_ms(resources: Sequence[SourcedResource], fallback_date: str) -> int | None:
     patients = (
-        sourced.resource for sourced in resources if sourced.resource.get("resourceType") == "Patient"
+        sourced_resource.resource
+        for sourced_resource in resources
+        if sourced_resource.resource.get("resourceType") == "Patient"
     )
     birth_date = next(
         (patient["birthDate"] for patient in patients if isinstance(patient.get("birthDate"), str)),

@@ -91,12 +91,12 @@ def _extract(entry: Entry, reference: str, raw: bytes, table: Table) -> Extracte
 def _embed_referenced(raw: bytes, own_reference: str, raw_by_reference: Mapping[str, bytes]) -> bytes:
     """Embed the contained resources that a resource references, such as a prescription's Medication."""
     needed_by_reference: dict[str, bytes] = {}
-    unvisited = [raw]
-    while unvisited:
-        for reference in _local_references(json.loads(unvisited.pop())):
+    unvisited_resources = [raw]
+    while unvisited_resources:
+        for reference in _local_references(json.loads(unvisited_resources.pop())):
             if reference in raw_by_reference and reference not in (own_reference, *needed_by_reference):
                 needed_by_reference[reference] = raw_by_reference[reference]
-                unvisited.append(raw_by_reference[reference])
+                unvisited_resources.append(raw_by_reference[reference])
     if not needed_by_reference:
         return raw
     return b'{"contained":[' + b",".join(needed_by_reference.values()) + b"]," + raw.lstrip()[1:]

@@ -60,15 +60,15 @@ def plain_reference(reference: str) -> str:
 def targets(resources: Sequence[SourcedResource], table: Table) -> dict[str, int]:
     """Map each reference name to the index of a resource whose category others can inherit."""
     index_by_name: dict[str, int] = {}
-    for index, sourced in enumerate(resources):
-        for name in names_of(sourced, table):
+    for index, sourced_resource in enumerate(resources):
+        for name in names_of(sourced_resource, table):
             index_by_name.setdefault(name, index)
     return index_by_name
 
 
-def names_of(sourced: SourcedResource, table: Table) -> list[str]:
+def names_of(sourced_resource: SourcedResource, table: Table) -> list[str]:
     """Return the normalised names by which a resource can be referenced, or none if its category is never inherited."""
-    full_url, resource = sourced
+    full_url, resource = sourced_resource
     resource_type, identifier = resource.get("resourceType"), resource.get("id")
     if resource_type in table.no_links_to:
         return []
@@ -84,14 +84,14 @@ def named_classes(
     classified_resources = zip(resources, classes, strict=True)
     return {
         name: resource_classes
-        for sourced, resource_classes in classified_resources
+        for sourced_resource, resource_classes in classified_resources
         if resource_classes != (GENERAL,)
-        for name in names_of(sourced, table)
+        for name in names_of(sourced_resource, table)
     }
 
 
 def _add_references(
-    value: Any, links: frozenset[str], references: list[str], *, is_inside_link: bool
+    value: Any, link_element_names: frozenset[str], references: list[str], *, is_inside_link: bool
 ) -> None:
     if isinstance(value, dict):
         if is_inside_link:
@@ -101,10 +101,15 @@ def _add_references(
             references += _identifiers(value.get("identifier"))
         for name, child in value.items():
             if type(child) is not str and name != "meta":
-                _add_references(child, links, references, is_inside_link=is_inside_link or name in links)
+                _add_references(
+                    child,
+                    link_element_names,
+                    references,
+                    is_inside_link=is_inside_link or name in link_element_names,
+                )
     elif isinstance(value, list):
         for child in value:
-            _add_references(child, links, references, is_inside_link=is_inside_link)
+            _add_references(child, link_element_names, references, is_inside_link=is_inside_link)
 
 
 def _identifiers(value: Any) -> list[str]:

@@ -73,9 +73,9 @@ class IssuedCredentials:
 class Part2Lookup:
     """Looks up Part 2 credentials on the ledger, caching the result for each identity."""
 
-    def __init__(self, session: Session, issued: IssuedCredentials | None = None) -> None:
+    def __init__(self, session: Session, issued_credentials: IssuedCredentials | None = None) -> None:
         self._session = session
-        self._issued = issued or IssuedCredentials(session.rpc)
+        self._issued_credentials = issued_credentials or IssuedCredentials(session.rpc)
         self._status_by_identity: dict[bytes, bool] = {}
 
     async def author_of(self, bundle: Bundle) -> Author:
@@ -100,10 +100,10 @@ class Part2Lookup:
 
     async def _holds_valid(self, identity: bytes) -> bool:
         state = CertifiedState(self._session.rpc)
-        for credential in await self._issued.of(identity):
+        for credential_id in await self._issued_credentials.of(identity):
             check_credential = partial(
                 credentials.problem_of,
-                credential=credential,
+                credential=credential_id,
                 subject=identity,
                 kind=PART2,
                 time_ms=await self._session.tip_ms(),

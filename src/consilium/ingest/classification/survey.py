@@ -52,9 +52,9 @@ class Survey:
     codes: Counter[Coded] = field(default_factory=Counter)
     """Usage counts of unknown codes."""
 
-    def add(self, resources: Sequence[Any], classified: Sequence[Classified], table: Table) -> None:
+    def add(self, resources: Sequence[Any], classifications: Sequence[Classified], table: Table) -> None:
         """Add a bundle's resources and their classifications to the counts."""
-        for resource, classification in zip(resources, classified, strict=True):
+        for resource, classification in zip(resources, classifications, strict=True):
             self.records += 1
             for name, code in zip(classification.names, classification.classes, strict=True):
                 self.classes[name] += 1

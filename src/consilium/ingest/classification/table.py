@@ -78,26 +78,32 @@ class TableFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Table:
     """The merged classification table, indexed for lookup. Categories are numeric codes here, not names."""
 
-    def __init__(self, *parts: TableFile) -> None:
+    def __init__(self, *table_files: TableFile) -> None:
         """Merge the network's table and extensions. Raises Refused `classification.bad_table`."""
-        self.confidentiality_system = parts[0].confidentiality_system
-        self.sensitivity_system = parts[0].sensitivity_system
-        self.minor = parts[0].minor
+        self.confidentiality_system = table_files[0].confidentiality_system
+        self.sensitivity_system = table_files[0].sensitivity_system
+        self.minor = table_files[0].minor
         self.indifferent: frozenset[str] = frozenset(
-            system for part in parts for system in part.indifferent_systems
+            system for table_file in table_files for system in table_file.indifferent_systems
         )
-        self.links = frozenset(element for part in parts for element in part.links)
-        self.visit_links = frozenset(element for part in parts for element in part.visit_links)
+        self.links = frozenset(element for table_file in table_files for element in table_file.links)
+        self.visit_links = frozenset(
+            element for table_file in table_files for element in table_file.visit_links
+        )
         """Elements that reference a resource's visit. They pass a category only to `visit_followers`."""
         self.visit_followers = frozenset(
-            resource_type for part in parts for resource_type in part.visit_followers
+            resource_type for table_file in table_files for resource_type in table_file.visit_followers
         )
-        self.no_links_to = frozenset(resource_type for part in parts for resource_type in part.no_links_to)
+        self.no_links_to = frozenset(
+            resource_type for table_file in table_files for resource_type in table_file.no_links_to
+        )
         self.administrative = frozenset(
-            resource_type for part in parts for resource_type in part.administrative
+            resource_type for table_file in table_files for resource_type in table_file.administrative
         )
-        self.free_text = frozenset(resource_type for part in parts for resource_type in part.free_text)
-        self.whole_class = frozenset(label for part in parts for label in part.whole_class)
+        self.free_text = frozenset(
+            resource_type for table_file in table_files for resource_type in table_file.free_text
+        )
+        self.whole_class = frozenset(label for table_file in table_files for label in table_file.whole_class)
         """Labels that cover their categories completely, so that consent to the label is consent to those
         compartments.
         """
@@ -107,8 +113,8 @@ class Table:
         self._codes: dict[tuple[str, str], frozenset[int]] = {}
         self._prefix_patterns: dict[str, dict[int, list[str]]] = {}
         self._cleared: set[tuple[str, str]] = set()
-        for part in parts:
-            self._add(part)
+        for table_file in table_files:
+            self._add(table_file)
         self._prefixes = {
             system: [(code, re.compile("|".join(patterns))) for code, patterns in patterns_by_class.items()]
             for system, patterns_by_class in self._prefix_patterns.items()
@@ -193,30 +199,30 @@ class Table:
         system_name = plain_system(system)
         return (system_name, plain_code(system_name, code)) in self._cleared
 
-    def _add(self, part: TableFile) -> None:
-        if part.version != TABLE_VERSION:
-            raise Refused("classification.bad_table", f"version {part.version}, not {TABLE_VERSION}")
-        self._parents = {**part.parents, **self._parents}
-        for label, names in part.sensitivities.items():
+    def _add(self, table_file: TableFile) -> None:
+        if table_file.version != TABLE_VERSION:
+            raise Refused("classification.bad_table", f"version {table_file.version}, not {TABLE_VERSION}")
+        self._parents = {**table_file.parents, **self._parents}
+        for label, names in table_file.sensitivities.items():
             self._sensitivities[label] = self._sensitivities.get(label, frozenset()) | _codes(
                 f"sensitivities > {label}", names
             )
-        for system, by_class in part.codes.items():
+        for system, codes_by_class in table_file.codes.items():
             system_name = plain_system(system)
-            for name, codes in by_class.items():
+            for name, codes in codes_by_class.items():
                 classes = _codes(f"codes > {system}", [name])
                 for code in codes:
                     key = (system_name, plain_code(system_name, code))
                     self._codes[key] = self._codes.get(key, frozenset()) | classes
-        for system, by_class in part.code_prefixes.items():
+        for system, prefixes_by_class in table_file.code_prefixes.items():
             system_name = plain_system(system)
-            for name, prefixes in by_class.items():
+            for name, prefixes in prefixes_by_class.items():
                 (class_,) = _codes(f"code_prefixes > {system}", [name])
                 patterns = self._prefix_patterns.setdefault(system_name, {}).setdefault(class_, [])
                 patterns += [pattern for prefix in prefixes for pattern in _patterns(system_name, prefix)]
-        for resource_type, elements in part.structured_by.items():
+        for resource_type, elements in table_file.structured_by.items():
             self.structured_by.setdefault(resource_type, []).extend(elements)
-        for system, cleared_codes in part.cleared_documents.items():
+        for system, cleared_codes in table_file.cleared_documents.items():
             system_name = plain_system(system)
             self._cleared |= {(system_name, plain_code(system_name, code)) for code in cleared_codes}
 

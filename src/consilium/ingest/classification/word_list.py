@@ -163,12 +163,12 @@ class Lexicon:
                 else:
                     self._longer.setdefault(slots[0], {}).setdefault(slots[1], []).append(phrase)
 
-    def _register_slot(self, choice: str) -> int:
+    def _register_slot(self, alternatives_text: str) -> int:
         """Return the slot number for a set of alternative words, registering it if it is new."""
-        if choice in self._slot_by_choice:
-            return self._slot_by_choice[choice]
-        slot = self._slot_by_choice[choice] = len(self._slot_by_choice)
-        for alternative in choice.split("|"):
+        if alternatives_text in self._slot_by_choice:
+            return self._slot_by_choice[alternatives_text]
+        slot = self._slot_by_choice[alternatives_text] = len(self._slot_by_choice)
+        for alternative in alternatives_text.split("|"):
             for word in self._sets[alternative[1:-1]] if alternative.startswith("<") else [alternative]:
                 self._index_word(word, slot)
         return slot

@@ -97,9 +97,13 @@ def pair_conversions(
                 while candidate_queue and id(candidate_queue[0][0]) in paired_ids:
                     candidate_queue.popleft()
                 if candidate_queue and position not in pairs:
-                    unpaired = (pair for pair in candidate_queue if id(pair[0]) not in paired_ids)
+                    unpaired_candidates = (pair for pair in candidate_queue if id(pair[0]) not in paired_ids)
                     matching_pair = next(
-                        (pair for pair in unpaired if condition is None or condition(fingerprint, pair[1])),
+                        (
+                            pair
+                            for pair in unpaired_candidates
+                            if condition is None or condition(fingerprint, pair[1])
+                        ),
                         None,
                     )
                     if matching_pair is not None:
@@ -140,9 +144,12 @@ def obsolete_conversions(
     ]
 
 
-def overlap(first: RecordFingerprint, second: RecordFingerprint) -> bool:
+def overlap(first_fingerprint: RecordFingerprint, second_fingerprint: RecordFingerprint) -> bool:
     """Return whether two resources may be about the same time."""
-    bounds = ((first.period[0], second.period[1]), (second.period[0], first.period[1]))
+    bounds = (
+        (first_fingerprint.period[0], second_fingerprint.period[1]),
+        (second_fingerprint.period[0], first_fingerprint.period[1]),
+    )
     return all(start is None or end is None or start < end for start, end in bounds)
 
 

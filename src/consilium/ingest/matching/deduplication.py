@@ -138,22 +138,22 @@ class DeduplicationResult:
         }
         return initial_count - len(self.payloads)
 
-    def rename(self, assigned_id: bytes, record: bytes) -> None:
+    def rename(self, assigned_id: bytes, new_record_id: bytes) -> None:
         """Give a payload another ledger id."""
         self.payloads = [
-            replace(payload, record=record) if payload.record == assigned_id else payload
+            replace(payload, record=new_record_id) if payload.record == assigned_id else payload
             for payload in self.payloads
         ]
         self.fingerprints = [
-            fingerprint._replace(record=record) if fingerprint.record == assigned_id else fingerprint
+            fingerprint._replace(record=new_record_id) if fingerprint.record == assigned_id else fingerprint
             for fingerprint in self.fingerprints
         ]
-        self.history[record] = self.history.pop(assigned_id, [])
+        self.history[new_record_id] = self.history.pop(assigned_id, [])
         self.same = {
-            skipped_id: record if existing_id == assigned_id else existing_id
+            skipped_id: new_record_id if existing_id == assigned_id else existing_id
             for skipped_id, existing_id in self.same.items()
         }
-        self.same[assigned_id] = record
+        self.same[assigned_id] = new_record_id
 
     @property
     def notes(self) -> tuple[str, ...]:
@@ -312,12 +312,12 @@ class RecordDeduplicator:
         arrivals = []
         for position, payload in enumerate(payloads):
             entry = entries[position] if position < len(entries) else None
-            resource, record = parse(payload.raw), payload.record or self._new_id(str(position))
+            resource, record_id = parse(payload.raw), payload.record or self._new_id(str(position))
             condition, version = (None, None) if entry is None else (entry.condition, entry.version)
-            fingerprint = self._fingerprinter.of(record, payload.header, resource, version)
+            fingerprint = self._fingerprinter.of(record_id, payload.header, resource, version)
             arrivals.append(
                 _Incoming(
-                    replace(payload, record=record),
+                    replace(payload, record=record_id),
                     fingerprint,
                     condition or _UNCONDITIONAL,
                     version or _UNVERSIONED,
@@ -421,32 +421,37 @@ class RecordDeduplicator:
             return self._add(arrival, [])
         if fingerprint.alias and not versions[-1].alias:
             self._note_alias(fingerprint, versions)
-        newest = versions[-1]
-        is_newer = (is_paired and fingerprint.source == newest.source) or supersedes(fingerprint, versions)
-        is_same = fingerprint.content == newest.content or (
+        newest_version = versions[-1]
+        is_newer = (is_paired and fingerprint.source == newest_version.source) or supersedes(
+            fingerprint, versions
+        )
+        is_same = fingerprint.content == newest_version.content or (
             bool(fingerprint.essence)
-            and fingerprint.essence == newest.essence
-            and fingerprint.name != newest.name
+            and fingerprint.essence == newest_version.essence
+            and fingerprint.name != newest_version.name
         )
         self._batch_resources.add(id(versions))
-        if is_same and not newest.withdrawal:
-            if fingerprint.key or fingerprint.updated_ms > newest.updated_ms:
+        if is_same and not newest_version.withdrawal:
+            if fingerprint.key or fingerprint.updated_ms > newest_version.updated_ms:
                 self._observe(
-                    _restated(newest, fingerprint) if is_newer or not fingerprint.key else newest, versions
+                    _restated(newest_version, fingerprint)
+                    if is_newer or not fingerprint.key
+                    else newest_version,
+                    versions,
                 )
-            return self._skip(arrival, newest)
+            return self._skip(arrival, newest_version)
         if not is_newer:
             return self._skip(arrival, last_record(versions), is_older=True)
         return self._add(arrival, versions)
 
     def _note_alias(self, fingerprint: RecordFingerprint, versions: Versions) -> None:
         """Store a resource's alternative key, even if the version that carries it is skipped."""
-        newest = versions[-1]._replace(alias=fingerprint.alias, alias_group=fingerprint.alias_group)
-        if newest.record not in self._added_ids:
-            self._observe(newest, versions)
+        newest_version = versions[-1]._replace(alias=fingerprint.alias, alias_group=fingerprint.alias_group)
+        if newest_version.record not in self._added_ids:
+            self._observe(newest_version, versions)
         elif versions[-1] in self._changes.fingerprints:
-            self._changes.fingerprints[self._changes.fingerprints.index(versions[-1])] = newest
-            versions[-1] = newest
+            self._changes.fingerprints[self._changes.fingerprints.index(versions[-1])] = newest_version
+            versions[-1] = newest_version
 
     def _record_reports(
         self,
@@ -470,17 +475,21 @@ class RecordDeduplicator:
             for name, versions in versions_by_reference.items()
             if versions and _is_retracted(versions[-1])
         }
-        in_message = {(arrival.new.source, arrival.new.key) for arrival in arrivals}
+        keys_in_message = {(arrival.new.source, arrival.new.key) for arrival in arrivals}
         results_by_group: dict[bytes, dict[bytes, str]] = {}
-        for *_, newest in filter(None, self._index.resources):
-            if newest.kind == "Observation" and not _is_retracted(newest):
-                results_by_group.setdefault(newest.group, {})[newest.key] = newest.reference
+        for *_, newest_version in filter(None, self._index.resources):
+            if newest_version.kind == "Observation" and not _is_retracted(newest_version):
+                results_by_group.setdefault(newest_version.group, {})[newest_version.key] = (
+                    newest_version.reference
+                )
         for arrival, pair in reports:
             members, listed_references = (
                 results_by_group.get(arrival.new.group, {}),
                 listed_results(arrival.resource),
             )
-            results = [name for key, name in members.items() if (arrival.new.source, key) not in in_message]
+            results = [
+                name for key, name in members.items() if (arrival.new.source, key) not in keys_in_message
+            ]
             results += [name for name in listed_references if name not in retracted_references]
             if results == listed_references:
                 self._record_or_skip(arrival, pair)
@@ -527,8 +536,8 @@ class RecordDeduplicator:
 
     def _add(self, arrival: _Incoming, versions: Versions) -> None:
         changes, fingerprint = self._changes, arrival.new
-        if (previous := retimed_corrections.last_stated(versions)) is not None:
-            fingerprint = fingerprint._replace(lacks_original=previous.lacks_original)
+        if (previous_version := retimed_corrections.last_stated(versions)) is not None:
+            fingerprint = fingerprint._replace(lacks_original=previous_version.lacks_original)
         if versions and not fingerprint.alias:
             fingerprint = fingerprint._replace(alias=versions[-1].alias, alias_group=versions[-1].alias_group)
         while versions and versions[-1].record in self._added_ids:
@@ -670,16 +679,16 @@ class RecordDeduplicator:
 
     # --- corrections that change a time -------------------------------------------------------------------------------
 
-    def _replace_retimed(self, kind: str) -> None:
+    def _replace_retimed(self, resource_type: str) -> None:
         for correction, replaced_resources in retimed_corrections.replacements(
-            self._index, kind, self._added_ids
+            self._index, resource_type, self._added_ids
         ):
             if replaced_resources is None:
                 reason = (
                     "The correction has a new time, and the earlier result that it replaces is uncertain. All results "
                     "stay in the chart. Ask the sender to retract the wrong one."
                 )
-                label = f"{kind} {correction.record.hex()}"
+                label = f"{resource_type} {correction.record.hex()}"
                 self._changes.unresolved.append(UnresolvedChange(correction.key, label, reason))
             withdrawal = _empty_fingerprint(
                 sent_ms=correction.sent_ms, sequence=correction.sequence, replaced_by=correction.key
@@ -731,33 +740,33 @@ class RecordDeduplicator:
         return replaced_groups
 
     def _withdraw_omitted(
-        self, replaced_groups: Mapping[bytes, tuple[int, int]], kind: str | None = None
+        self, replaced_groups: Mapping[bytes, tuple[int, int]], resource_type: str | None = None
     ) -> None:
         """Withdraw the members of replaced groups that the batch lacks, or only those of one resource type."""
         for versions in filter(None, self._index.resources if replaced_groups else ()):
-            newest = versions[-1]
+            newest_version = versions[-1]
             if (
-                newest.group in replaced_groups
+                newest_version.group in replaced_groups
                 and id(versions) not in self._batch_resources
-                and kind in (None, newest.kind)
+                and resource_type in (None, newest_version.kind)
             ):
-                sent_ms, sequence = replaced_groups[newest.group]
+                sent_ms, sequence = replaced_groups[newest_version.group]
                 self._withdraw(_empty_fingerprint(sent_ms=sent_ms, sequence=sequence), versions)
                 self._batch_resources.add(id(versions))
 
     def _delete(self, deletion: Deletion) -> None:
         version = deletion.version or _UNVERSIONED
-        name, key = (
+        name_hash, key_hash = (
             self._fingerprinter.mark("name", deletion.reference),
             self._fingerprinter.mark("key", version.key),
         )
-        if not name and not key:
+        if not name_hash and not key_hash:
             return  # The change only replaces groups.
         withdrawal = _empty_fingerprint(
-            name=name or key,
+            name=name_hash or key_hash,
             kind=deletion.kind,
             reference=deletion.reference,
-            key=key,
+            key=key_hash,
             alias=self._fingerprinter.mark("key", version.alias),
             group=self._fingerprinter.mark("group", version.group),
             sent_ms=version.sent_ms,
@@ -788,44 +797,49 @@ class RecordDeduplicator:
 
     def _withdraw(self, deletion_fingerprint: RecordFingerprint, versions: Versions) -> None:
         """Withdraw a resource, unless it is newer than the deletion."""
-        newest = versions[-1]
-        if not is_deleted_by(deletion_fingerprint, newest):
+        newest_version = versions[-1]
+        if not is_deleted_by(deletion_fingerprint, newest_version):
             return
         is_error = deletion_fingerprint.stage is Stage.RETRACTED
         final_version = _empty_fingerprint(
-            name=newest.name,
-            updated_ms=newest.updated_ms
-            if newest.key
-            else max(newest.updated_ms, deletion_fingerprint.sent_ms),
-            kind=newest.kind or deletion_fingerprint.kind,
+            name=newest_version.name,
+            updated_ms=newest_version.updated_ms
+            if newest_version.key
+            else max(newest_version.updated_ms, deletion_fingerprint.sent_ms),
+            kind=newest_version.kind or deletion_fingerprint.kind,
             reference=deletion_fingerprint.reference
             if base_in(deletion_fingerprint.reference)
-            else newest.reference or deletion_fingerprint.reference,
-            earlier=newest.record,
-            key=newest.key or deletion_fingerprint.key,
-            group=newest.group or deletion_fingerprint.group,
-            sent_ms=deletion_fingerprint.sent_ms or newest.sent_ms,
-            sequence=deletion_fingerprint.sequence if deletion_fingerprint.sent_ms else newest.sequence,
-            stage=Stage.RETRACTED if is_error else min(newest.stage, Stage.FINAL),
-            withdrawal=max(deletion_fingerprint.withdrawal, newest.withdrawal, Withdrawal.WITHDRAWN),
+            else newest_version.reference or deletion_fingerprint.reference,
+            earlier=newest_version.record,
+            key=newest_version.key or deletion_fingerprint.key,
+            group=newest_version.group or deletion_fingerprint.group,
+            sent_ms=deletion_fingerprint.sent_ms or newest_version.sent_ms,
+            sequence=deletion_fingerprint.sequence
+            if deletion_fingerprint.sent_ms
+            else newest_version.sequence,
+            stage=Stage.RETRACTED if is_error else min(newest_version.stage, Stage.FINAL),
+            withdrawal=max(deletion_fingerprint.withdrawal, newest_version.withdrawal, Withdrawal.WITHDRAWN),
             replaced_by=deletion_fingerprint.replaced_by,
-            alias=newest.alias or deletion_fingerprint.alias,
+            alias=newest_version.alias or deletion_fingerprint.alias,
         )
-        if newest.record in self._added_ids:
+        if newest_version.record in self._added_ids:
             self._changes.drop({versions.pop().record})
             if versions:
                 self._withdraw(deletion_fingerprint, versions)
-        elif newest.withdrawal:
-            stage = max(final_version.stage, newest.stage)
+        elif newest_version.withdrawal:
+            stage = max(final_version.stage, newest_version.stage)
             self._observe(
-                final_version._replace(record=newest.record, earlier=newest.earlier, stage=stage), versions
+                final_version._replace(
+                    record=newest_version.record, earlier=newest_version.earlier, stage=stage
+                ),
+                versions,
             )
-            if newest.record and final_version.withdrawal is not newest.withdrawal:
-                self._changes.to_erase.append(newest.record)
+            if newest_version.record and final_version.withdrawal is not newest_version.withdrawal:
+                self._changes.to_erase.append(newest_version.record)
         else:
-            final_version = final_version._replace(record=self._new_id(newest.record.hex()))
+            final_version = final_version._replace(record=self._new_id(newest_version.record.hex()))
             self._changes.withdrawn.append(final_version)
-            self._changes.corrected[final_version.record] = newest.record
+            self._changes.corrected[final_version.record] = newest_version.record
             self._changes.history[final_version.record] = [version for version in versions if version.record]
             self._index.add(final_version, versions)
 
@@ -840,8 +854,8 @@ class RecordDeduplicator:
         for identifier_hash in versions[-1].identifiers:
             self._by_identifier.setdefault(identifier_hash, {})[id(versions)] = versions
 
-    def _with_identifier(self, kind: str, token: str) -> list[Versions]:
-        identifier_hash = self._fingerprinter.mark("identifier", f"{kind} {token}")
+    def _with_identifier(self, resource_type: str, token: str) -> list[Versions]:
+        identifier_hash = self._fingerprinter.mark("identifier", f"{resource_type} {token}")
         return [
             versions
             for versions in self._by_identifier.get(identifier_hash, {}).values()
@@ -878,9 +892,11 @@ def _is_retracted(fingerprint: RecordFingerprint) -> bool:
     return bool(fingerprint.withdrawal) or fingerprint.stage is Stage.RETRACTED
 
 
-def _precedes(position: int, member: _Incoming, replacing: tuple[int, SourceVersion]) -> bool:
+def _precedes(
+    position: int, member: _Incoming, replacing_position_and_version: tuple[int, SourceVersion]
+) -> bool:
     """Return whether a member's group is replaced by a later message in the same file that has the same timestamps."""
-    own_version, (replacing_position, replacing_version) = member.version, replacing
+    own_version, (replacing_position, replacing_version) = member.version, replacing_position_and_version
     is_tie = (own_version.sent_ms, own_version.message_ms) == (
         replacing_version.sent_ms,
         replacing_version.message_ms,

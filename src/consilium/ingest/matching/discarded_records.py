@@ -31,6 +31,8 @@ async def forget_discarded(session: Session, journal: IntakeJournal, patient: by
     await wait_until_visible(session.rpc)
     record_states = await session.states(records.RECORDS, record_ids)
     if discarded_ids := {
-        record for record, record_state in zip(record_ids, record_states, strict=True) if record_state is None
+        record_id
+        for record_id, record_state in zip(record_ids, record_states, strict=True)
+        if record_state is None
     }:
         await asyncio.to_thread(journal.forget, patient, discarded_ids)

@@ -150,7 +150,7 @@ class Fingerprinter:
 
     def of(
         self,
-        record: bytes,
+        record_id: bytes,
         header: HeaderFields,
         resource: Mapping[str, Any],
         version: SourceVersion | None = None,
@@ -163,11 +163,11 @@ class Fingerprinter:
         version = version or SourceVersion(
             sent_ms=time_ms(resource.get("issued")), message_ms=int(version_id) if is_number else 0
         )
-        key = self.mark("key", version.key)
-        name = self.mark("name", header.full_url if is_address(header.full_url) else local_reference)
+        key_hash = self.mark("key", version.key)
+        name_hash = self.mark("name", header.full_url if is_address(header.full_url) else local_reference)
         fingerprint = RecordFingerprint(
-            record,
-            name or key or self.mark("name", content),
+            record_id,
+            name_hash or key_hash or self.mark("name", content),
             # Two senders at the FHIR endpoint may use the same id for resources that look alike.
             self.mark("content", (base_in(header.full_url) or "") + content),
             self.mark("version", version_id),
@@ -175,7 +175,7 @@ class Fingerprinter:
             self.identifiers(resource_type, resource),
             kind=resource_type,
             reference=header.full_url or local_reference,
-            key=key,
+            key=key_hash,
             group=self.mark("group", version.group),
             sent_ms=version.sent_ms,
             sequence=version.message_ms,
@@ -188,7 +188,7 @@ class Fingerprinter:
         )
         if original_hash := self.mark("original", _original_text(resource)):
             return fingerprint._replace(source=original_hash, essence=original_hash)
-        return self.converted(fingerprint, resource, b"") if key else fingerprint
+        return self.converted(fingerprint, resource, b"") if key_hash else fingerprint
 
     def rewritten(
         self, fingerprint: RecordFingerprint, header: HeaderFields, raw: bytes
@@ -200,20 +200,22 @@ class Fingerprinter:
             content=rewritten_fingerprint.content, essence=rewritten_fingerprint.essence
         )
 
-    def identifiers(self, kind: str, resource: Mapping[str, Any]) -> bytes:
+    def identifiers(self, resource_type: str, resource: Mapping[str, Any]) -> bytes:
         """Return the concatenated hashes of the identifiers of a resource of this type."""
         if "identifier" not in resource:
             return b""
-        return b"".join(self.mark("identifier", f"{kind} {token}") for token in _identifiers(resource))
+        return b"".join(
+            self.mark("identifier", f"{resource_type} {token}") for token in _identifiers(resource)
+        )
 
     def converted(
-        self, fingerprint: RecordFingerprint, resource: Mapping[str, Any], source: bytes
+        self, fingerprint: RecordFingerprint, resource: Mapping[str, Any], source_hash: bytes
     ) -> RecordFingerprint:
         """Return a fingerprint with the fields by which other conversions of the same resource are recognised."""
         if fingerprint.is_original:
             return fingerprint
         return fingerprint._replace(
-            source=source,
+            source=source_hash,
             essence=fingerprint.essence or self.mark("essence", canonical_content(_without_names(resource))),
             concept=b"".join(self.mark("concept", code) for code in _codes(resource)),
         )

@@ -132,9 +132,9 @@ class IntakeJournal:
             if is_suspended(transaction, ENROLMENT):
                 raise Refused("records.enrolment_suspended")
 
-    def require_same_person(self, identity: bytes, person: PatientKey) -> None:
+    def require_same_person(self, identity: bytes, patient_key: PatientKey) -> None:
         """Raise Refused `bundle.another_patient` if the account is registered under a different patient key."""
-        if self.person(identity) not in (None, person):
+        if self.person(identity) not in (None, patient_key):
             raise _another_patient_error(identity)
 
     def person(self, identity: bytes) -> PatientKey | None:
@@ -148,10 +148,12 @@ class IntakeJournal:
             packed_person = transaction.execute(_PERSON, {"of": self.database.patient_ref(identity)}).scalar()
             return None if packed_person is None else transaction.unpack(packed_person, KnownPerson)
 
-    def known_by(self, person: PatientKey) -> list[KnownPerson]:
+    def known_by(self, patient_key: PatientKey) -> list[KnownPerson]:
         """Return the patients that have this key, as their main key or as a medical record number."""
         with self.database.read() as transaction:
-            rows = transaction.execute(_PEOPLE_BY_NUMBER, {"number": self._number(person)}).scalars().all()
+            rows = (
+                transaction.execute(_PEOPLE_BY_NUMBER, {"number": self._number(patient_key)}).scalars().all()
+            )
             return sorted(
                 (transaction.unpack(packed_person, KnownPerson) for packed_person in rows),
                 key=lambda known_person: known_person.identity,
@@ -182,9 +184,9 @@ class IntakeJournal:
 
         Raises the same errors as `require_same_person`.
         """
-        patient = self.database.patient_ref(known_person.identity)
+        patient_ref = self.database.patient_ref(known_person.identity)
         with self.database.write() as transaction:
-            self._fence(transaction, patient)
+            self._fence(transaction, patient_ref)
             if (stored_person := self.find_person(known_person.identity)) is not None:
                 if stored_person.person != known_person.person:
                     raise _another_patient_error(known_person.identity)
@@ -197,22 +199,22 @@ class IntakeJournal:
                 )
             if known_person != stored_person:
                 transaction.upsert(
-                    ACCOUNTS, {"patient": patient, "person": transaction.pack(patient, known_person)}
+                    ACCOUNTS, {"patient": patient_ref, "person": transaction.pack(patient_ref, known_person)}
                 )
                 transaction.insert_new(
                     NUMBERS,
                     [
-                        {"number": self._number(person_key), "patient": patient}
+                        {"number": self._number(person_key), "patient": patient_ref}
                         for person_key in known_person.keys
                     ],
                 )
             if resource:
-                add_terms(transaction, patient, resource)
+                add_terms(transaction, patient_ref, resource)
             if confirmation is not None:
                 row = {
-                    "patient": patient,
-                    "position": _next_position(transaction, CONFIRMATIONS, patient),
-                    "confirmation": transaction.pack(patient, confirmation),
+                    "patient": patient_ref,
+                    "position": _next_position(transaction, CONFIRMATIONS, patient_ref),
+                    "confirmation": transaction.pack(patient_ref, confirmation),
                 }
                 transaction.insert(CONFIRMATIONS, row)
 
@@ -238,12 +240,12 @@ class IntakeJournal:
                 transaction.execute(_MARKS, {"of": self.database.patient_ref(identity)}).scalars()
             )
 
-    def mark(self, identity: bytes, marks: Iterable[bytes]) -> None:
+    def mark(self, identity: bytes, category_hashes: Iterable[bytes]) -> None:
         """Durably add category hashes for an account."""
-        patient = self.database.patient_ref(identity)
-        if rows := [{"patient": patient, "mark": category_hash} for category_hash in marks]:
+        patient_ref = self.database.patient_ref(identity)
+        if rows := [{"patient": patient_ref, "mark": category_hash} for category_hash in category_hashes]:
             with self.database.write() as transaction:
-                self._fence(transaction, patient)
+                self._fence(transaction, patient_ref)
                 transaction.insert_new(CATEGORIES, rows)
 
     def note_filed(self, identity: bytes, types: Iterable[str], now_ms: int) -> None:
@@ -265,59 +267,61 @@ class IntakeJournal:
     def note_recorded(
         self,
         identity: bytes,
-        bundle: bytes,
+        bundle_id: bytes,
         new_fingerprints: Iterable[RecordFingerprint],
-        outdated: Mapping[bytes, bytes],
+        old_ids_by_new_id: Mapping[bytes, bytes],
     ) -> None:
         """Durably store a bundle's fingerprints and version replacements.
 
-        They take effect when the import finishes, or at once if `bundle` is empty.
+        They take effect when the import finishes, or at once if `bundle_id` is empty.
         """
-        patient = self.database.patient_ref(identity)
-        shared_columns = {"patient": patient, "bundle": bundle and self._bundle(bundle)}
+        patient_ref = self.database.patient_ref(identity)
+        shared_columns = {"patient": patient_ref, "bundle": bundle_id and self._bundle(bundle_id)}
         with self.database.write() as transaction:
-            self._fence(transaction, patient)
+            self._fence(transaction, patient_ref)
             if fingerprints := list(new_fingerprints):
                 row = {
-                    "position": _next_position(transaction, FINGERPRINTS, patient),
-                    "fingerprints": transaction.pack(patient, fingerprints),
+                    "position": _next_position(transaction, FINGERPRINTS, patient_ref),
+                    "fingerprints": transaction.pack(patient_ref, fingerprints),
                 }
                 transaction.insert(FINGERPRINTS, shared_columns | row)
-            if outdated:
-                first_position = _next_position(transaction, CORRECTIONS, patient)
+            if old_ids_by_new_id:
+                first_position = _next_position(transaction, CORRECTIONS, patient_ref)
                 rows = [
                     {
-                        "record": self._record(ids[0]),
+                        "record": self._record(id_pair[0]),
                         "position": position,
-                        "ids": transaction.pack(patient, ids),
+                        "ids": transaction.pack(patient_ref, id_pair),
                     }
-                    for position, ids in enumerate(outdated.items(), first_position)
+                    for position, id_pair in enumerate(old_ids_by_new_id.items(), first_position)
                 ]
                 transaction.upsert(CORRECTIONS, [shared_columns | row for row in rows])
 
-    def forget(self, identity: bytes, records: Collection[bytes]) -> None:
+    def forget(self, identity: bytes, record_ids: Collection[bytes]) -> None:
         """Durably remove records' fingerprints and their pending version replacements."""
-        patient = self.database.patient_ref(identity)
+        patient_ref = self.database.patient_ref(identity)
         with self.database.write() as transaction:
-            self._fence(transaction, patient)
-            patient_filter = FINGERPRINTS.c.patient == patient
+            self._fence(transaction, patient_ref)
+            patient_filter = FINGERPRINTS.c.patient == patient_ref
             for row in transaction.execute(FINGERPRINTS.select().where(patient_filter)).all():
                 stored_fingerprints = transaction.unpack(row.fingerprints, list[RecordFingerprint])
                 if (
                     remaining_fingerprints := [
                         fingerprint
                         for fingerprint in stored_fingerprints
-                        if fingerprint.record not in records
+                        if fingerprint.record not in record_ids
                     ]
                 ) != stored_fingerprints:
                     update = FINGERPRINTS.update().where(
                         patient_filter, FINGERPRINTS.c.position == row.position
                     )
                     transaction.execute(
-                        update.values(fingerprints=transaction.pack(patient, remaining_fingerprints))
+                        update.values(fingerprints=transaction.pack(patient_ref, remaining_fingerprints))
                     )
             delete_statement = CORRECTIONS.delete().where(CORRECTIONS.c.record == sa.bindparam("of"))
-            transaction.execute(delete_statement, [{"of": self._record(record)} for record in records])
+            transaction.execute(
+                delete_statement, [{"of": self._record(record_id)} for record_id in record_ids]
+            )
 
     def corrections(self, identity: bytes) -> dict[bytes, bytes]:
         """Map each new version to the record that it must still replace, for finished imports, oldest first."""
@@ -327,22 +331,24 @@ class IntakeJournal:
                 transaction.unpack(packed_ids, tuple[bytes, bytes]) for packed_ids in rows.scalars().all()
             )
 
-    def corrected(self, *records: bytes) -> None:
+    def corrected(self, *record_ids: bytes) -> None:
         """Durably mark the replacements by these new versions as done."""
         with self.database.write() as transaction:
             delete_statement = CORRECTIONS.delete().where(CORRECTIONS.c.record == sa.bindparam("of"))
-            transaction.execute(delete_statement, [{"of": self._record(record)} for record in records])
+            transaction.execute(
+                delete_statement, [{"of": self._record(record_id)} for record_id in record_ids]
+            )
 
     def place(self, identity: bytes, updated_ms_by_url: Mapping[str, int]) -> list[Placement]:
         """Durably note that the resources at these URLs belonged to an account at these times.
 
         Return the placements of the same URLs in other accounts.
         """
-        patient = self.database.patient_ref(identity)
+        patient_ref = self.database.patient_ref(identity)
         urls_by_hash = {self.database.lookup("intake.url", url): url for url in updated_ms_by_url}
         url_hashes, newest_ms_by_url, other_placements = list(urls_by_hash), dict(updated_ms_by_url), []
         with self.database.write() as transaction:
-            self._fence(transaction, patient)
+            self._fence(transaction, patient_ref)
             for start in range(0, len(url_hashes), NAMES_PER_STATEMENT):
                 url_filter = PLACEMENTS.c.url.in_(url_hashes[start : start + NAMES_PER_STATEMENT])
                 for row in transaction.execute(PLACEMENTS.select().where(url_filter)).all():
@@ -358,8 +364,8 @@ class IntakeJournal:
             rows = [
                 {
                     "url": url_hash,
-                    "patient": patient,
-                    "placement": transaction.pack(patient, (identity, newest_ms_by_url[url])),
+                    "patient": patient_ref,
+                    "placement": transaction.pack(patient_ref, (identity, newest_ms_by_url[url])),
                 }
                 for url_hash, url in urls_by_hash.items()
             ]
@@ -368,10 +374,10 @@ class IntakeJournal:
 
     # --- imports ------------------------------------------------------------------------------------------------------
 
-    def imports(self, file: bytes) -> list[StartedImport]:
+    def imports(self, file_digest: bytes) -> list[StartedImport]:
         """Return the started imports of a file, given its SHA-256."""
         with self.database.read() as transaction:
-            rows = transaction.execute(_IMPORTS_OF_FILE, {"file": self._file(file)}).all()
+            rows = transaction.execute(_IMPORTS_OF_FILE, {"file": self._file(file_digest)}).all()
             return [_started_import(transaction, row) for row in rows]
 
     def unsettled(self, identity: bytes) -> list[StartedImport]:
@@ -380,10 +386,13 @@ class IntakeJournal:
             rows = transaction.execute(_UNSETTLED, {"of": self.database.patient_ref(identity)}).all()
             return [_started_import(transaction, row) for row in rows]
 
-    def has_finished(self, bundles: Iterable[bytes]) -> bool:
+    def has_finished(self, bundle_ids: Iterable[bytes]) -> bool:
         """Return whether all these bundles belong to finished imports."""
         with self.database.read() as transaction:
-            rows = (transaction.execute(_IMPORT, {"of": self._bundle(bundle)}).first() for bundle in bundles)
+            rows = (
+                transaction.execute(_IMPORT, {"of": self._bundle(bundle_id)}).first()
+                for bundle_id in bundle_ids
+            )
             return all(row is not None and row.is_done for row in rows)
 
     def has_records(self, identity: bytes) -> bool:
@@ -412,55 +421,63 @@ class IntakeJournal:
         with self.database.read() as transaction:
             return int(transaction.execute(query).scalar_one())
 
-    def begin(self, file: bytes, patient: bytes, bundle: bytes) -> None:
+    def begin(self, file_digest: bytes, patient: bytes, bundle_id: bytes) -> None:
         """Durably record the start of an import."""
-        ref = self.database.patient_ref(patient)
+        patient_ref = self.database.patient_ref(patient)
         with self.database.write() as transaction:
-            self._fence(transaction, ref)
-            row = {"bundle": self._bundle(bundle), "file": self._file(file), "patient": ref, "is_done": False}
-            transaction.upsert(IMPORTS, {**row, "ids": transaction.pack(ref, (bundle, patient))})
+            self._fence(transaction, patient_ref)
+            row = {
+                "bundle": self._bundle(bundle_id),
+                "file": self._file(file_digest),
+                "patient": patient_ref,
+                "is_done": False,
+            }
+            transaction.upsert(IMPORTS, {**row, "ids": transaction.pack(patient_ref, (bundle_id, patient))})
 
-    def close(self, bundle: bytes, raw: bytes) -> None:
+    def close(self, bundle_id: bytes, raw_transaction: bytes) -> None:
         """Durably save the signed transaction that completes a bundle, before it is sent.
 
         Raises Refused `database.erased` if the patient was erased after `begin`.
         """
-        import_params = {"of": self._bundle(bundle)}
+        import_params = {"of": self._bundle(bundle_id)}
         with self.database.write() as transaction:
             if (row := transaction.execute(_IMPORT, import_params).first()) is None:
                 raise Refused("database.erased")
             self._fence(transaction, row.patient)
             transaction.execute(
-                _UPDATE_IMPORT, {**import_params, "closing": transaction.encrypt(row.patient, raw)}
+                _UPDATE_IMPORT,
+                {**import_params, "closing": transaction.encrypt(row.patient, raw_transaction)},
             )
 
-    def abandon(self, bundle: bytes) -> None:
+    def abandon(self, bundle_id: bytes) -> None:
         """Remove the transaction that `close` saved, because it will never take effect. Durable on return."""
         with self.database.write() as transaction:
-            transaction.execute(_UPDATE_IMPORT, {"of": self._bundle(bundle), "closing": None})
+            transaction.execute(_UPDATE_IMPORT, {"of": self._bundle(bundle_id), "closing": None})
 
-    def finish(self, *bundles: bytes) -> None:
+    def finish(self, *bundle_ids: bytes) -> None:
         """Durably mark imports as finished."""
         with self.database.write() as transaction:
-            rows = [{"of": self._bundle(bundle), "closing": None, "is_done": True} for bundle in bundles]
+            rows = [
+                {"of": self._bundle(bundle_id), "closing": None, "is_done": True} for bundle_id in bundle_ids
+            ]
             transaction.execute(_UPDATE_IMPORT, rows)
 
     def _number(self, key: PatientKey) -> bytes:
         return self.database.lookup("intake.number", key)
 
-    def _bundle(self, bundle: bytes) -> bytes:
-        return self.database.lookup("intake.bundle", bundle)
+    def _bundle(self, bundle_id: bytes) -> bytes:
+        return self.database.lookup("intake.bundle", bundle_id)
 
     def _file(self, digest: bytes) -> bytes:
         return self.database.lookup("intake.file", digest)
 
-    def _record(self, record: bytes) -> bytes:
-        return self.database.lookup("intake.record", record)
+    def _record(self, record_id: bytes) -> bytes:
+        return self.database.lookup("intake.record", record_id)
 
 
 def _started_import(transaction: DatabaseTransaction, row: sa.Row[Any]) -> StartedImport:
-    bundle, patient = transaction.unpack(row.ids, tuple[bytes, bytes])
-    return StartedImport(bundle, patient, row.is_done, row.closing and transaction.decrypt(row.closing))
+    bundle_id, patient_id = transaction.unpack(row.ids, tuple[bytes, bytes])
+    return StartedImport(bundle_id, patient_id, row.is_done, row.closing and transaction.decrypt(row.closing))
 
 
 def _next_position(transaction: DatabaseTransaction, table: sa.Table, patient: PatientRef) -> int:

@@ -81,12 +81,12 @@ class LegacyDocuments:
         }
 
     def _linked(
-        self, source: bytes, old_fingerprints: Sequence[RecordFingerprint]
+        self, source_hash: bytes, old_fingerprints: Sequence[RecordFingerprint]
     ) -> Iterator[RecordFingerprint]:
-        entries = self._reconverted[source]
-        new_fingerprints = [new_entry.fingerprint._replace(source=source) for new_entry in entries]
+        entries = self._reconverted[source_hash]
+        new_fingerprints = [new_entry.fingerprint._replace(source=source_hash) for new_entry in entries]
         old_resources = [
-            [self._recorded[fingerprint.record].fingerprint._replace(source=source)]
+            [self._recorded[fingerprint.record].fingerprint._replace(source=source_hash)]
             for fingerprint in old_fingerprints
         ]
         pairs = pair_conversions(dict(enumerate(new_fingerprints)), old_resources)
@@ -94,7 +94,7 @@ class LegacyDocuments:
             old_fingerprint.record: new_fingerprints[position]
             for position, (_, old_fingerprint) in pairs.items()
         }
-        patient = next(
+        patient_fingerprint = next(
             (fingerprint for fingerprint in new_fingerprints if fingerprint.kind == "Patient"), None
         )
         for old_fingerprint in old_fingerprints:
@@ -109,7 +109,9 @@ class LegacyDocuments:
                 continue
             # An empty record has nothing to lose, so any export of this patient withdraws it.
             entry = self._recorded[old_fingerprint.record]
-            if (successor := patient if entry.is_empty else _same_entry(entry, entries)) is not None:
+            if (
+                successor := patient_fingerprint if entry.is_empty else _same_entry(entry, entries)
+            ) is not None:
                 yield old_fingerprint._replace(successor=successor.name, updated_ms=successor.updated_ms)
 
     def _convert(self, document: bytes) -> Iterator[_Entry]:
@@ -193,6 +195,10 @@ def _is_empty(resource: Mapping[str, Any]) -> bool:
         return False
     concepts = (*values.parts(resource.get("code")), *values.parts(resource.get("medicationCodeableConcept")))
     texts = [str(concept.get("text")) for concept in concepts if "coding" not in concept]
-    kind = resource.get("resourceType")
+    resource_type = resource.get("resourceType")
     is_placeholder = any(text in _PLACEHOLDERS or _DEBUG_TEXT.match(text) for text in texts)
-    return kind in GROUPED_KINDS or is_placeholder or (kind == "Encounter" and "type" not in resource)
+    return (
+        resource_type in GROUPED_KINDS
+        or is_placeholder
+        or (resource_type == "Encounter" and "type" not in resource)
+    )

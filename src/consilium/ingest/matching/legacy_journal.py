@@ -43,12 +43,12 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
         accounts = connection.execute("SELECT identity FROM account") if "account" in tables else None
         while accounts and (page := accounts.fetchmany(KEYS_PER_TRANSACTION)):
             database.keys.create(database.patient_ref(identity) for (identity,) in page)
-        for identity, person in rows("account"):
+        for identity, patient_key in rows("account"):
             numbers = rows("number", "WHERE identity = ? ORDER BY rowid", identity)
             traits = next(rows("traits", "WHERE identity = ?", identity), None)
             known_person = KnownPerson(
                 identity,
-                PatientKey(person),
+                PatientKey(patient_key),
                 tuple(RecordNumber(PatientKey(row["person"]), row["system"]) for row in numbers),
                 None if traits is None else demographics.decode(traits["marks"]),
             )
@@ -60,12 +60,12 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
             rows("class_mark", "ORDER BY identity"), lambda row: row["identity"]
         ):
             journal.mark(identity, [row["mark"] for row in mark_rows])
-        for bundle, file, identity, is_done in rows("import"):
-            journal.begin(file, identity, bundle)
+        for bundle_id, file_digest, identity, is_done in rows("import"):
+            journal.begin(file_digest, identity, bundle_id)
             if is_done:
-                journal.finish(bundle)
-            elif (closing := next(rows("closing", "WHERE bundle = ?", bundle), None)) is not None:
-                journal.close(bundle, closing["raw"])
+                journal.finish(bundle_id)
+            elif (closing := next(rows("closing", "WHERE bundle = ?", bundle_id), None)) is not None:
+                journal.close(bundle_id, closing["raw"])
         for (identity, bundle), bundle_rows in groupby(
             rows("recorded", "ORDER BY identity, rowid"), _import_of
         ):

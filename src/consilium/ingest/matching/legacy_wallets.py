@@ -29,7 +29,7 @@ def paths(config: Config) -> Iterator[Path]:
 def load(transaction: DatabaseTransaction, path: Path) -> None:
     """Import a wallet file. Decrypt it only if its account cannot be identified otherwise, or if it must be merged."""
     if (name_match := WALLET_NAME.fullmatch(path.name)) is None:
-        raise ValueError("it is not a managed wallet")
+        raise ValueError("the file is not a managed wallet")
     wallets = ManagedWallets(transaction.database, is_prepared=True)
     file_wallet = StoredWallet(
         bytes.fromhex(name_match["account"] or ""),

@@ -22,10 +22,10 @@ ASSERTION_DESCRIPTIONS: Final = {
 
 
 def find_accounts(
-    journal: IntakeJournal, numbers: Sequence[Mapping[str, Any]], systems: Iterable[str]
+    journal: IntakeJournal, patient_numbers: Sequence[Mapping[str, Any]], systems: Iterable[str]
 ) -> list[bytes]:
     """Return the accounts that have any of these identifiers."""
-    identifiers = says_who({"identifier": list(numbers)}, None, systems)
+    identifiers = says_who({"identifier": list(patient_numbers)}, None, systems)
     return list(
         dict.fromkeys(
             patient.identity
@@ -37,15 +37,18 @@ def find_accounts(
 
 
 def build_command(
-    assertion: MergeAssertion, sides: Sequence[Sequence[bytes]], node_folder: str, wallet_folder: Path | None
+    assertion: MergeAssertion,
+    accounts_per_side: Sequence[Sequence[bytes]],
+    node_folder: str,
+    wallet_folder: Path | None,
 ) -> str | None:
     """Return the command that applies an assertion, or None unless each side is exactly one distinct account.
 
     `node_folder` is the node's folder, and `wallet_folder` is the folder of patient wallets.
     """
-    if any(len(side) != 1 for side in sides) or sides[0] == sides[1]:
+    if any(len(side) != 1 for side in accounts_per_side) or accounts_per_side[0] == accounts_per_side[1]:
         return None
-    patient_account, other_account = (side[0].hex() for side in sides)
+    patient_account, other_account = (side[0].hex() for side in accounts_per_side)
     wallet_paths = [
         str(wallet_folder / account) if wallet_folder is not None else account
         for account in (patient_account, other_account)
@@ -77,10 +80,12 @@ def build_command(
 
 
 def describe_action(
-    assertion: MergeAssertion, sides: Sequence[Sequence[bytes]], command_line: str | None
+    assertion: MergeAssertion, accounts_per_side: Sequence[Sequence[bytes]], command_line: str | None
 ) -> str:
     """Return a sentence that tells the operator what to do. `command_line` is the command, if there is one."""
-    patient_accounts, other_accounts = (", ".join(account.hex() for account in side) for side in sides)
+    patient_accounts, other_accounts = (
+        ", ".join(account.hex() for account in side) for side in accounts_per_side
+    )
     if not patient_accounts or not other_accounts:
         if not patient_accounts and not other_accounts:
             return "No account here has these identifiers: there is nothing to do."

@@ -13,9 +13,9 @@ ORDERS: Final = frozenset({"MedicationRequest", "ServiceRequest"})
 _members_decoder: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
 
-def status_key(group: bytes) -> bytes:
+def status_key(order_key: bytes) -> bytes:
     """Return the key under which the index stores an order's latest status change."""
-    return b"status " + group
+    return b"status " + order_key
 
 
 def later_status(index: RecordIndex, order: RecordFingerprint) -> str:
@@ -31,9 +31,9 @@ def later_status(index: RecordIndex, order: RecordFingerprint) -> str:
     )
 
 
-def with_status(order: bytes, kind: str, status: str) -> bytes:
+def with_status(order_json: bytes, resource_type: str, status: str) -> bytes:
     """Return an order with another status, given as a code of MedicationRequest. Other elements keep their bytes."""
-    is_revoked = kind == "ServiceRequest" and status in ("cancelled", "stopped")
-    members = _members_decoder.decode(order)
+    is_revoked = resource_type == "ServiceRequest" and status in ("cancelled", "stopped")
+    members = _members_decoder.decode(order_json)
     members["status"] = msgspec.Raw(msgspec.json.encode("revoked" if is_revoked else status))
     return msgspec.json.encode(members)

@@ -30,19 +30,19 @@ def add_terms(transaction: DatabaseTransaction, patient: PatientRef, resource: b
             )
 
 
-def add_recorded(database: Database, account: bytes, record: bytes, resource: bytes) -> None:
+def add_recorded(database: Database, account: bytes, record_id: bytes, resource: bytes) -> None:
     """Durably index a Patient record from the ledger, unless the account has been erased meanwhile."""
     patient = database.patient_ref(account)
     with database.write() as transaction:
         if transaction.execute(ACCOUNTS.select().where(ACCOUNTS.c.patient == patient)).first() is not None:
             add_terms(transaction, patient, resource)
             transaction.upsert(
-                PATIENT_RECORDS, {"patient": patient, "record": transaction.encrypt(patient, record)}
+                PATIENT_RECORDS, {"patient": patient, "record": transaction.encrypt(patient, record_id)}
             )
 
 
 def indexed_records(database: Database, account: bytes) -> set[bytes]:
-    """Return the id that `add_recorded` has stored for an account, if any."""
+    """Return the id of the account's indexed Patient record as a set, which is empty if none was indexed."""
     with database.read() as transaction:
         return {transaction.decrypt(row.record) for row in transaction.rows_of(PATIENT_RECORDS, account)}
 

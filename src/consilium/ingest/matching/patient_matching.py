@@ -155,7 +155,10 @@ class PatientMatcher:
         return match
 
     def adopt(self, file: Document, owner: MatchedPatient) -> None:
-        """Use a match that may come from another matcher of the same run, unless the file already has one."""
+        """Remember which patient a file belongs to, unless the file is already matched.
+
+        The match may come from another matcher of the same import run.
+        """
         if self._matches_by_file.setdefault(file.sha256, owner) is owner:
             self._patients_by_key[owner.patient.person] = owner.patient
             for key in owner.patient.keys:
@@ -352,7 +355,7 @@ class PatientMatcher:
         return replace(new_match, notes=(*notes, *new_match.notes))
 
     def _new_patient(self, incoming: _Candidate, *, is_number_taken: bool) -> MatchedPatient:
-        """Treat the file's patient as new."""
+        """Return a match that treats the file's patient as a new patient."""
         key = self._choose_key(incoming, is_number_taken=is_number_taken)
         patient = KnownPerson(
             self._wallet_account(key) or b"", key, incoming.identifiers.all, incoming.hash_traits(None)

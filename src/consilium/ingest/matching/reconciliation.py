@@ -122,13 +122,13 @@ async def own_lines(session: Session, patient: bytes) -> list[RecordLine]:
 async def fingerprint_records(
     session: Session,
     patient: bytes,
-    lines: Sequence[RecordLine],
+    record_lines: Sequence[RecordLine],
     stored_fingerprints: Mapping[bytes, RecordFingerprint],
 ) -> list[Fingerprinted]:
-    """Decrypt and fingerprint the records in `lines` that lack a complete stored fingerprint, oldest first."""
+    """Decrypt and fingerprint the records in `record_lines` that lack a complete stored fingerprint, oldest first."""
     missing_lines = [
         line
-        for line in _oldest_first(lines)
+        for line in _oldest_first(record_lines)
         if line.record not in stored_fingerprints or not stored_fingerprints[line.record].kind
     ]
     if not missing_lines:
@@ -141,19 +141,24 @@ async def fingerprint_records(
     legacy_documents = LegacyDocuments(fingerprinter)
     for start in range(0, len(missing_lines), READ_AT_ONCE_MAX):
         record_ids = [line.record for line in missing_lines[start : start + READ_AT_ONCE_MAX]]
-        for record, own_record in zip(
+        for record_id, own_record in zip(
             record_ids,
             await in_parts(record_ids, lambda record_id: read_own_record(session, record_id)),
             strict=True,
         ):
             if own_record is not None:
-                new_fingerprints[record] = fingerprint = await asyncio.to_thread(
-                    _fingerprint, fingerprinter, legacy_documents, record, own_record
+                new_fingerprints[record_id] = fingerprint = await asyncio.to_thread(
+                    _fingerprint, fingerprinter, legacy_documents, record_id, own_record
                 )
                 if fingerprint.is_original:
-                    references_by_record[record] = derived_references(own_record.resource)
+                    references_by_record[record_id] = derived_references(own_record.resource)
     fingerprinted_lines = await asyncio.to_thread(
-        _link_versions, lines, missing_lines, stored_fingerprints, new_fingerprints, references_by_record
+        _link_versions,
+        record_lines,
+        missing_lines,
+        stored_fingerprints,
+        new_fingerprints,
+        references_by_record,
     )
     linked_fingerprints = await asyncio.to_thread(
         legacy_documents.link, [fingerprint for _, fingerprint in fingerprinted_lines]
@@ -180,11 +185,14 @@ def _load_fingerprints(journal: IntakeJournal, patient: bytes) -> dict[bytes, Re
     }
 
 
-def _oldest_first(lines: Sequence[RecordLine]) -> list[RecordLine]:
+def _oldest_first(record_lines: Sequence[RecordLine]) -> list[RecordLine]:
     """Sort records by their time of recording, with every version after the one that it replaces."""
-    lines_by_id, replacement_ids = {line.record: line for line in lines}, {line.later for line in lines}
+    lines_by_id, replacement_ids = (
+        {line.record: line for line in record_lines},
+        {line.later for line in record_lines},
+    )
     ordered_lines = []
-    for first_line in sorted(lines, key=lambda line: line.anchored_ms):
+    for first_line in sorted(record_lines, key=lambda line: line.anchored_ms):
         line = None if first_line.record in replacement_ids else first_line
         while line is not None:
             ordered_lines.append(line)
@@ -193,12 +201,14 @@ def _oldest_first(lines: Sequence[RecordLine]) -> list[RecordLine]:
 
 
 def _fingerprint(
-    fingerprinter: Fingerprinter, legacy_documents: LegacyDocuments, record: bytes, own_record: OwnRecord
+    fingerprinter: Fingerprinter, legacy_documents: LegacyDocuments, record_id: bytes, own_record: OwnRecord
 ) -> RecordFingerprint:
     if not own_record.resource:
-        return RecordFingerprint(record, record, record, b"", 0, b"", own_record.header.resource_type)
+        return RecordFingerprint(
+            record_id, record_id, record_id, b"", 0, b"", own_record.header.resource_type
+        )
     fingerprint = fingerprinter.converted(
-        fingerprinter.of(record, own_record.header, own_record.resource), own_record.resource, b""
+        fingerprinter.of(record_id, own_record.header, own_record.resource), own_record.resource, b""
     )
     legacy_documents.note(fingerprint, own_record.resource)
     is_final = fingerprint.stage is Stage.RETRACTED and "id" not in own_record.resource
@@ -207,14 +217,14 @@ def _fingerprint(
 
 
 def _link_versions(
-    lines: Sequence[RecordLine],
+    record_lines: Sequence[RecordLine],
     missing_lines: Sequence[RecordLine],
     stored_fingerprints: Mapping[bytes, RecordFingerprint],
     new_fingerprints: Mapping[bytes, RecordFingerprint],
     references_by_record: Mapping[bytes, Sequence[str]],
 ) -> list[Fingerprinted]:
     """Link each new fingerprint to its previous version and to the original from which it was converted."""
-    previous_ids = {line.later: line.record for line in lines if line.later}
+    previous_ids = {line.later: line.record for line in record_lines if line.later}
     sources: dict[tuple[bytes, str], bytes] = {}
     for line in missing_lines:
         for reference in references_by_record.get(line.record, ()):

@@ -29,13 +29,13 @@ class RecordIndex:
         for fingerprint in fingerprints:
             self.add(fingerprint)
 
-    def find(self, *names: bytes) -> Versions:
+    def find(self, *lookup_keys: bytes) -> Versions:
         """Look up a resource by each ledger id, key or name in turn. Return the first match's versions, or an empty
         list.
         """
-        for name in names:
-            if name in self._versions:
-                return self._versions[name]
+        for lookup_key in lookup_keys:
+            if lookup_key in self._versions:
+                return self._versions[lookup_key]
         return []
 
     def add(self, fingerprint: RecordFingerprint, versions: Versions | None = None) -> None:
@@ -62,9 +62,9 @@ class RecordIndex:
                 break
         else:
             versions.append(fingerprint)
-        for name in (fingerprint.record, fingerprint.key, fingerprint.name):
-            if name:
-                versions_by_name[name] = versions
+        for lookup_key in (fingerprint.record, fingerprint.key, fingerprint.name):
+            if lookup_key:
+                versions_by_name[lookup_key] = versions
         if fingerprint.record and not fingerprint.withdrawal:
             self.contents[fingerprint.content] = fingerprint
         if fingerprint.is_original:

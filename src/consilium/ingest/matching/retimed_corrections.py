@@ -66,8 +66,11 @@ def original_times(batch: Sequence[RecordFingerprint]) -> dict[bytes, tuple[int,
     }
 
 
-def replacements(index: RecordIndex, kind: str, added_records: Collection[bytes]) -> Iterator[Replacement]:
-    """Yield what the corrections of one resource type replace, now that the records in `added_records` have arrived.
+def replacements(
+    index: RecordIndex, resource_type: str, added_record_ids: Collection[bytes]
+) -> Iterator[Replacement]:
+    """Yield each correction of one resource type with the resources that it replaces, considering only the series that
+    have newly added records.
 
     The caller must apply each replacement before it asks for the next.
     """
@@ -76,14 +79,14 @@ def replacements(index: RecordIndex, kind: str, added_records: Collection[bytes]
         if (
             (fingerprint := last_stated(versions)) is not None
             and fingerprint.series
-            and fingerprint.kind == kind
+            and fingerprint.kind == resource_type
         ):
             members_by_series.setdefault(fingerprint.series, []).append((fingerprint, versions))
     for members in members_by_series.values():
-        if any(fingerprint.record in added_records for fingerprint, _ in members):
+        if any(fingerprint.record in added_record_ids for fingerprint, _ in members):
             members.sort(key=lambda member: member[0].sent_at)
             for correction in [fingerprint for fingerprint, _ in members if fingerprint.lacks_original]:
-                yield from _find_replacement(index, correction, members, added_records)
+                yield from _find_replacement(index, correction, members, added_record_ids)
 
 
 def last_stated(versions: Versions) -> RecordFingerprint | None:
@@ -98,7 +101,7 @@ def _find_replacement(
     index: RecordIndex,
     correction: RecordFingerprint,
     members: Sequence[tuple[RecordFingerprint, Versions]],
-    added_records: Collection[bytes],
+    added_record_ids: Collection[bytes],
 ) -> Iterator[Replacement]:
     # A withdrawn member still counts, because the correction may have meant it.
     earlier_members = [
@@ -111,12 +114,14 @@ def _find_replacement(
     ]
     active_members = [member for member, versions in earlier_members if not versions[-1].withdrawal]
     if not active_members or not any(
-        member.record in added_records for member in (correction, *active_members)
+        member.record in added_record_ids for member in (correction, *active_members)
     ):
         return
     original, versions = earlier_members[0]
     # A late arrival that is skipped cannot be restored, so it must not be an earlier measurement of the series.
-    may_be_serial = correction.record not in added_records and (correction.period[0] or 0) > original.sent_ms
+    may_be_serial = (
+        correction.record not in added_record_ids and (correction.period[0] or 0) > original.sent_ms
+    )
     if len(earlier_members) > 1 or may_be_serial:
         yield Replacement(correction, None)
     else:

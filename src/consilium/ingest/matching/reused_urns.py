@@ -35,26 +35,26 @@ def false_duplicates(
         and entry.kind != "Patient"
         and entry.record not in identified_records
     }
-    reused_records = {
+    reused_ids = {
         entry.record
         for versions in (index.resources if entries_by_urn else ())
         for stored_version in versions
         if (entry := entries_by_urn.get(stored_version.reference)) is not None
         and entry.content != stored_version.content
     }
-    if not reused_records:
+    if not reused_ids:
         return set()
-    new_records = {entry.record for entry, _ in entries if entry.content not in index.contents}
-    targets: dict[bytes, set[bytes]] = {}
-    referrers: dict[bytes, set[bytes]] = {}
+    new_ids = {entry.record for entry, _ in entries if entry.content not in index.contents}
+    target_ids_by_record: dict[bytes, set[bytes]] = {}
+    referrer_ids_by_record: dict[bytes, set[bytes]] = {}
     for entry, raw in entries:
         for urn in _URN.findall(raw):
             if (target := entries_by_urn.get(urn.decode(errors="replace"))) is not None:
-                referrers.setdefault(target.record, set()).add(entry.record)
-                if target.record in reused_records:
-                    targets.setdefault(entry.record, set()).add(target.record)
-    changed_records = _reachable(new_records & reused_records, referrers)
-    return _reachable(new_records | changed_records, targets) - new_records
+                referrer_ids_by_record.setdefault(target.record, set()).add(entry.record)
+                if target.record in reused_ids:
+                    target_ids_by_record.setdefault(entry.record, set()).add(target.record)
+    changed_ids = _reachable(new_ids & reused_ids, referrer_ids_by_record)
+    return _reachable(new_ids | changed_ids, target_ids_by_record) - new_ids
 
 
 def _reachable(start_ids: set[bytes], edges: Mapping[bytes, set[bytes]]) -> set[bytes]:

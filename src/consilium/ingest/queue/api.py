@@ -130,7 +130,7 @@ class IngestionQueue(Protocol):
         """Wait until a batch is recorded or rejected, and return its status. The caller must set a timeout."""
         ...
 
-    async def find(self, record: bytes) -> AcceptedRecord | None:
+    async def find(self, record_id: bytes) -> AcceptedRecord | None:
         """Return the accepted record with this id, or None."""
         ...
 

@@ -83,17 +83,19 @@ class QueueHasher:
             raise ValueError("the ingestion queue needs a database that an institution's wallet opened")
         return cls(database.wallet)
 
-    def keyed_hash(self, namespace: str, text: str) -> bytes:
-        """Return the keyed hash of a value in the namespace `namespace`."""
-        return _MARK.digest(self.key, f"{namespace}\0{text}".encode("utf-8", "surrogatepass"))[:MARK_BYTES]
+    def keyed_hash(self, namespace: str, identifier: str) -> bytes:
+        """Return the keyed hash of an identifier within a namespace."""
+        return _MARK.digest(self.key, f"{namespace}\0{identifier}".encode("utf-8", "surrogatepass"))[
+            :MARK_BYTES
+        ]
 
     def hash_patient_key(self, key: str) -> bytes:
         """Return the keyed hash of a patient key (`ingest.validation.patient_identifiers`)."""
         return self.keyed_hash("number", key)
 
-    def record_id(self, batch: bytes, position: int, identity: bytes) -> bytes:
+    def record_id(self, batch_key: bytes, position: int, account_id: bytes) -> bytes:
         """Return the ledger id of a change's record in a chart. It is the same if the batch is sent again."""
-        return self.keyed_hash("record", f"{batch.hex()} {position} {identity.hex()}")
+        return self.keyed_hash("record", f"{batch_key.hex()} {position} {account_id.hex()}")
 
     def hash_reference(self, reference: str) -> bytes:
         """Return the keyed hash of a reference that includes its source."""

@@ -44,11 +44,9 @@ class ErasureReport(NamedTuple):
     file_mark: bytes = b""
 
 
-def wallet_file_mark(database: Database, identity: bytes, key: str) -> bytes:
-    """Return the keyed hash that identifies an erased account's wallet file if the file is named after a patient
-    key.
-    """
-    return database.lookup("queue.wallet file", identity, key)
+def wallet_file_mark(database: Database, identity: bytes, patient_key: str) -> bytes:
+    """Return the keyed hash that identifies an erased account's wallet file, which is named after `patient_key`."""
+    return database.lookup("queue.wallet file", identity, patient_key)
 
 
 def stop_ingestion(database: Database, identity: bytes) -> None:
@@ -159,12 +157,12 @@ def _leave_shared_batches(transaction: DatabaseTransaction, patient: PatientRef)
         if not batch.waiting:
             inbox.delete_batches(transaction, [batch.key])
             continue
-        key, records = transaction.unpack(batch.ids, inbox.BatchIds)
-        remaining_records = [
+        idempotency_key, record_ids = transaction.unpack(batch.ids, inbox.BatchIds)
+        remaining_ids = [
             None
             if record_id is None or inbox.record_key(database, record_id) in patient_record_keys
             else record_id
-            for record_id in records
+            for record_id in record_ids
         ]
         update = BATCHES.update().where(BATCHES.c.key == batch.key)
-        transaction.execute(update, {"ids": transaction.pack(None, (key, remaining_records))})
+        transaction.execute(update, {"ids": transaction.pack(None, (idempotency_key, remaining_ids))})

@@ -56,24 +56,27 @@ class HeldParts:
             self._review.decide(review_item.number, decision, state=State.OPEN, finding=finding)
 
     def resolve(self, identity: bytes, part: Share) -> None:
-        """Close the open item of a part that has now been recorded, if there is one."""
+        """Close the review item for a patient's share of a batch, now that those changes are on the ledger."""
         review_item = self._review.find(_part_key(identity, part))
         if review_item is not None and review_item.state is State.OPEN:
             decision = Decision("retry", ACTOR, "it was submitted again", wall_ms(), "recorded")
             self._review.decide(review_item.number, decision, state=State.RESOLVED)
 
     def batches_to_retry(self, identity: bytes | None = None) -> Iterator[IngestionBatch]:
-        """Yield a batch for each item that is retried automatically, of one patient or of all, oldest first."""
-        for number, description in self._retryable_items(identity):
+        """Yield a batch to resubmit for each review item that is retried automatically, oldest first.
+
+        If `identity` is given, only that patient's items are included.
+        """
+        for item_number, description in self._retryable_items(identity):
             changes = held_changes(
-                self._review.original(number), description.context, description.accounts[0]
+                self._review.original(item_number), description.context, description.accounts[0]
             )
             yield IngestionBatch(
                 bytes.fromhex(description.context[_KEY]), description.source, changes, is_retry=True
             )
 
     def records(self, identity: bytes) -> set[bytes]:
-        """Return the records that a patient's automatically retried items write or delete."""
+        """Return the ids of the records that a patient's automatically retried review items write or delete."""
         return {
             change.record
             for _, description in self._retryable_items(identity)
@@ -96,7 +99,8 @@ class HeldParts:
 
 
 def held_changes(original: bytes, context: Mapping[str, str], account: bytes | None) -> tuple[Change, ...]:
-    """Return the changes in an item's original, which a person may have edited. Raises Refused `review.bad_original`.
+    """Decode the changes stored in a review item, which a reviewer may have edited. Raises Refused
+    `review.bad_original`.
 
     `account` is the patient for whom the changes were accepted. If it is None, because they go to another account, they
     get new ledger ids and continue no record.
@@ -111,16 +115,16 @@ def held_changes(original: bytes, context: Mapping[str, str], account: bytes | N
             queued_change = queued_by_reference[reference].pop(0)
             change = Change(reference, resource, queued_change.is_error, version=queued_change.version)
             if account is not None:
-                record = queued_change.record if resource is not None else None
-                patient = f"Patient/{account.hex()}"
+                record_id = queued_change.record if resource is not None else None
+                patient_reference = f"Patient/{account.hex()}"
                 change = Change(
                     reference,
                     resource,
                     queued_change.is_error,
-                    record,
+                    record_id,
                     queued_change.condition,
                     queued_change.version,
-                    patient,
+                    patient_reference,
                 )
         changes.append(change)
     return tuple(changes)

@@ -39,16 +39,16 @@ async def import_lease(database: Database, identity: bytes) -> AsyncIterator[Non
     Raises:
         Refused: `database.locked` if another writer keeps the chart for WAIT_MAX_S, or another `database.*`.
     """
-    patient, holder = await asyncio.to_thread(_patient_ref, database, identity), new_holder().encode()
+    patient, holder_id = await asyncio.to_thread(_patient_ref, database, identity), new_holder().encode()
     try:
-        if not await POLLING.poll(lambda: database.write_grouped(_acquire, database, patient, holder)):
+        if not await POLLING.poll(lambda: database.write_grouped(_acquire, database, patient, holder_id)):
             detail = f"another import or the ingestion queue has been writing this chart for {WAIT_MAX_S:g} s"
             raise Refused("database.locked", detail)
-        async with IMPORTS.renewing(database, patient, holder):
+        async with IMPORTS.renewing(database, patient, holder_id):
             yield
     finally:
         with contextlib.suppress(Refused):  # The lease then expires.
-            await database.write_grouped(IMPORTS.release, database, patient, holder)
+            await database.write_grouped(IMPORTS.release, database, patient, holder_id)
 
 
 def _patient_ref(database: Database, identity: bytes) -> PatientRef:
@@ -56,11 +56,12 @@ def _patient_ref(database: Database, identity: bytes) -> PatientRef:
     return database.patient_ref(identity)
 
 
-def _acquire(database: Database, patient: PatientRef, holder: bytes) -> bool:
+def _acquire(database: Database, patient: PatientRef, holder_id: bytes) -> bool:
     """Take the lease unless another import has it, and return whether the chart has no other writer now."""
     with database.write() as transaction:
-        if not IMPORTS.acquire(transaction, patient, holder):
+        if not IMPORTS.acquire(transaction, patient, holder_id):
             return False
         return (
-            transaction.execute(_IN_FLIGHT, {"of": patient, **RECORDERS.parameters(holder)}).first() is None
+            transaction.execute(_IN_FLIGHT, {"of": patient, **RECORDERS.parameters(holder_id)}).first()
+            is None
         )

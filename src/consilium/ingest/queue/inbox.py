@@ -253,9 +253,13 @@ class Inbox:
         }
         record_rows: dict[bytes, dict[str, Any]] = {}
         for row in rows:
-            batch = batch_key(database, row.key)
-            for reference_hash, identity, record in row.references:
-                patient, key, earlier_key = database.patient_ref(identity), record_key(database, record), None
+            batch_hash = batch_key(database, row.key)
+            for reference_hash, identity, record_id in row.references:
+                patient, key, earlier_key = (
+                    database.patient_ref(identity),
+                    record_key(database, record_id),
+                    None,
+                )
                 if reference_hash is not None:
                     previous_row = name_rows.get(reference_hash)
                     if (
@@ -265,9 +269,9 @@ class Inbox:
                     ):
                         earlier_key = previous_row["record"]
                     name_rows[reference_hash] = {"mark": reference_hash, "patient": patient, "record": key}
-                columns = {"record": key, "patient": patient, "batch": batch, "earlier": None}
+                columns = {"record": key, "patient": patient, "batch": batch_hash, "earlier": None}
                 record_row = record_rows.setdefault(
-                    key, columns | {"ledger_id": transaction.encrypt(patient, record)}
+                    key, columns | {"ledger_id": transaction.encrypt(patient, record_id)}
                 )
                 record_row["earlier"] = record_row["earlier"] or earlier_key
         transaction.upsert(NAMES, list(name_rows.values()))
@@ -305,19 +309,19 @@ class Inbox:
                 transaction.execute(_PERSON, {"of": self.database.patient_ref(identity)}).first() is not None
             )
 
-    def ledger_id(self, record: bytes) -> bytes:
+    def ledger_id(self, record_id: bytes) -> bytes:
         """Return the actual ledger id for an assigned record id."""
         with self.database.read() as transaction:
-            row = transaction.execute(_RECORD, {"of": record_key(self.database, record)}).first()
-            return record if row is None else transaction.decrypt(row.ledger_id)
+            row = transaction.execute(_RECORD, {"of": record_key(self.database, record_id)}).first()
+            return record_id if row is None else transaction.decrypt(row.ledger_id)
 
-    def record(self, record: bytes) -> tuple[bytes, bytes, State | None, list[bytes]] | None:
+    def record(self, record_id: bytes) -> tuple[bytes, bytes, State | None, list[bytes]] | None:
         """Look up an assigned record id.
 
         Return its patient, ledger id, batch status and pending encoded parts, or None.
         """
         with self.database.read() as transaction:
-            row = transaction.execute(_RECORD, {"of": record_key(self.database, record)}).first()
+            row = transaction.execute(_RECORD, {"of": record_key(self.database, record_id)}).first()
             if row is None:
                 return None
             packed_patient = transaction.execute(_PERSON, {"of": row.patient}).one().person
@@ -345,37 +349,40 @@ class Inbox:
             return None
         with self.database.read() as transaction:
             rows = transaction.execute(_NEXT_PARTS, {"of": patient}).all()
-            numbers: list[int] = []
-            size = 0
+            part_numbers: list[int] = []
+            group_bytes = 0
             for row in rows:
-                is_foreign = row.group_id is None and row.session_at not in (None, rows[0].session_at)
-                is_full = size + row.size > GROUP_BYTES_MAX
-                if numbers and (row.group_id != rows[0].group_id or is_full or is_foreign):
+                needs_other_process = row.group_id is None and row.session_at not in (
+                    None,
+                    rows[0].session_at,
+                )
+                is_full = group_bytes + row.size > GROUP_BYTES_MAX
+                if part_numbers and (row.group_id != rows[0].group_id or is_full or needs_other_process):
                     break
-                size += row.size
-                numbers.append(row.number)
-            if not numbers:
+                group_bytes += row.size
+                part_numbers.append(row.number)
+            if not part_numbers:
                 return None
             patient_row = transaction.execute(_PERSON, {"of": patient}).one()
-            numbers_to_load = numbers if bytes_max is None or size <= bytes_max else []
+            numbers_to_load = part_numbers if bytes_max is None or group_bytes <= bytes_max else []
             parts = (
                 transaction.execute(_CONTENTS, {"of": patient, "numbers": numbers_to_load}).scalars().all()
             )
             return Group(
                 transaction.unpack(patient_row.person, QueuedPatient).identity,
                 rows[0].group_id,
-                numbers,
+                part_numbers,
                 [transaction.decrypt(ciphertext) for ciphertext in parts],
                 patient_row.recorded_by not in (None, self.leases.holder),
             )
 
-    def assign_group(self, identity: bytes, group_id: bytes, numbers: Sequence[int]) -> None:
+    def assign_group(self, identity: bytes, group_id: bytes, part_numbers: Sequence[int]) -> None:
         """Durably assign a patient's parts to a group before they are sent to the ledger."""
         patient = self.database.patient_ref(identity)
         with self.database.write() as transaction:
             self.leases.require(transaction, patient)
             self.leases.require_no_import(transaction, patient)
-            values = {"of": patient, "numbers": list(numbers), "group_id": group_id}
+            values = {"of": patient, "numbers": list(part_numbers), "group_id": group_id}
             transaction.execute(_ASSIGN_GROUP, values)
 
     def save_run(self, identity: bytes, digest: bytes, run: Run) -> None:
@@ -393,13 +400,13 @@ class Inbox:
     def finish_parts(
         self,
         identity: bytes,
-        numbers: Sequence[int],
+        part_numbers: Sequence[int],
         *,
         height: int,
-        code: str,
+        error_code: str,
         ledger_ids: Mapping[bytes, bytes],
     ) -> None:
-        """Durably remove parts that the ledger recorded, or rejected with `code`.
+        """Durably remove parts that the ledger recorded, or rejected with `error_code`.
 
         `ledger_ids` maps assigned ids to ledger ids.
         """
@@ -407,9 +414,9 @@ class Inbox:
         with self.database.write() as transaction:
             self.leases.require(transaction, patient)
             first_part = transaction.execute(_NEXT_PART, {"of": patient}).first()
-            batches = remove_parts(transaction, patient, numbers, height, code)
-            if code:
-                _restore_earlier_versions(transaction, patient, batches)
+            batch_hashes = remove_parts(transaction, patient, part_numbers, height, error_code)
+            if error_code:
+                _restore_earlier_versions(transaction, patient, batch_hashes)
             if ledger_ids:
                 rows = [
                     {
@@ -433,10 +440,10 @@ class Inbox:
 
     # --- maintenance --------------------------------------------------------------------------------------------------
 
-    def schedule_erasure(self, erasure: bytes, due_ms: int) -> None:
+    def schedule_erasure(self, erasure_id: bytes, due_ms: int) -> None:
         """Durably schedule an erasure."""
         with self.database.write() as transaction:
-            transaction.upsert(SCHEDULED_ERASURES, erasure_row(transaction, erasure, due_ms))
+            transaction.upsert(SCHEDULED_ERASURES, erasure_row(transaction, erasure_id, due_ms))
 
     def due_erasures(self, now_ms: int) -> list[bytes]:
         """Return the scheduled erasures that are due."""
@@ -445,10 +452,10 @@ class Inbox:
             rows = transaction.execute(query.limit(ERASURES_AT_ONCE_MAX)).scalars().all()
             return [transaction.decrypt(ciphertext) for ciphertext in rows]
 
-    def unschedule_erasure(self, erasure: bytes) -> None:
+    def unschedule_erasure(self, erasure_id: bytes) -> None:
         """Remove an erasure from the schedule."""
         with self.database.write() as transaction:
-            erasure_hash = erasure_row(transaction, erasure, 0)["mark"]
+            erasure_hash = erasure_row(transaction, erasure_id, 0)["mark"]
             transaction.execute(SCHEDULED_ERASURES.delete().where(SCHEDULED_ERASURES.c.mark == erasure_hash))
 
     def sweep(self) -> None:
@@ -469,9 +476,9 @@ def batch_key(database: Database, key: bytes) -> bytes:
     return database.lookup("queue.batch", key)
 
 
-def record_key(database: Database, record: bytes) -> bytes:
+def record_key(database: Database, record_id: bytes) -> bytes:
     """Return the keyed hash of an assigned record id."""
-    return database.lookup("queue.record", record)
+    return database.lookup("queue.record", record_id)
 
 
 def account_key(database: Database, identity: bytes) -> bytes:
@@ -480,11 +487,11 @@ def account_key(database: Database, identity: bytes) -> bytes:
 
 
 def part_row(
-    transaction: DatabaseTransaction, identity: bytes, number: int, batch: bytes, contents: bytes
+    transaction: DatabaseTransaction, identity: bytes, part_number: int, batch_hash: bytes, contents: bytes
 ) -> dict[str, Any]:
-    """Return the row for a patient's part of the batch with the keyed hash `batch`."""
+    """Return the row for a patient's part of the batch with the keyed hash `batch_hash`."""
     patient = transaction.database.patient_ref(identity)
-    row = {"patient": patient, "number": number, "batch": batch, "size": len(contents)}
+    row = {"patient": patient, "number": part_number, "batch": batch_hash, "size": len(contents)}
     return row | {"contents": transaction.encrypt(patient, contents)}
 
 
@@ -494,10 +501,10 @@ def run_row(transaction: DatabaseTransaction, identity: bytes, digest: bytes, ru
     return {"digest": digest, "patient": patient, "run": transaction.pack(patient, run)}
 
 
-def erasure_row(transaction: DatabaseTransaction, erasure: bytes, due_ms: int) -> dict[str, Any]:
+def erasure_row(transaction: DatabaseTransaction, erasure_id: bytes, due_ms: int) -> dict[str, Any]:
     """Return the row for a scheduled erasure."""
-    erasure_hash = transaction.database.lookup("queue.erasure", erasure)
-    return {"mark": erasure_hash, "erasure": transaction.encrypt(None, erasure), "due_ms": due_ms}
+    erasure_hash = transaction.database.lookup("queue.erasure", erasure_id)
+    return {"mark": erasure_hash, "erasure": transaction.encrypt(None, erasure_id), "due_ms": due_ms}
 
 
 def insert_batches(
@@ -549,19 +556,25 @@ def add_to_totals(transaction: DatabaseTransaction, size: int, part_count: int =
 
 
 def remove_parts(
-    transaction: DatabaseTransaction, patient: PatientRef, numbers: Sequence[int], height: int, code: str
+    transaction: DatabaseTransaction,
+    patient: PatientRef,
+    part_numbers: Sequence[int],
+    height: int,
+    error_code: str,
 ) -> list[bytes]:
     """Delete a patient's parts, and add their outcome to their batches' status. Return those batches' keyed hashes."""
-    parameters = {"of": patient, "numbers": list(numbers)}
+    parameters = {"of": patient, "numbers": list(part_numbers)}
     if parts := transaction.execute(_SIZES, parameters).all():
         transaction.execute(_DELETE_PARTS, parameters)
-        transaction.execute(_PART_DONE, [{"of": part.batch, "at": height, "error": code} for part in parts])
+        transaction.execute(
+            _PART_DONE, [{"of": part.batch, "at": height, "error": error_code} for part in parts]
+        )
         add_to_totals(transaction, -sum(part.size for part in parts))
     return [part.batch for part in parts]
 
 
 def _restore_earlier_versions(
-    transaction: DatabaseTransaction, patient: PatientRef, batches: Sequence[bytes]
+    transaction: DatabaseTransaction, patient: PatientRef, batch_hashes: Sequence[bytes]
 ) -> None:
     """Make the references of rejected records point to their previous versions again."""
     earlier_records = RECORDS.alias()
@@ -571,7 +584,7 @@ def _restore_earlier_versions(
         .scalar_subquery()
     )
     update_rejected = RECORDS.update().where(
-        RECORDS.c.patient == patient, RECORDS.c.batch.in_(batches), RECORDS.c.earlier.is_not(None)
+        RECORDS.c.patient == patient, RECORDS.c.batch.in_(batch_hashes), RECORDS.c.earlier.is_not(None)
     )
     transaction.execute(update_rejected.values(ledger_id=sa.func.coalesce(previous_id, RECORDS.c.ledger_id)))
 
@@ -588,10 +601,10 @@ def _select(
     ]
 
 
-def _find_state(transaction: DatabaseTransaction, batch: bytes) -> State | None:
-    return next((_state(transaction, row) for row in _select(transaction, _BATCHES, [batch])), None)
+def _find_state(transaction: DatabaseTransaction, batch_hash: bytes) -> State | None:
+    return next((_state(transaction, row) for row in _select(transaction, _BATCHES, [batch_hash])), None)
 
 
 def _state(transaction: DatabaseTransaction, row: sa.Row[Any]) -> State:
-    key, records = transaction.unpack(row.ids, BatchIds)
-    return State(key, records, row.waiting, row.height, row.code)
+    key, record_ids = transaction.unpack(row.ids, BatchIds)
+    return State(key, record_ids, row.waiting, row.height, row.code)

@@ -58,12 +58,12 @@ class Leases:
         self._claimed_numbers: dict[PatientRef, int] = {}
         """The numbers of the leases under which this process is recording."""
 
-    def first_lease(self, patient: PatientRef, number: int) -> dict[str, object]:
+    def first_lease(self, patient: PatientRef, part_number: int) -> dict[str, object]:
         """Return the initial lease row for a patient whose only pending part has this number."""
         lease = (
             RECORDERS.columns(self.holder) if self.is_recording else {"holder": self.holder, "until_ms": 0}
         )
-        return {"patient": patient, "due_ms": 0, "number": number, **lease}
+        return {"patient": patient, "due_ms": 0, "number": part_number, **lease}
 
     def available(self, busy_patients: Collection[PatientRef], limit: int) -> list[PatientRef]:
         """Return the due patients who are neither `busy_patients` nor leased to another process, longest waiting
@@ -116,9 +116,9 @@ class Leases:
         """Extend those of the patients' leases that this process holds."""
         RECORDERS.renew(self._database, patients, self.holder)
 
-    def transfer(self, transaction: DatabaseTransaction, patient: PatientRef, holder: bytes) -> None:
+    def transfer(self, transaction: DatabaseTransaction, patient: PatientRef, holder_id: bytes) -> None:
         """Give a patient's lease to another process."""
-        transaction.execute(_UPDATE, {"of": patient, **RECORDERS.columns(holder)})
+        transaction.execute(_UPDATE, {"of": patient, **RECORDERS.columns(holder_id)})
 
     def postpone(self, patient: PatientRef, until_ms: int) -> None:
         """Postpone a patient's pending records until `until_ms`. Any process may then take the lease."""

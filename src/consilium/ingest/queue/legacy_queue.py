@@ -52,8 +52,8 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
             transaction.insert_new(ERASED_ACCOUNTS, [{"account": account_key} for account_key in erased_keys])
         for page in _pages(legacy_db, "SELECT mark FROM unlinked"):
             transaction.insert_new(BLOCKED, [{"mark": blocked_hash} for (blocked_hash,) in page])
-        for erasure, due_ms in legacy_db.execute("SELECT erasure, due_ms FROM ordered"):
-            transaction.upsert(SCHEDULED_ERASURES, inbox.erasure_row(transaction, erasure, due_ms))
+        for erasure_id, due_ms in legacy_db.execute("SELECT erasure, due_ms FROM ordered"):
+            transaction.upsert(SCHEDULED_ERASURES, inbox.erasure_row(transaction, erasure_id, due_ms))
         _load_references(transaction, legacy_db)
         _load_batches(transaction, legacy_db)
         _load_pending(transaction, legacy_db)
@@ -68,13 +68,13 @@ def _load_references(transaction: DatabaseTransaction, legacy_db: sqlite3.Connec
     for page in _pages(legacy_db, query):
         rows = [
             {
-                "record": inbox.record_key(database, record),
+                "record": inbox.record_key(database, record_id),
                 "patient": database.patient_ref(identity),
-                "batch": inbox.batch_key(database, key),
+                "batch": inbox.batch_key(database, idempotency_key),
                 "ledger_id": transaction.encrypt(database.patient_ref(identity), ledger_id),
-                "earlier": earlier_record and inbox.record_key(database, earlier_record),
+                "earlier": earlier_record_id and inbox.record_key(database, earlier_record_id),
             }
-            for record, identity, ledger_id, earlier_record, key in page
+            for record_id, identity, ledger_id, earlier_record_id, idempotency_key in page
         ]
         transaction.upsert(RECORDS, rows)
     for page in _pages(legacy_db, "SELECT mark, person, record FROM name"):
@@ -82,31 +82,31 @@ def _load_references(transaction: DatabaseTransaction, legacy_db: sqlite3.Connec
             {
                 "mark": reference_hash,
                 "patient": database.patient_ref(identity),
-                "record": inbox.record_key(database, record),
+                "record": inbox.record_key(database, record_id),
             }
-            for reference_hash, identity, record in page
+            for reference_hash, identity, record_id in page
         ]
         transaction.upsert(NAMES, name_rows)
 
 
 def _load_batches(transaction: DatabaseTransaction, legacy_db: sqlite3.Connection) -> None:
     patients_by_batch: dict[int, set[bytes]] = {}
-    for number, identity in legacy_db.execute("SELECT delivery, person FROM share"):
-        patients_by_batch.setdefault(number, set()).add(identity)
+    for batch_number, identity in legacy_db.execute("SELECT delivery, person FROM share"):
+        patients_by_batch.setdefault(batch_number, set()).add(identity)
     for page in _pages(legacy_db, "SELECT number, key, records, waiting, height, code, at_ms FROM delivery"):
         batches = []
-        for number, key, concatenated_ids, pending_parts, height, code, at_ms in page:
-            records = tuple(
+        for batch_number, key, concatenated_ids, pending_parts, height, code, at_ms in page:
+            record_ids = tuple(
                 record_id if any(record_id) else None for record_id in _split_ids(concatenated_ids)
             )
             owner_cursors = (
                 legacy_db.execute("SELECT person FROM record WHERE record = ?", (record_id,))
-                for record_id in records
+                for record_id in record_ids
             )
-            patients = patients_by_batch.get(number, set()) | {
+            patients = patients_by_batch.get(batch_number, set()) | {
                 identity for rows in owner_cursors for (identity,) in rows
             }
-            batches.append((inbox.State(key, records, pending_parts, height, code), at_ms, patients))
+            batches.append((inbox.State(key, record_ids, pending_parts, height, code), at_ms, patients))
         inbox.insert_batches(transaction, batches)
 
 

@@ -101,7 +101,7 @@ class PatientResolver:
             if reference_hash in matches_by_hash:
                 queued_patient, _ = matches_by_hash[reference_hash]
                 if not queued_patient.resource:
-                    raise Refused("erasure.erased", "the patient")
+                    raise Refused("erasure.erased", "the patient has been erased")
                 patients[reference] = ResolvedPatient(
                     queued_patient.identity, decode_person(queued_patient.resource)
                 )
@@ -109,7 +109,7 @@ class PatientResolver:
                 identity = bytes.fromhex(account_match["id"])
                 if self._inbox.is_erased(identity, ()):
                     self._verified_accounts.discard(identity)
-                    raise Refused("erasure.erased", "the patient")
+                    raise Refused("erasure.erased", "the patient has been erased")
                 if identity in self._verified_accounts:
                     patients[reference] = minimal_patient(identity)
         return patients
@@ -137,7 +137,7 @@ class PatientResolver:
 
     async def _require_not_erased(self, identity: bytes) -> None:
         if await self._session.state(tombstones.ERASED_PATIENTS, identity) is not None:
-            raise Refused("erasure.erased", "the patient")
+            raise Refused("erasure.erased", "the patient has been erased")
 
     def _cache_verified(self, identity: bytes) -> None:
         if len(self._verified_accounts) >= VERIFIED_ACCOUNTS_MAX:
@@ -186,7 +186,7 @@ class PatientResolver:
         owner = matcher.owner(patient_document)
         number_hashes = map(self._hasher.hash_patient_key, owner.patient.keys)
         if self._inbox.is_erased(owner.patient.identity, [*number_hashes, *reference_hashes]):
-            raise Refused("erasure.erased", "the patient")
+            raise Refused("erasure.erased", "the patient has been erased")
         identity = owner.patient.identity or self._accounts.admit(owner.patient.person)
         matcher.record_account(patient_document, identity)
         return identity

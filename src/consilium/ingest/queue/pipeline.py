@@ -204,7 +204,7 @@ class IngestionPipeline:
             replace(batch, is_retry=batch.is_retry or known_state is not None)
         )
         if (state := await self._store_batcher.call(row)) is None:
-            raise Refused("erasure.erased", "the patient")
+            raise Refused("erasure.erased", "the patient has been erased")
         return replace(_accepted_batch(state), patients=tuple(patient.identity for patient in row.patients))
 
     def _find_or_split(self, batch: IngestionBatch) -> tuple[State | None, Row | None]:
@@ -252,12 +252,12 @@ class IngestionPipeline:
             "another process is recording them"
         )
 
-    async def find(self, record: bytes) -> AcceptedRecord | None:
+    async def find(self, record_id: bytes) -> AcceptedRecord | None:
         """Return the accepted record with this id, or None."""
-        return await self._database.query_grouped(self._find, record)
+        return await self._database.query_grouped(self._find, record_id)
 
-    def _find(self, record: bytes) -> AcceptedRecord | None:
-        lookup = self._inbox.record(record)
+    def _find(self, record_id: bytes) -> AcceptedRecord | None:
+        lookup = self._inbox.record(record_id)
         if lookup is None:
             return None
         identity, ledger_id, state, parts = lookup
@@ -266,7 +266,7 @@ class IngestionPipeline:
         )
         for part in map(decode_share, parts):
             for change in part.items:
-                if change.record == record:
+                if change.record == record_id:
                     return AcceptedRecord(identity, ledger_id, accepted_batch, change.raw, part.recorder)
         return AcceptedRecord(identity, ledger_id, accepted_batch)
 
@@ -396,7 +396,10 @@ class IngestionPipeline:
             _log.warning(event, code=refusal.code, detail=refusal.detail, unsaid=suppressed_count)
 
     async def _record_next_group(self, patient: PatientRef) -> int:
-        """Record a patient's next group, and return its number of parts. A large or retried one waits for its turn."""
+        """Record a patient's next group of queued changes, and return its number of parts.
+
+        A large or retried group first waits for a free slot.
+        """
         started_group = await self._database.write_grouped(self._start_group, patient, SMALL_BYTES)
         if started_group is None:
             return 0
@@ -425,14 +428,14 @@ class IngestionPipeline:
         return group, group_id
 
     async def _record_group(self, group: Group, group_id: bytes, parts: Sequence[Share]) -> None:
-        identity, numbers, is_retry = group.identity, group.numbers, group.id is not None
+        identity, part_numbers, is_retry = group.identity, group.numbers, group.id is not None
         if is_retry or group.follows_another:
             await self._queue_recorder.catch_up()
         await self.recorders.load_missing(part.recorder for part in parts)
         progress = RecordingProgress()
         try:
             await self._queue_recorder.record(identity, group_id, parts, progress, is_retry=is_retry)
-            await self._settle(identity, numbers, parts, progress)
+            await self._settle(identity, part_numbers, parts, progress)
         except Refused as refusal:
             if is_transient_error(refusal) or refusal.code in _TRANSIENT_CODES:
                 raise
@@ -440,7 +443,7 @@ class IngestionPipeline:
                 were_cached = [self.recorders.forget(part.recorder) for part in parts]
                 if any(were_cached):
                     return  # The retry will be signed by the institution.
-            await self._split_group(identity, numbers, parts, progress, refusal)
+            await self._split_group(identity, part_numbers, parts, progress, refusal)
 
     def _decode_parts(self, encoded_parts: Sequence[bytes]) -> list[Share]:
         """Decode batch parts, and map their target record ids to ledger ids."""
@@ -454,7 +457,7 @@ class IngestionPipeline:
     async def _split_group(
         self,
         identity: bytes,
-        numbers: Sequence[int],
+        part_numbers: Sequence[int],
         parts: Sequence[Share],
         progress: RecordingProgress,
         refusal: Refused,
@@ -465,24 +468,24 @@ class IngestionPipeline:
         if len(parts) == 1:
             _log.error("receiving.refused", code=refusal.code, detail=refusal.detail, source=parts[0].source)
             await self._settle(
-                identity, numbers, parts, RecordingProgress(ledger_ids=progress.ledger_ids), refusal
+                identity, part_numbers, parts, RecordingProgress(ledger_ids=progress.ledger_ids), refusal
             )
             return
         finished_count = sum(
             1 for item_count in accumulate(len(part.items) for part in parts) if item_count <= progress.items
         )
         # Split from the end, so that after a crash the remaining group keeps its import numbers.
-        for number in reversed(numbers[finished_count:]):
+        for part_number in reversed(part_numbers[finished_count:]):
             await asyncio.to_thread(
-                self._inbox.assign_group, identity, secrets.token_bytes(BATCH_BYTES), [number]
+                self._inbox.assign_group, identity, secrets.token_bytes(BATCH_BYTES), [part_number]
             )
         if finished_count:
-            await self._settle(identity, numbers[:finished_count], parts[:finished_count], progress)
+            await self._settle(identity, part_numbers[:finished_count], parts[:finished_count], progress)
 
     async def _settle(
         self,
         identity: bytes,
-        numbers: Sequence[int],
+        part_numbers: Sequence[int],
         parts: Sequence[Share],
         progress: RecordingProgress,
         refusal: Refused | None = None,
@@ -492,7 +495,11 @@ class IngestionPipeline:
         def settle() -> None:
             code = "" if refusal is None else refusal.code
             self._inbox.finish_parts(
-                identity, numbers, height=progress.height, code=code, ledger_ids=progress.ledger_ids
+                identity,
+                part_numbers,
+                height=progress.height,
+                error_code=code,
+                ledger_ids=progress.ledger_ids,
             )
             for part in parts:
                 if refusal is None and part.is_retry:

@@ -146,12 +146,12 @@ class QueueRecorder:
             journal.has_records, identity
         )
         async with contextlib.nullcontext() if is_known else self._enrolment_slots:
-            for number, (part, queued_items) in enumerate(split_into_runs(parts)):
+            for run_number, (part, queued_items) in enumerate(split_into_runs(parts)):
                 items = [
                     item.meaning(lambda record_id: progress.ledger_ids.get(record_id, record_id))
                     for item in queued_items
                 ]
-                digest = hashlib.sha256(group_id + number.to_bytes(4, "big")).digest()
+                digest = hashlib.sha256(group_id + run_number.to_bytes(4, "big")).digest()
                 if not (
                     is_retry and await self._finish_interrupted_run(identity, part, items, digest, progress)
                 ):
@@ -162,7 +162,7 @@ class QueueRecorder:
         self,
         identity: bytes,
         part: Share,
-        items: Sequence[Item],
+        changes: Sequence[Item],
         digest: bytes,
         progress: RecordingProgress,
         attempt: int,
@@ -172,14 +172,16 @@ class QueueRecorder:
         """
         earlier_attempt = _EarlierAttempt()
         if attempt != _FIRST:
-            earlier_attempt = await self._earlier_attempt(items, may_resume=attempt == _RESUME)
+            earlier_attempt = await self._earlier_attempt(changes, may_resume=attempt == _RESUME)
         sent_ids = {
-            item.record: new_id() if item.record in earlier_attempt.unusable else item.record
-            for item in items
-            if item.raw
+            change.record: new_id() if change.record in earlier_attempt.unusable else change.record
+            for change in changes
+            if change.raw
         }
-        items_to_send = [
-            msgspec.structs.replace(item, record=sent_ids[item.record]) for item in items if item.raw
+        changes_to_send = [
+            msgspec.structs.replace(change, record=sent_ids[change.record])
+            for change in changes
+            if change.raw
         ]
 
         def changed_ids(duplicate_ids: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
@@ -199,18 +201,18 @@ class QueueRecorder:
                 )
 
         run = QueuedRun(
-            [_deletion(item) for item in items if item.raw is None],
+            [_deletion(change) for change in changes if change.raw is None],
             save_progress,
             self._withdrawer.erase,
             partial(self._queue_deletions, part.source, digest),
             earlier_attempt.recorded,
             earlier_attempt.bundle,
             b"" if attempt == _AFRESH else digest,
-            attempt == _FIRST and sum(len(item.raw or b"") for item in items) <= SMALL_BYTES,
+            attempt == _FIRST and sum(len(change.raw or b"") for change in changes) <= SMALL_BYTES,
         )
         try:
             intake = await self._build_importer(part, identity)
-            import_result = await intake.take(self._file(part, items_to_send, digest), run=run)
+            import_result = await intake.take(self._as_import_file(part, changes_to_send, digest), run=run)
         except Refused as refusal:
             self._class_maps.pop(identity, None)  # The patient's compartments may have changed.
             if attempt == _AFRESH or refusal.code != "records.id_taken":
@@ -218,7 +220,7 @@ class QueueRecorder:
             # The run was recorded after the backup that the queue was restored from, or an earlier attempt's
             # transaction was still on its way.
             await self.catch_up()
-            await self._run(identity, part, items, digest, progress, attempt + 1)
+            await self._run(identity, part, changes, digest, progress, attempt + 1)
             return
         if not import_result.imported.records:
             # The journal has no entry for this run, and repeating it would undo later runs.
@@ -228,9 +230,9 @@ class QueueRecorder:
         progress.height = max(progress.height, import_result.imported.height)
         progress.ledger_ids |= changed_ids(import_result.same)
 
-    async def _earlier_attempt(self, items: Sequence[Item], *, may_resume: bool) -> _EarlierAttempt:
-        """Return what an earlier attempt has stored on the ledger under the items' ids."""
-        record_ids = [item.record for item in items if item.raw]
+    async def _earlier_attempt(self, changes: Sequence[Item], *, may_resume: bool) -> _EarlierAttempt:
+        """Return the records that an earlier attempt has already stored on the ledger under these changes' ids."""
+        record_ids = [change.record for change in changes if change.raw]
         lookups = zip(record_ids, await self._session.states(records.RECORDS, record_ids), strict=True)
         records_by_id = {record_id: record for record_id, record in lookups if record is not None}
         own_bundle_ids = {
@@ -295,7 +297,12 @@ class QueueRecorder:
         await asyncio.to_thread(self._inbox.store_batches, [row])
 
     async def _finish_interrupted_run(
-        self, identity: bytes, part: Share, items: Sequence[Item], digest: bytes, progress: RecordingProgress
+        self,
+        identity: bytes,
+        part: Share,
+        changes: Sequence[Item],
+        digest: bytes,
+        progress: RecordingProgress,
     ) -> bool:
         """Return whether an interrupted run reached the ledger, and finish it if so.
 
@@ -303,7 +310,7 @@ class QueueRecorder:
         """
         intake = await self._build_importer(part, identity)
         run = await asyncio.to_thread(self._inbox.load_run, digest)
-        if not run.is_done and await _is_new(intake, self._file(part, items, digest)):
+        if not run.is_done and await _is_new(intake, self._as_import_file(part, changes, digest)):
             return False
         await intake.correct(identity)
         progress.ledger_ids |= run.same
@@ -345,9 +352,9 @@ class QueueRecorder:
             sender=practitioner,
         )
 
-    def _file(self, part: Share, items: Sequence[Item], digest: bytes) -> QueuedBundle:
+    def _as_import_file(self, part: Share, changes: Sequence[Item], digest: bytes) -> QueuedBundle:
         person = Person(part.patient, part.patient_url)
-        return QueuedBundle(Path(part.source), document(person, _entries(items), digest).bundle, digest)
+        return QueuedBundle(Path(part.source), document(person, _entries(changes), digest).bundle, digest)
 
 
 async def _is_new(intake: Intake, file: QueuedBundle) -> bool:
@@ -366,83 +373,85 @@ def split_into_runs(parts: Sequence[Share]) -> Iterator[tuple[Share, list[Item]]
     run_names: set[str] = set()
     last_part, run_bytes = None, 0
     for part in parts:
-        for items in _split_independent(part.items):
-            names = {name for item in items for name in (*_names(item), *_groups(item))}
-            added_bytes = sum(len(item.raw or b"") for item in items)
+        for changes in _split_independent(part.items):
+            resource_names = {
+                name for change in changes for name in (*_resource_names(change), *_groups(change))
+            }
+            added_bytes = sum(len(change.raw or b"") for change in changes)
             if last_part is not None and (
                 part.recorder != last_part.recorder
-                or not run_names.isdisjoint(names)
-                or len(run) + len(items) > JOINED_ITEMS_MAX
+                or not run_names.isdisjoint(resource_names)
+                or len(run) + len(changes) > JOINED_ITEMS_MAX
                 or run_bytes + added_bytes > RUN_BYTES_MAX
             ):
                 yield last_part, run
                 run, run_names, run_bytes = [], set(), 0
             last_part = part
-            run += items
-            run_names |= names
+            run += changes
+            run_names |= resource_names
             run_bytes += added_bytes
     if last_part is not None:
         yield last_part, run
 
 
-def _split_independent(items: Sequence[Item]) -> Iterator[list[Item]]:
-    """Divide one part's items where a resource occurs again, or where they exceed a run's limits."""
-    run_items: list[Item] = []
+def _split_independent(changes: Sequence[Item]) -> Iterator[list[Item]]:
+    """Split a patient's changes into runs. A new run starts when a resource repeats or a size limit is reached."""
+    run_changes: list[Item] = []
     run_names: set[str] = set()
     run_bytes = 0
-    for item in items:
-        names, item_bytes = _names(item), len(item.raw or b"")
-        if run_items and (
-            not run_names.isdisjoint(names)
-            or len(run_items) == RUN_ITEMS_MAX
-            or run_bytes + item_bytes > RUN_BYTES_MAX
+    for change in changes:
+        resource_names, change_bytes = _resource_names(change), len(change.raw or b"")
+        if run_changes and (
+            not run_names.isdisjoint(resource_names)
+            or len(run_changes) == RUN_ITEMS_MAX
+            or run_bytes + change_bytes > RUN_BYTES_MAX
         ):
-            yield run_items
-            run_items, run_names, run_bytes = [], set(), 0
-        run_items.append(item)
-        run_names |= names
-        run_bytes += item_bytes
-    if run_items:
-        yield run_items
+            yield run_changes
+            run_changes, run_names, run_bytes = [], set(), 0
+        run_changes.append(change)
+        run_names |= resource_names
+        run_bytes += change_bytes
+    if run_changes:
+        yield run_changes
 
 
-def _names(item: Item) -> set[str]:
-    """Return every name of the resource that an item changes."""
+def _resource_names(change: Item) -> set[str]:
+    """Return every URL, id and key that identifies the resource which a change affects."""
     names = (
-        item.full_url,
-        f"{item.kind}/{item.id}" if item.id else None,
-        item.record.hex(),
-        item.condition and item.condition.record.hex(),
-        item.version and item.version.key,
+        change.full_url,
+        f"{change.kind}/{change.id}" if change.id else None,
+        change.record.hex(),
+        change.condition and change.condition.record.hex(),
+        change.version and change.version.key,
     )
     return {name for name in names if name}
 
 
-def _groups(item: Item) -> set[str]:
-    return set() if item.version is None else {item.version.group, *item.version.replaces} - {""}
+def _groups(change: Item) -> set[str]:
+    return set() if change.version is None else {change.version.group, *change.version.replaces} - {""}
 
 
-def _deletion(item: Item) -> Deletion:
-    return Deletion(item.kind, item.reference, item.record, item.version, item.is_error)
+def _deletion(change: Item) -> Deletion:
+    return Deletion(change.kind, change.reference, change.record, change.version, change.is_error)
 
 
-def _entries(items: Sequence[Item]) -> list[Entry]:
+def _entries(changes: Sequence[Item]) -> list[Entry]:
     entries: list[Entry] = []
     start = 0
-    for item in items:
-        if item.raw is not None:
-            span = (start, start + len(item.raw))
+    for change in changes:
+        if change.raw is not None:
+            span = (start, start + len(change.raw))
             entries.append(
                 Entry(
                     len(entries),
-                    item.full_url,
-                    item.kind,
-                    item.id,
+                    change.full_url,
+                    change.kind,
+                    change.id,
                     span,
-                    item.raw,
-                    item.condition,
-                    item.record,
-                    item.version,
+                    change.raw,
+                    change.condition,
+                    change.record,
+                    change.version,
                 )
             )
             start = span[1]

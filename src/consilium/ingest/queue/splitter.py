@@ -40,10 +40,10 @@ class _PatientParts:
     items: dict[bytes, list[tuple[int, Item]]] = field(default_factory=dict)
     references: list[ReferenceMapping] = field(default_factory=list)
 
-    def add(self, patient: ResolvedPatient, change_index: int, item: Item) -> None:
-        """Add an item for the change at index `change_index`."""
+    def add(self, patient: ResolvedPatient, change_index: int, queued_change: Item) -> None:
+        """Add a queued change to a patient's list, with its index in the batch."""
         self.patients[patient.identity] = patient
-        self.items.setdefault(patient.identity, []).append((change_index, item))
+        self.items.setdefault(patient.identity, []).append((change_index, queued_change))
 
 
 class BatchSplitter:
@@ -160,7 +160,7 @@ class BatchSplitter:
     ) -> ResolvedPatient:
         person = chart.person
         if person is None and not chart.called:
-            raise Refused("bundle.no_patient", "it does not reference a patient")
+            raise Refused("bundle.no_patient", "the resource does not reference a patient")
         if person is None or not person.places:
             raise Refused("receiving.unknown_patient", chart.called)
         earlier_match = next(
@@ -200,11 +200,11 @@ class BatchSplitter:
         change = batch.changes[change_index]
         # A shared resource becomes a separate record in each chart.
         is_first = parts.records[change_index] is None
-        record = (change.record if is_first else None) or self._hasher.record_id(
+        record_id = (change.record if is_first else None) or self._hasher.record_id(
             batch.key, change_index, patient.identity
         )
-        item = Item(
-            record,
+        queued_change = Item(
+            record_id,
             validated.kind,
             validated.resource.raw,
             validated.resource.full_url,
@@ -212,13 +212,13 @@ class BatchSplitter:
             change.condition,
             version=change.version,
         )
-        parts.add(patient, change_index, item)
+        parts.add(patient, change_index, queued_change)
         if is_first:
-            parts.records[change_index] = record
+            parts.records[change_index] = record_id
             reference_hash = (
                 self._resolver.hash_reference(batch.source, change.reference) if change.reference else None
             )
-            parts.references.append(ReferenceMapping(reference_hash, patient.identity, record))
+            parts.references.append(ReferenceMapping(reference_hash, patient.identity, record_id))
 
     async def _add_subjectless(
         self,
@@ -238,9 +238,9 @@ class BatchSplitter:
             change = batch.changes[change_index]
             if (patient := patients.get(change.patient)) is None:
                 raise Refused("receiving.unknown_patient", change.patient)
-            record = change.record or self._hasher.record_id(batch.key, change_index, patient.identity)
-            item = Item(
-                record,
+            record_id = change.record or self._hasher.record_id(batch.key, change_index, patient.identity)
+            queued_change = Item(
+                record_id,
                 validated.kind,
                 validated.resource.raw,
                 validated.resource.full_url,
@@ -248,12 +248,12 @@ class BatchSplitter:
                 change.condition,
                 version=change.version,
             )
-            parts.add(parts.patients.get(patient.identity, patient), change_index, item)
-            parts.records[change_index] = record
+            parts.add(parts.patients.get(patient.identity, patient), change_index, queued_change)
+            parts.records[change_index] = record_id
             reference_hash = (
                 self._resolver.hash_reference(batch.source, change.reference) if change.reference else None
             )
-            parts.references.append(ReferenceMapping(reference_hash, patient.identity, record))
+            parts.references.append(ReferenceMapping(reference_hash, patient.identity, record_id))
 
     async def _add_deletions(self, batch: IngestionBatch, parts: _PatientParts) -> None:
         """Add each deletion to its patient's items. If the patient is unknown, there is nothing to delete."""
@@ -273,28 +273,35 @@ class BatchSplitter:
             batch.source, {deletion.patient for deletion in deletions.values()}, parts
         )
         for change_index, change in deletions.items():
-            patient, record = patients.get(change.patient), b""
+            patient, record_id = patients.get(change.patient), b""
             if reference_hashes[change_index] in matches_by_hash:
-                queued_patient, mapped_record = matches_by_hash[reference_hashes[change_index]]
+                queued_patient, mapped_record_id = matches_by_hash[reference_hashes[change_index]]
                 if (
                     patient is None and queued_patient.resource
                 ):  # Without the resource, the patient is already erased.
                     patient = ResolvedPatient(queued_patient.identity, decode_person(queued_patient.resource))
-                record = (
-                    mapped_record
+                record_id = (
+                    mapped_record_id
                     if patient is not None and patient.identity == queued_patient.identity
                     else b""
                 )
             if patient is None:
                 continue
-            record = (change.condition.record if change.condition else b"") or record
-            *_, kind, identifier = f"/{change.reference}".split("/")
+            record_id = (change.condition.record if change.condition else b"") or record_id
+            *_, resource_type, resource_id = f"/{change.reference}".split("/")
             url = absolute_url(batch.source, change.reference) if change.reference else None
-            item = Item(
-                record, kind, None, url, identifier, change.condition, change.is_error, change.version
+            queued_change = Item(
+                record_id,
+                resource_type,
+                None,
+                url,
+                resource_id,
+                change.condition,
+                change.is_error,
+                change.version,
             )
-            parts.add(parts.patients.get(patient.identity, patient), change_index, item)
-            parts.records[change_index] = record or None
+            parts.add(parts.patients.get(patient.identity, patient), change_index, queued_change)
+            parts.records[change_index] = record_id or None
 
     async def _resolve_deletion_patients(
         self, source: str, references: Set[str], parts: _PatientParts
@@ -316,18 +323,20 @@ class BatchSplitter:
         return patients
 
     def _row(self, batch: IngestionBatch, parts: _PatientParts) -> Row:
-        recorder = b"" if batch.recorder is None else batch.recorder.identity
+        recorder_id = b"" if batch.recorder is None else batch.recorder.identity
         encoded_parts = []
         for identity, items in parts.items.items():
             person = parts.patients[identity].person
             ordered_items = [item for _, item in sorted(items, key=lambda indexed_item: indexed_item[0])]
-            part = Share(batch.source, person.raw, person.full_url, ordered_items, recorder, batch.is_retry)
+            part = Share(
+                batch.source, person.raw, person.full_url, ordered_items, recorder_id, batch.is_retry
+            )
             encoded_parts.append((identity, encode(part)))
         patients = [
             QueuedPatient(patient.identity, encode(patient.person)) for patient in parts.patients.values()
         ]
         return Row(
-            batch.key, parts.records, encoded_parts, patients, parts.references, has_session=bool(recorder)
+            batch.key, parts.records, encoded_parts, patients, parts.references, has_session=bool(recorder_id)
         )
 
 
@@ -403,7 +412,7 @@ def _all_reference_only(resources: Iterable[ValidatedResource], reference: str) 
 
 def _require_known(validated_resources: Mapping[int, ValidatedResource], known_references: Set[str]) -> None:
     """Raise Refused `receiving.unknown_patient` if a record references a patient who was never received."""
-    tails = {names.tail(known_reference) for known_reference in known_references}
+    relative_references = {names.tail(known_reference) for known_reference in known_references}
     problems = [
         Problem(
             "receiving.unknown_patient", "", f"is about {shown(reference)}", place=resource.resource.place
@@ -414,7 +423,7 @@ def _require_known(validated_resources: Mapping[int, ValidatedResource], known_r
             reference in known_references
             or names.is_urn(reference)
             or reference.startswith("?")
-            or names.tail(reference) in tails
+            or names.tail(reference) in relative_references
         )
     ]
     if problems:

@@ -35,22 +35,22 @@ class RecordWithdrawer:
 
     async def erase(self, identity: bytes, record_ids: Sequence[bytes]) -> None:
         """Request the erasure of a patient's records. This is idempotent."""
-        for record in record_ids:
-            erasure_id = self._hasher.keyed_hash("erasure", record.hex())
+        for record_id in record_ids:
+            erasure_id = self._hasher.keyed_hash("erasure", record_id.hex())
             try:
-                verdict, _ = await erasure.request(
+                erasure_decision, _ = await erasure.request(
                     self._session,
                     RECORDED_IN_ERROR,
                     patient=identity,
-                    record_ids=[record],
+                    record_ids=[record_id],
                     identifier=erasure_id,
                 )
             except Refused as refusal:
                 if refusal.code not in _DONE:
                     raise
                 continue
-            if verdict.outcome == "pending":
-                await asyncio.to_thread(self._inbox.schedule_erasure, erasure_id, verdict.due_ms)
+            if erasure_decision.outcome == "pending":
+                await asyncio.to_thread(self._inbox.schedule_erasure, erasure_id, erasure_decision.due_ms)
 
     async def carry_out(self) -> None:
         """Carry out the requested erasures whose contest period has ended."""

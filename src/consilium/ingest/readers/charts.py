@@ -184,20 +184,22 @@ class Assembly:
         for name in resource_names:
             self._patients_by_record[hash(name)] = patient_references
 
-    def absorb(self, other: Assembly) -> None:
+    def absorb(self, other_assembly: Assembly) -> None:
         """Merge in another document of the same export."""
-        for person in other.people:
+        for person in other_assembly.people:
             self._add_patient(person)
-        for patient_references, positions in other._groups.items():
+        for patient_references, positions in other_assembly._groups.items():
             self._groups.setdefault(patient_references, array("q")).extend(positions)
-            self._links.setdefault(patient_references, set()).update(other._links[patient_references])
-        self._shared_resources += other._shared_resources
-        self._kinds |= other._kinds
-        self._patients_by_record |= other._patients_by_record
-        self._unresolved_references += other._unresolved_references
-        self.count += other.count
-        self.grouping.left_out.join(other.grouping.left_out)
-        self.grouping.remarks.join(other.grouping.remarks)
+            self._links.setdefault(patient_references, set()).update(
+                other_assembly._links[patient_references]
+            )
+        self._shared_resources += other_assembly._shared_resources
+        self._kinds |= other_assembly._kinds
+        self._patients_by_record |= other_assembly._patients_by_record
+        self._unresolved_references += other_assembly._unresolved_references
+        self.count += other_assembly.count
+        self.grouping.left_out.join(other_assembly.grouping.left_out)
+        self.grouping.remarks.join(other_assembly.grouping.remarks)
 
     # --- grouping -----------------------------------------------------------------------------------------------------
 
@@ -318,15 +320,15 @@ class Assembly:
         """Skip resources whose document-local references are dangling or point to a disallowed type."""
         for position, references in self._unresolved_references:
             for reference in references:
-                kind = self._kinds.get(reference.name)
-                if kind is None:
+                resource_type = self._kinds.get(reference.name)
+                if resource_type is None:
                     message = f"{reference.name:.60} is not the fullUrl of any entry in the bundle"
                     self._leave_out(position, "bundle.dangling_reference", message, reference.path)
-                elif reference.targets and kind not in reference.targets:
+                elif reference.targets and resource_type not in reference.targets:
                     self._leave_out(
                         position,
                         "bundle.invalid_resource",
-                        wrong_target_message(kind, reference.targets),
+                        wrong_target_message(resource_type, reference.targets),
                         reference.path,
                     )
 

@@ -195,16 +195,16 @@ def _unzip(path: Path, compressed_file: IO[bytes]) -> Iterator[Content]:
                 yield Content(f"{path}/{member.filename}", unpacked_file, size)
 
 
-def _copy_bounded(reader: IO[bytes] | gzip.GzipFile, unpacked_file: IO[bytes], kind: str) -> int:
+def _copy_bounded(reader: IO[bytes] | gzip.GzipFile, unpacked_file: IO[bytes], archive_format: str) -> int:
     size = 0
     try:
         while chunk := reader.read(CHUNK_BYTES):
             size += len(chunk)
             if size > FILE_BYTES_MAX:
-                raise Refused("bundle.oversized", f"it unpacks to more than {FILE_BYTES_MAX} bytes")
+                raise Refused("bundle.oversized", f"the archive unpacks to more than {FILE_BYTES_MAX} bytes")
             unpacked_file.write(chunk)
     except (EOFError, zlib.error, zipfile.BadZipFile, gzip.BadGzipFile) as error:
-        raise Refused("bundle.unreadable", f"the {kind} archive is damaged: {error}") from None
+        raise Refused("bundle.unreadable", f"the {archive_format} archive is damaged: {error}") from None
     except OSError as error:
         raise Refused("bundle.unreadable", f"while unpacking: {error.strerror or error}") from None
     return size

@@ -25,9 +25,9 @@ _CONFIDENTIALITY: Final = "http://terminology.hl7.org/CodeSystem/v3-Confidential
 _json: Final = msgspec.json.Encoder()
 
 
-def resource(value: Json, location: str, full_url: str) -> Resource:
+def resource(resource_json: Json, location: str, full_url: str) -> Resource:
     """Encode a converted value as a `Resource`."""
-    raw = _json.encode(value)
+    raw = _json.encode(resource_json)
     return Resource(raw, location, full_url, read_json(raw, JSON_DEPTH_MAX, RESOURCE_VALUES_MAX))
 
 
@@ -46,13 +46,13 @@ def valid_resources(resources: Iterable[Resource], remarks: list[Problem]) -> It
             )
 
 
-def labelled(value: Json, confidentiality: str) -> Json:
+def labelled(resource_json: Json, confidentiality: str) -> Json:
     """Add the document's confidentiality label (`R` or `V`) to a resource, if there is one."""
     if not confidentiality:
-        return value
+        return resource_json
     label = {"system": _CONFIDENTIALITY, "code": confidentiality}
-    meta = value.get("meta", {})
-    return {**value, "meta": {**meta, "security": [*meta.get("security", []), label]}}
+    meta = resource_json.get("meta", {})
+    return {**resource_json, "meta": {**meta, "security": [*meta.get("security", []), label]}}
 
 
 def document_namespace(digest: bytes) -> uuid.UUID:

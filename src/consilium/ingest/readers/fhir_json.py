@@ -59,13 +59,17 @@ def read_document(raw: bytes, location: str = "") -> Document:
         raise Refused("bundle.other_format", message)
     if not isinstance(document, dict):
         raise Refused("bundle.not_bundle", "the document is not a JSON object")
-    kind = document.get("resourceType")
-    if not isinstance(kind, str):
-        reason = f"its resourceType is {shown(kind)}" if kind is not None else "it has no resourceType"
+    resource_type = document.get("resourceType")
+    if not isinstance(resource_type, str):
+        reason = (
+            f"its resourceType is {shown(resource_type)}"
+            if resource_type is not None
+            else "it has no resourceType"
+        )
         raise Refused("bundle.not_bundle", reason)
-    if kind != "Bundle":
+    if resource_type != "Bundle":
         resource_bytes = raw.removeprefix(BYTE_ORDER_MARK).strip(b" \t\r\n")
-        return Document([Resource(resource_bytes, location or kind, None, document)], is_part=True)
+        return Document([Resource(resource_bytes, location or resource_type, None, document)], is_part=True)
     location_prefix = f"{location} " if location else ""
     items = list(_entries(raw, document, location_prefix))
     warnings = [
@@ -75,14 +79,14 @@ def read_document(raw: bytes, location: str = "") -> Document:
 
 
 def _entries(raw: bytes, bundle: Mapping[str, Any], location_prefix: str) -> Iterator[Resource | Problem]:
-    kind = bundle.get("type")
-    if "type" in bundle and kind not in RECORD_BUNDLE_TYPES:
+    bundle_type = bundle.get("type")
+    if "type" in bundle and bundle_type not in RECORD_BUNDLE_TYPES:
         advice = (
             "export the current chart, not its history"
-            if kind == "history"
+            if bundle_type == "history"
             else "use a Bundle type that holds records, such as collection"
         )
-        raise Refused("bundle.not_transaction", f"its type is {shown(kind)}: {advice}")
+        raise Refused("bundle.not_transaction", f"its type is {shown(bundle_type)}: {advice}")
     entries: Any = bundle.get("entry", [])
     if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
         raise refuse([Problem("bundle.malformed", "Bundle.entry", "is not a list of objects")])
@@ -94,9 +98,9 @@ def _entries(raw: bytes, bundle: Mapping[str, Any], location_prefix: str) -> Ite
             "As NDJSON there may be more"
         )
         raise Refused("bundle.oversized", message)
-    if kind in _REQUEST_BUNDLE_TYPES:
+    if bundle_type in _REQUEST_BUNDLE_TYPES:
         request_problems = list(
-            _request_problems(entries, location_prefix, is_transaction=kind == "transaction")
+            _request_problems(entries, location_prefix, is_transaction=bundle_type == "transaction")
         )
         if request_problems:
             raise refuse(request_problems)
@@ -106,12 +110,12 @@ def _entries(raw: bytes, bundle: Mapping[str, Any], location_prefix: str) -> Ite
         resource = entry.get("resource")
         if isinstance(resource, dict) and resource.get("resourceType") == _OUTCOME:
             continue  # An OperationOutcome describes the search and is not a record.
-        if _is_nested_searchset(kind, resource):
+        if _is_nested_searchset(bundle_type, resource):
             if resource.get("entry"):
                 yield from _entries(original, resource, f"{location} ")
             continue
         if isinstance(resource, dict):
-            condition = condition_of(entry.get("request")) if kind in _REQUEST_BUNDLE_TYPES else None
+            condition = condition_of(entry.get("request")) if bundle_type in _REQUEST_BUNDLE_TYPES else None
             yield Resource(original, location, full_url, resource, condition=condition)
         elif "response" not in entry:
             yield Problem(
@@ -119,10 +123,10 @@ def _entries(raw: bytes, bundle: Mapping[str, Any], location_prefix: str) -> Ite
             )
 
 
-def _is_nested_searchset(kind: Any, resource: Any) -> TypeGuard[dict[str, Any]]:
+def _is_nested_searchset(bundle_type: Any, resource: Any) -> TypeGuard[dict[str, Any]]:
     """Return whether an entry is a nested searchset to unpack. In a transaction or batch, it is recorded as it is."""
     is_bundle = isinstance(resource, dict) and resource.get("resourceType") == "Bundle"
-    return is_bundle and kind not in _REQUEST_BUNDLE_TYPES and resource.get("type") == "searchset"
+    return is_bundle and bundle_type not in _REQUEST_BUNDLE_TYPES and resource.get("type") == "searchset"
 
 
 def _request_problems(

@@ -69,22 +69,22 @@ def other_release(resource: Mapping[str, Any], faults: Sequence[tuple[str, str]]
     """Return the release that explains a resource's validation errors, or None if it is just invalid R4."""
     if not any(_RELEASE_MISMATCH.search(reason) for _, reason in faults):
         return None
-    kind = resource["resourceType"]
+    resource_type = resource["resourceType"]
     unknown_elements = {
         path.partition(".")[2]
         for path, reason in faults
         if "is not an element of" in reason and path.count(".") == 1
     }
-    dstu2_elements = _DSTU2.get(kind)
+    dstu2_elements = _DSTU2.get(resource_type)
     if dstu2_elements is not None and (not dstu2_elements or dstu2_elements & unknown_elements):
         return _OLDER
     if any(path.endswith(".family") and "is a list" in reason for path, reason in faults):
         return _OLDER  # DSTU2 allowed several family names.
     for release in (_OLD, _NEWEST):
-        model = _model(release, kind)
+        model = _model(release, resource_type)
         if model is None:
             continue
-        if kind not in resource_types() or _is_valid(model, resource):
+        if resource_type not in resource_types() or _is_valid(model, resource):
             return release
         release_elements = {model_field.alias or name for name, model_field in model.model_fields.items()}
         if unknown_elements and unknown_elements <= release_elements:
@@ -94,15 +94,22 @@ def other_release(resource: Mapping[str, Any], faults: Sequence[tuple[str, str]]
 
 def r4b_findings(resource: Mapping[str, Any]) -> Findings:
     """Validate a resource whose type exists only in R4B."""
-    kind = resource["resourceType"]
-    model = _model("R4B", kind)
+    resource_type = resource["resourceType"]
+    model = _model("R4B", resource_type)
     if model is None or not _is_valid(model, resource):
         return Findings(
-            faults=[("resourceType", f"{kind} is not a resource of FHIR R4, and this one is not valid R4B")]
+            faults=[
+                (
+                    "resourceType",
+                    f"{resource_type} is not a resource of FHIR R4, and this one is not valid R4B",
+                )
+            ]
         )
-    remarks = [("resourceType", f"{kind} is a resource of R4B, which R4 does not have")]
+    remarks = [("resourceType", f"{resource_type} is a resource of R4B, which R4 does not have")]
     return Findings(
-        remarks=remarks, references=list(_references(resource, kind, kind)), resource_types={kind}
+        remarks=remarks,
+        references=list(_references(resource, resource_type, resource_type)),
+        resource_types={resource_type},
     )
 
 
@@ -116,13 +123,13 @@ def _is_valid(model: type[BaseModel], resource: Mapping[str, Any]) -> bool:
     return True
 
 
-def _model(release: str, kind: str) -> type[BaseModel] | None:
+def _model(release: str, resource_type: str) -> type[BaseModel] | None:
     from fhir.resources import get_fhir_model_class as newest
     from fhir.resources.R4B import get_fhir_model_class as near
     from fhir.resources.STU3 import get_fhir_model_class as old
 
     try:
-        model: type[BaseModel] = {_NEWEST: newest, "R4B": near, _OLD: old}[release](kind)
+        model: type[BaseModel] = {_NEWEST: newest, "R4B": near, _OLD: old}[release](resource_type)
     except (ValueError, LookupError, ImportError):
         return None
     return model

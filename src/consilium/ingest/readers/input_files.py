@@ -187,7 +187,7 @@ class Reader:
             reader.close()
 
     def _adopt(self, bundle: _ReadBundle) -> None:
-        """Add what a worker has read, with its positions moved to the end of this spool."""
+        """Add a bundle that a worker process has read, and shift its positions to the end of this reader's spool."""
         offset = self._spool.extend(bundle.spool_bytes)
         self._input_files.outcomes.append(bundle.outcome)
         for chart in {id(chart): chart for _, chart, _ in bundle.parts}.values():

@@ -74,8 +74,8 @@ class Ndjson:
                     next_bundle_number = next(remaining_numbers, -1)
 
 
-def _resources(text: IO[bytes], bundle_line_numbers: list[int]) -> Iterator[Resource | Problem]:
-    for line_number, line in _lines(text):
+def _resources(stream: IO[bytes], bundle_line_numbers: list[int]) -> Iterator[Resource | Problem]:
+    for line_number, line in _lines(stream):
         if _BUNDLE_LINE in line and _is_bundle(line):
             bundle_line_numbers.append(line_number)
         else:
@@ -97,10 +97,10 @@ def _is_bundle(line: bytes) -> bool:
         return False
 
 
-def _lines(text: IO[bytes]) -> Iterator[tuple[int, bytes]]:
+def _lines(stream: IO[bytes]) -> Iterator[tuple[int, bytes]]:
     """Yield the number and stripped bytes of each non-empty line."""
     line_number = 0
-    while line := text.readline(RESOURCE_BYTES_MAX + 2):
+    while line := stream.readline(RESOURCE_BYTES_MAX + 2):
         line_number += 1
         if len(line) > RESOURCE_BYTES_MAX and not line.endswith(b"\n"):
             raise Refused("bundle.oversized", f"line {line_number} has more than {RESOURCE_BYTES_MAX} bytes")
@@ -109,8 +109,8 @@ def _lines(text: IO[bytes]) -> Iterator[tuple[int, bytes]]:
             yield line_number, stripped_line
 
 
-def _count(text: IO[bytes]) -> int:
-    count = 0
-    while chunk := text.read(CHUNK_BYTES):
-        count += chunk.count(b"\n")
-    return count
+def _count(stream: IO[bytes]) -> int:
+    line_count = 0
+    while chunk := stream.read(CHUNK_BYTES):
+        line_count += chunk.count(b"\n")
+    return line_count

@@ -22,9 +22,13 @@ ORIGINAL_TITLE: Final = "The original of records that were made from it"
 
 
 def original_document(
-    raw: bytes, media_type: str, location: str, patient: str | None, converted_references: Sequence[str]
+    raw: bytes,
+    media_type: str,
+    location: str,
+    patient_reference: str | None,
+    converted_references: Sequence[str],
 ) -> Resource | Problem:
-    """Wrap an original file in a DocumentReference for `patient` that links to `converted_references`.
+    """Wrap an original file in a DocumentReference for `patient_reference` that links to `converted_references`.
 
     Return a Problem instead if the file is too large.
     """
@@ -44,7 +48,7 @@ def original_document(
     document_reference = {
         "resourceType": "DocumentReference",
         "status": "current",
-        **({} if patient is None else {"subject": {"reference": patient}}),
+        **({} if patient_reference is None else {"subject": {"reference": patient_reference}}),
         "content": [{"attachment": attachment}],
         **(
             {"context": {"related": [{"reference": reference} for reference in converted_references]}}

@@ -18,20 +18,20 @@ BATCH_BYTES: Final = 256 * 1024
 def validated(items: Iterable[Resource | Problem], workers: Workers) -> Iterator[Resource | Problem]:
     """Yield the items in order, with the result of `check` attached to each resource that it does not reject."""
     for batch, results in workers.map(_check_all, _batches(items)):
-        for item, validation in zip(batch, results, strict=True):
-            if validation is None or not isinstance(item, Resource):
-                yield item
+        for resource_or_problem, validation in zip(batch, results, strict=True):
+            if validation is None or not isinstance(resource_or_problem, Resource):
+                yield resource_or_problem
             else:
-                validation.resource = item
-                yield replace(item, checked=validation)
+                validation.resource = resource_or_problem
+                yield replace(resource_or_problem, checked=validation)
 
 
 def _batches(items: Iterable[Resource | Problem]) -> Iterator[list[Resource | Problem]]:
     batch: list[Resource | Problem] = []
     size = 0
-    for item in items:
-        batch.append(item)
-        size += len(item.raw) if isinstance(item, Resource) else 1
+    for resource_or_problem in items:
+        batch.append(resource_or_problem)
+        size += len(resource_or_problem.raw) if isinstance(resource_or_problem, Resource) else 1
         if size >= BATCH_BYTES:
             yield batch
             batch, size = [], 0
@@ -40,7 +40,10 @@ def _batches(items: Iterable[Resource | Problem]) -> Iterator[list[Resource | Pr
 
 
 def _check_all(batch: Sequence[Resource | Problem]) -> list[ValidatedResource | None]:
-    return [_checked(item) if isinstance(item, Resource) else None for item in batch]
+    return [
+        _checked(resource_or_problem) if isinstance(resource_or_problem, Resource) else None
+        for resource_or_problem in batch
+    ]
 
 
 def _checked(resource: Resource) -> ValidatedResource | None:

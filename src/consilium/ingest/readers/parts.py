@@ -19,41 +19,41 @@ EMPTY_PATIENT: Final = b'{"resourceType":"Patient"}'
 
 def parts_of(chart: Chart, spool: Spool) -> Iterator[Sequence[int]]:
     """Yield the spool positions of each part's records."""
-    part: list[int] = []
+    positions: list[int] = []
     size = 0
     for position in chart.places:
         length = spool.size(position)
-        if part and (len(part) == BUNDLE_RECORDS_MAX or size + length > PART_BYTES_MAX):
-            yield part
-            part, size = [], 0
-        part.append(position)
+        if positions and (len(positions) == BUNDLE_RECORDS_MAX or size + length > PART_BYTES_MAX):
+            yield positions
+            positions, size = [], 0
+        positions.append(position)
         size += length
-    if part:
-        yield part
+    if positions:
+        yield positions
 
 
-def digest_of(part: Sequence[int], spool: Spool) -> bytes:
+def digest_of(positions: Sequence[int], spool: Spool) -> bytes:
     """Return a SHA-256 that identifies a part by its records' bytes."""
     digest = hashlib.sha256()
-    for position in part:
+    for position in positions:
         digest.update(hashlib.sha256(spool.get(position).raw).digest())
     return digest.digest()
 
 
-def bundle_of(chart: Chart, part: Sequence[int], spool: Spool, digest: bytes) -> Bundle:
+def bundle_of(chart: Chart, positions: Sequence[int], spool: Spool, digest: bytes) -> Bundle:
     """Load a part's records as a Bundle, with its Patient."""
     entries = []
     start = 0
-    for index, position in enumerate(part):
+    for index, position in enumerate(positions):
         resource = spool.get(position)
         entries.append(_entry(resource, index, start))
         start += len(resource.raw)
     person = chart.person
     index = next(
         (
-            part.index(patient_position)
+            positions.index(patient_position)
             for patient_position in (person.places if person else ())
-            if patient_position in part
+            if patient_position in positions
         ),
         -1,
     )

@@ -54,12 +54,12 @@ def read_export(folder: Path, files: PackageFiles, index: Index, spool: Spool) -
     Superseded and hidden records are not part of the chart. This blocks on the disk.
     """
     input_files, chart = InputFiles(), Chart(None, "", array("q"))
-    for name, entries in bundles_of(index.records).items():
-        outcome = Outcome(folder / name, FORM, charts=1)
+    for file_name, entries in bundles_of(index.records).items():
+        outcome = Outcome(folder / file_name, FORM, charts=1)
         input_files.outcomes.append(outcome)
         for batch in _batches(entries):
             positions: array[int] = array("q")
-            targets: dict[tuple[int, tuple[str, ...]], list[tuple[Entry, str]]] = {}
+            provenance_targets: dict[tuple[int, tuple[str, ...]], list[tuple[Entry, str]]] = {}
             for entry in batch:
                 validated = _checked(files, entry)
                 outcome.remarks.add(*validated.remarks)
@@ -68,12 +68,14 @@ def read_export(folder: Path, files: PackageFiles, index: Index, spool: Spool) -
                     continue
                 positions.append(_add(spool, validated, entry))
                 reference = validated.resource.full_url or f"{validated.kind}/{validated.id}"
-                targets.setdefault((entry.recorded_ms, entry.categories), []).append((entry, reference))
+                provenance_targets.setdefault((entry.recorded_ms, entry.categories), []).append(
+                    (entry, reference)
+                )
                 if validated.kind == "Patient" and chart.person is None:
                     chart.person = person_of(validated, positions[-1], ())
                 elif validated.kind == "Patient" and chart.person is not None:
                     chart.person.places.append(positions[-1])
-            for group in targets.values():
+            for group in provenance_targets.values():
                 positions.extend(
                     _add(spool, check(provenance), group[0][0]) for provenance in _provenances(index, group)
                 )
@@ -173,12 +175,12 @@ class _Consent(msgspec.Struct):
         return self.status in ("active", "pending") and (self.effect == "deny" or count != 1)
 
 
-def _length(files: PackageFiles, name: str) -> int | str:
+def _length(files: PackageFiles, file_name: str) -> int | str:
     """Count the items in an exported JSON list, or return "unreadable". Only the export's signature covers the list, so
     it may be malformed.
     """
     try:
-        return len(msgspec.json.decode(files.read(name, FILE_BYTES_MAX), type=list[msgspec.Raw]))
+        return len(msgspec.json.decode(files.read(file_name, FILE_BYTES_MAX), type=list[msgspec.Raw]))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return "unreadable"
 

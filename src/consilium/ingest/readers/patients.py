@@ -86,15 +86,18 @@ class Directory:
                 for name in person.names:
                     self._by_tail.setdefault(name, set()).add(index)
 
-    def find(self, name: str) -> int | None:
-        """Return the index of the patient with this name, `ANYBODY`, or None unless exactly one matches."""
-        indexes = self._by_name.get(name)
-        if not indexes and "://" in name:
-            indexes = self._by_tail.get(names.tail(name) or "")
-        indexes = indexes or self._by_alias.get(name)
+    def find(self, reference: str) -> int | None:
+        """Return the index of the patient whom a reference names, or None unless exactly one patient matches.
+
+        Return `ANYBODY` for an identifier whose system no patient uses.
+        """
+        indexes = self._by_name.get(reference)
+        if not indexes and "://" in reference:
+            indexes = self._by_tail.get(names.tail(reference) or "")
+        indexes = indexes or self._by_alias.get(reference)
         if indexes:
             return next(iter(indexes)) if len(indexes) == 1 else None
-        if name.startswith("?") and name.partition("|")[0] not in self._systems:
+        if reference.startswith("?") and reference.partition("|")[0] not in self._systems:
             return self.ANYBODY
         return None
 

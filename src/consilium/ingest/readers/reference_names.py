@@ -20,20 +20,20 @@ def normalise_reference(reference: str) -> str:
     return name.lower() if _URN.match(name) else name
 
 
-def is_urn(name: str) -> bool:
+def is_urn(reference: str) -> bool:
     """Return whether a name is a `urn:uuid:` or `urn:oid:` reference, which resolves only within its document."""
-    return _URN.match(name) is not None
+    return _URN.match(reference) is not None
 
 
-def tail(name: str) -> str | None:
+def tail(reference: str) -> str | None:
     """Return the `Type/id` at the end of a normalised reference, or None."""
-    if is_urn(name):
+    if is_urn(reference):
         return None
-    match = _RELATIVE.fullmatch(name)
+    match = _RELATIVE.fullmatch(reference)
     return match[1] if match is not None and type_of(match[1]) is not None else None
 
 
-def type_of(relative: str) -> str | None:
+def type_of(relative_reference: str) -> str | None:
     """Return the type in a `Type/id`, or None if it is not an R4 resource type."""
-    kind = relative.partition("/")[0]
-    return kind if kind in resource_types() else None
+    resource_type = relative_reference.partition("/")[0]
+    return resource_type if resource_type in resource_types() else None

@@ -78,8 +78,8 @@ def check(resource: Resource) -> ValidatedResource:
         # Only NDJSON lines are parsed here, and `place` already has the line number.
         validated.faults.append(validated.problem(refusal.code, "", refusal.detail.removeprefix("line 1 ")))
         return validated
-    kind = parsed_json.get("resourceType") if isinstance(parsed_json, dict) else None
-    if not isinstance(parsed_json, dict) or not isinstance(kind, str):
+    resource_type = parsed_json.get("resourceType") if isinstance(parsed_json, dict) else None
+    if not isinstance(parsed_json, dict) or not isinstance(resource_type, str):
         reason = (
             "is not a JSON object"
             if not isinstance(parsed_json, dict)
@@ -87,16 +87,16 @@ def check(resource: Resource) -> ValidatedResource:
         )
         validated.faults.append(validated.problem("bundle.malformed", "", reason))
         return validated
-    validated.value, validated.kind = parsed_json, kind
+    validated.value, validated.kind = parsed_json, resource_type
     validated.id = parsed_json["id"] if isinstance(parsed_json.get("id"), str) else None
-    findings = r4b_findings(parsed_json) if kind in R4B_ONLY else check_resource(parsed_json)
+    findings = r4b_findings(parsed_json) if resource_type in R4B_ONLY else check_resource(parsed_json)
     if findings.faults:
         release = other_release(parsed_json, findings.faults)
         if release is not None:
             location = f"{resource.place} {findings.faults[0][0]}".strip()
             raise Refused("bundle.other_release", f"{location}: this is FHIR {release}")
     if findings.faults or findings.remarks:
-        is_known = kind in resource_types() or kind in R4B_ONLY
+        is_known = resource_type in resource_types() or resource_type in R4B_ONLY
         code = "bundle.invalid_resource" if is_known else "bundle.malformed"
         validated.faults += [validated.problem(code, path, reason) for path, reason in findings.faults]
         validated.remarks += [validated.problem(code, path, reason) for path, reason in findings.remarks]
@@ -141,8 +141,8 @@ class _References:
         is_patient_reference = reference.member in ABOUT and _ABOUT_PATH.fullmatch(reference.path) is not None
         type_element = reference.value.get("type")
         declared_type = type_element.rpartition("/")[2] if isinstance(type_element, str) else None
-        literal = reference.value.get("reference")
-        if not isinstance(literal, str):
+        reference_text = reference.value.get("reference")
+        if not isinstance(reference_text, str):
             if (
                 is_patient_reference
                 and declared_type in (None, "Patient")
@@ -150,41 +150,45 @@ class _References:
             ):
                 self._patient_references.update(dict.fromkeys(_identified(reference.value.get("identifier"))))
             return
-        if literal.startswith("#"):
-            self._check_contained(reference, literal[1:], is_patient_reference)
+        if reference_text.startswith("#"):
+            self._check_contained(reference, reference_text[1:], is_patient_reference)
             return
-        conditional = _CONDITIONAL.fullmatch(literal)
-        if conditional is not None:
-            if is_patient_reference and conditional["type"] == "Patient":
+        conditional_match = _CONDITIONAL.fullmatch(reference_text)
+        if conditional_match is not None:
+            if is_patient_reference and conditional_match["type"] == "Patient":
                 identifiers = [
-                    value for name, value in parse_qsl(conditional["query"]) if name == "identifier"
+                    value
+                    for normalised_reference, value in parse_qsl(conditional_match["query"])
+                    if normalised_reference == "identifier"
                 ]
                 self._patient_references.update(dict.fromkeys(f"?{identifier}" for identifier in identifiers))
-            self._check_target_type(reference, conditional["type"])
+            self._check_target_type(reference, conditional_match["type"])
             return
-        name = reference_names.normalise_reference(literal)
-        if reference_names.is_urn(name):
-            self._unresolved_references.append(UnresolvedReference(reference.path, name, reference.targets))
-            (self._patient_references if is_patient_reference else self._links)[name] = None
+        normalised_reference = reference_names.normalise_reference(reference_text)
+        if reference_names.is_urn(normalised_reference):
+            self._unresolved_references.append(
+                UnresolvedReference(reference.path, normalised_reference, reference.targets)
+            )
+            (self._patient_references if is_patient_reference else self._links)[normalised_reference] = None
             return
-        relative = reference_names.tail(name)
-        if relative is None:
-            if not _ABSOLUTE.match(name):
-                message = f"{shown(literal)} is not a reference: expected a URL, Type/id or #id"
+        relative_reference = reference_names.tail(normalised_reference)
+        if relative_reference is None:
+            if not _ABSOLUTE.match(normalised_reference):
+                message = f"{shown(reference_text)} is not a reference: expected a URL, Type/id or #id"
                 self._validated.remarks.append(
                     self._problem("bundle.invalid_resource", reference.path, message)
                 )
-            self._links[name] = None
+            self._links[normalised_reference] = None
             return
-        kind = reference_names.type_of(relative) or ""
-        self._check_target_type(reference, kind)
-        if declared_type in resource_types() and declared_type != kind:
-            message = f"says type {declared_type}, but refers to {kind}"
+        target_type = reference_names.type_of(relative_reference) or ""
+        self._check_target_type(reference, target_type)
+        if declared_type in resource_types() and declared_type != target_type:
+            message = f"says type {declared_type}, but refers to {target_type}"
             self._validated.faults.append(self._problem("bundle.invalid_resource", reference.path, message))
-        if is_patient_reference and kind == "Patient":
-            self._patient_references[name] = None
+        if is_patient_reference and target_type == "Patient":
+            self._patient_references[normalised_reference] = None
         else:
-            self._links.update(dict.fromkeys((name, relative)))
+            self._links.update(dict.fromkeys((normalised_reference, relative_reference)))
 
     def _check_contained(self, reference: FoundReference, fragment: str, is_patient_reference: bool) -> None:
         """Check a reference to a contained resource. `#` alone means the container."""
@@ -195,23 +199,23 @@ class _References:
             message = f"#{fragment:.60} is not the id of any contained resource"
             self._validated.faults.append(self._problem("bundle.dangling_reference", reference.path, message))
             return
-        kind = str(contained_resource.get("resourceType"))
-        self._check_target_type(reference, kind)
-        if is_patient_reference and kind == "Patient":
+        target_type = str(contained_resource.get("resourceType"))
+        self._check_target_type(reference, target_type)
+        if is_patient_reference and target_type == "Patient":
             self._patient_references.update(dict.fromkeys(_identified(contained_resource.get("identifier"))))
 
-    def _check_target_type(self, reference: FoundReference, kind: str) -> None:
-        if reference.targets and kind in resource_types() and kind not in reference.targets:
-            message = wrong_target_message(kind, reference.targets)
+    def _check_target_type(self, reference: FoundReference, target_type: str) -> None:
+        if reference.targets and target_type in resource_types() and target_type not in reference.targets:
+            message = wrong_target_message(target_type, reference.targets)
             self._validated.faults.append(self._problem("bundle.invalid_resource", reference.path, message))
 
     def _problem(self, code: str, path: str, reason: str) -> Problem:
         return self._validated.problem(code, path, reason)
 
 
-def wrong_target_message(kind: str, targets: frozenset[str]) -> str:
+def wrong_target_message(target_type: str, allowed_types: frozenset[str]) -> str:
     """Return the error message for a reference to a disallowed type."""
-    return f"may not refer to {'an' if kind[0] in 'AEIO' else 'a'} {kind} (only to: {', '.join(sorted(targets))})"
+    return f"may not refer to {'an' if target_type[0] in 'AEIO' else 'a'} {target_type} (only to: {', '.join(sorted(allowed_types))})"
 
 
 def _identified(identifier: Any) -> Iterator[str]:

@@ -27,10 +27,12 @@ class SharedResource(NamedTuple):
     links: tuple[str, ...]
 
 
-def is_patient_specific(kind: str) -> bool:
+def is_patient_specific(resource_type: str) -> bool:
     """Return whether this resource type always belongs to a patient, even if it references none."""
     return (
-        kind not in _USUALLY_SHARED_TYPES and kind in types() and not ABOUT.isdisjoint(types()[kind].members)
+        resource_type not in _USUALLY_SHARED_TYPES
+        and resource_type in types()
+        and not ABOUT.isdisjoint(types()[resource_type].members)
     )
 
 

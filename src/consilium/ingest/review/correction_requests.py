@@ -42,17 +42,17 @@ def requests_of(transaction: DatabaseTransaction, patient: bytes) -> list[Correc
     return [describe(review_item) for review_item in items_of(transaction, patient, CORRECTION_REQUEST)]
 
 
-def describe(item: Item) -> CorrectionRequest:
-    """Describe an item for the patient, without the reviewer's name."""
-    description = item.description
-    decision = None if item.state is State.OPEN else item.decisions[-1]
+def describe(review_item: Item) -> CorrectionRequest:
+    """Convert a review item to the correction request that the patient sees, without the reviewer's name."""
+    description = review_item.description
+    decision = None if review_item.state is State.OPEN else review_item.decisions[-1]
     return CorrectionRequest(
         id=description.context["id"],
         record=description.context["record"],
         requester=description.context["requester"],
         title=description.label,
         text=description.details[0].value,
-        asked_ms=item.held_ms,
+        asked_ms=review_item.held_ms,
         status="open" if decision is None else "accepted" if decision.action == "accept" else "declined",
         answer="" if decision is None else decision.reason,
         answered_ms=None if decision is None else decision.at_ms,

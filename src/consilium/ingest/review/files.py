@@ -126,8 +126,10 @@ class ImportFindings:
 
     def imported(self, path: Path, account: bytes) -> None:
         """Link a file's item to an account that has received records from it."""
-        if (number := self._whole_files.get(path)) is not None:
-            self._queue.link(number, account, {ACCOUNT: account.hex()} if self._charts[path] == 1 else {})
+        if (item_number := self._whole_files.get(path)) is not None:
+            self._queue.link(
+                item_number, account, {ACCOUNT: account.hex()} if self._charts[path] == 1 else {}
+            )
 
     @cached_property
     def _charts(self) -> Counter[Path]:
@@ -145,7 +147,7 @@ class ImportFindings:
 
     def _hold(self, path: Path, finding: Finding) -> int | None:
         try:
-            number = self._queue.hold(finding)
+            item_number = self._queue.hold(finding)
         except Refused as refusal:
             if refusal.code != "erasure.erased":
                 raise
@@ -156,9 +158,9 @@ class ImportFindings:
             notice = Finding(
                 finding.key, finding.kind, SOURCE, path.name, items.NO_ORIGINAL, b"", message=message
             )
-            number = self._queue.hold(notice)
-        self.numbers.setdefault(path, []).append(number)
-        return number
+            item_number = self._queue.hold(notice)
+        self.numbers.setdefault(path, []).append(item_number)
+        return item_number
 
     def _originals(self, pending_paths: set[Path]) -> Iterator[tuple[Path, bytes]]:
         """Yield each requested file or archive member with its bytes, which are empty if it is too large or damaged."""

@@ -92,22 +92,28 @@ class ReviewQueue:
         """
         database, key = self.database, self._key(finding.key)
         with database.write() as transaction:
-            if (number := _number_of(transaction, key)) is not None:
-                return number
+            if (item_number := _number_of(transaction, key)) is not None:
+                return item_number
             accounts, link_hashes, is_certain = self._patients(finding)
             _require_not_erased(transaction, link_hashes)
             if not is_acknowledged:
                 self._require_capacity(len(finding.original))
-            number = transaction.next_number("review")
-            owner = database.patient_ref(accounts[0]) if is_certain else own_key(database, number, key)
-            row = {"number": number, "key": key, "kind": finding.kind, "size": len(finding.original)}
-            row |= {"state": State.OPEN.value, "held_ms": wall_ms(), "source": self._source(finding.source)}
-            _write(transaction, row, PatientRef(owner), _description(finding, accounts), ())
-            _write_original(transaction, number, 0, PatientRef(owner), finding.original)
-            transaction.insert(
-                LINKS, [{"mark": link_hash, "number": number, "patient": owner} for link_hash in link_hashes]
+            item_number = transaction.next_number("review")
+            owner_ref = (
+                database.patient_ref(accounts[0]) if is_certain else own_key(database, item_number, key)
             )
-        return number
+            row = {"number": item_number, "key": key, "kind": finding.kind, "size": len(finding.original)}
+            row |= {"state": State.OPEN.value, "held_ms": wall_ms(), "source": self._source(finding.source)}
+            _write(transaction, row, PatientRef(owner_ref), _description(finding, accounts), ())
+            _write_original(transaction, item_number, 0, PatientRef(owner_ref), finding.original)
+            transaction.insert(
+                LINKS,
+                [
+                    {"mark": link_hash, "number": item_number, "patient": owner_ref}
+                    for link_hash in link_hashes
+                ],
+            )
+        return item_number
 
     def find(self, key: bytes) -> Item | None:
         """Return the item that was held under a finding's key, or None."""
@@ -115,10 +121,10 @@ class ReviewQueue:
             row = transaction.execute(ITEMS.select().where(ITEMS.c.key == self._key(key))).first()
             return None if row is None else _item(transaction, row)
 
-    def get(self, number: int) -> Item:
+    def get(self, item_number: int) -> Item:
         """Return an item. Raises Refused `review.unknown_item`."""
         with self.database.read() as transaction:
-            return _item(transaction, _row(transaction, number))
+            return _item(transaction, _row(transaction, item_number))
 
     def page(
         self,
@@ -143,16 +149,16 @@ class ReviewQueue:
             rows = transaction.execute(query.limit(min(limit, PAGE_ITEMS_MAX))).all()
             return [_item(transaction, row) for row in rows]
 
-    def original(self, number: int, revision: int = 0) -> bytes:
+    def original(self, item_number: int, revision: int = 0) -> bytes:
         """Return what the sender delivered, or an edited revision. It is empty if the item has no original."""
-        condition = (ORIGINALS.c.number == number) & (ORIGINALS.c.revision == revision)
+        condition = (ORIGINALS.c.number == item_number) & (ORIGINALS.c.revision == revision)
         with self.database.read() as transaction:
             ciphertext = transaction.execute(sa.select(ORIGINALS.c.content).where(condition)).scalar()
             return b"" if ciphertext is None else transaction.decrypt(ciphertext)
 
-    def accounts_of(self, item: Item) -> set[bytes]:
+    def accounts_of(self, review_item: Item) -> set[bytes]:
         """Return the accounts that an item concerns, including those that were created after it was held."""
-        description = item.description
+        description = review_item.description
         keys = [
             key for patient in description.identifiers for key in record_number_keys(patient, self.systems)
         ]
@@ -169,24 +175,26 @@ class ReviewQueue:
         with self.database.read() as transaction:
             return open_totals(transaction.connection, *conditions)
 
-    def link(self, number: int, account: bytes, context: Mapping[str, str]) -> None:
+    def link(self, item_number: int, account: bytes, context: Mapping[str, str]) -> None:
         """Link an item to an account that it turned out to concern, unless the item has been erased meanwhile."""
         with self.database.write() as transaction:
-            if (row := transaction.execute(ITEMS.select().where(ITEMS.c.number == number)).first()) is None:
+            if (
+                row := transaction.execute(ITEMS.select().where(ITEMS.c.number == item_number)).first()
+            ) is None:
                 return
-            item = _item(transaction, row)
-            description = item.description
+            review_item = _item(transaction, row)
+            description = review_item.description
             accounts = tuple(dict.fromkeys((*description.accounts, account)))
             description = msgspec.structs.replace(
                 description, accounts=accounts, context={**description.context, **context}
             )
-            _write(transaction, row._asdict(), row.patient, description, item.decisions)
+            _write(transaction, row._asdict(), row.patient, description, review_item.decisions)
             link_hash = account_mark(self.database, account)
-            transaction.insert_new(LINKS, {"mark": link_hash, "number": number, "patient": row.patient})
+            transaction.insert_new(LINKS, {"mark": link_hash, "number": item_number, "patient": row.patient})
 
     def decide(
         self,
-        number: int,
+        item_number: int,
         decision: Decision,
         *,
         state: State | None = None,
@@ -198,7 +206,7 @@ class ReviewQueue:
         """Durably add a decision to an item's history, together with its effects, and return the item.
 
         Args:
-            number: The item.
+            item_number: The item.
             decision: The entry for its history.
             state: Its new state.
             assigned: The account to which a replay sends its records.
@@ -210,10 +218,14 @@ class ReviewQueue:
             Refused: `review.unknown_item` or `erasure.erased`.
         """
         with self.database.write() as transaction:
-            stored_row = _row(transaction, number)
-            item, row, owner = _item(transaction, stored_row), stored_row._asdict(), stored_row.patient
+            stored_row = _row(transaction, item_number)
+            review_item, row, owner_ref = (
+                _item(transaction, stored_row),
+                stored_row._asdict(),
+                stored_row.patient,
+            )
             description, link_hashes = (
-                item.description,
+                review_item.description,
                 {account_mark(self.database, account) for account in accounts},
             )
             if finding is not None:
@@ -225,17 +237,21 @@ class ReviewQueue:
                 link_hashes.add(account_mark(self.database, assigned))
                 description = msgspec.structs.replace(description, assigned=assigned)
             _require_not_erased(transaction, link_hashes)
-            if assigned is not None and owner != self.database.patient_ref(assigned):
-                owner = _give_own_key(transaction, stored_row)
+            if assigned is not None and owner_ref != self.database.patient_ref(assigned):
+                owner_ref = _give_own_key(transaction, stored_row)
             if edited is not None:
                 description = msgspec.structs.replace(description, revision=description.revision + 1)
-                _write_original(transaction, number, description.revision, owner, edited)
-            row["state"] = (state or item.state).value
-            _write(transaction, row, owner, description, (*item.decisions, decision))
+                _write_original(transaction, item_number, description.revision, owner_ref, edited)
+            row["state"] = (state or review_item.state).value
+            _write(transaction, row, owner_ref, description, (*review_item.decisions, decision))
             transaction.insert_new(
-                LINKS, [{"mark": link_hash, "number": number, "patient": owner} for link_hash in link_hashes]
+                LINKS,
+                [
+                    {"mark": link_hash, "number": item_number, "patient": owner_ref}
+                    for link_hash in link_hashes
+                ],
             )
-            return self.get(number)
+            return self.get(item_number)
 
     def _key(self, key: bytes) -> bytes:
         return self.database.lookup("review.key", key)
@@ -323,17 +339,17 @@ def _require_not_erased(transaction: DatabaseTransaction, link_hashes: Iterable[
     for start in range(0, len(hash_list), MARKS_PER_STATEMENT):
         query = ERASED.select().where(ERASED.c.mark.in_(hash_list[start : start + MARKS_PER_STATEMENT]))
         if transaction.execute(query).first() is not None:
-            raise Refused("erasure.erased", "the patient")
+            raise Refused("erasure.erased", "the patient has been erased")
 
 
 def _number_of(transaction: DatabaseTransaction, key: bytes) -> int | None:
     return transaction.execute(sa.select(ITEMS.c.number).where(ITEMS.c.key == key)).scalar()
 
 
-def _row(transaction: DatabaseTransaction, number: int) -> sa.Row[Any]:
-    query = ITEMS.select().where(ITEMS.c.number == number)
-    if not 0 < number < 2**63 or (row := transaction.execute(query).first()) is None:
-        raise Refused("review.unknown_item", str(number))
+def _row(transaction: DatabaseTransaction, item_number: int) -> sa.Row[Any]:
+    query = ITEMS.select().where(ITEMS.c.number == item_number)
+    if not 0 < item_number < 2**63 or (row := transaction.execute(query).first()) is None:
+        raise Refused("review.unknown_item", str(item_number))
     return row
 
 
@@ -357,9 +373,13 @@ def _write(
 
 
 def _write_original(
-    transaction: DatabaseTransaction, number: int, revision: int, owner: PatientRef | None, content: bytes
+    transaction: DatabaseTransaction,
+    item_number: int,
+    revision: int,
+    owner: PatientRef | None,
+    content: bytes,
 ) -> None:
-    row = {"number": number, "revision": revision, "patient": owner}
+    row = {"number": item_number, "revision": revision, "patient": owner}
     transaction.upsert(ORIGINALS, row | {"content": transaction.encrypt(owner, content)})
 
 

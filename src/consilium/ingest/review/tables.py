@@ -65,6 +65,6 @@ def number_mark(database: Database, key: str) -> bytes:
     return database.lookup("review.number", key)
 
 
-def own_key(database: Database, number: int, key: bytes) -> bytes:
-    """Return the value of the patient column for an item that has a key of its own."""
-    return database.lookup("review.owner", number, key)
+def own_key(database: Database, item_number: int, key: bytes) -> bytes:
+    """Return the patient-column value for a review item that is encrypted under its own key instead of a patient's."""
+    return database.lookup("review.owner", item_number, key)

@@ -174,9 +174,13 @@ def _envelope(document: Any, limits: BundleLimits) -> list[dict[str, Any]]:
     """Validate a transaction Bundle's own elements, and return its entries."""
     if not isinstance(document, dict):
         raise Refused("bundle.not_bundle", "the document is not a JSON object")
-    kind = document.get("resourceType")
-    if kind != "Bundle":
-        message = f"its resourceType is {shown(kind)}" if kind is not None else "it has no resourceType"
+    resource_type = document.get("resourceType")
+    if resource_type != "Bundle":
+        message = (
+            f"its resourceType is {shown(resource_type)}"
+            if resource_type is not None
+            else "it has no resourceType"
+        )
         raise Refused("bundle.not_bundle", message)
     if "type" in document and document["type"] != "transaction":
         raise Refused("bundle.not_transaction", f"its type is {shown(document['type'])}")
@@ -226,9 +230,14 @@ def _entries(
         else:
             start = _find_offset(original, raw, end)
             end = start + len(original)
-            kind, resource_id = json_entry["resource"]["resourceType"], json_entry["resource"].get("id")
+            resource_type, resource_id = (
+                json_entry["resource"]["resourceType"],
+                json_entry["resource"].get("id"),
+            )
             condition = condition_of(json_entry["request"])
-            entries.append(Entry(index, full_url, kind, resource_id, (start, end), original, condition))
+            entries.append(
+                Entry(index, full_url, resource_type, resource_id, (start, end), original, condition)
+            )
         if full_url is not None:
             indexes_by_url.setdefault(full_url, index)
     return entries, problems
@@ -266,26 +275,32 @@ def _entry_fault(json_entry: Mapping[str, Any], indexes_by_url: Mapping[str, int
         condition_of(request)
     except ValueError as error:
         return str(error)
-    kind = resource.get("resourceType")
-    if not isinstance(kind, str) or kind not in resource_types():
-        reason = "it has no resourceType" if kind is None else f"{shown(kind)} is not a resource of FHIR R4"
+    resource_type = resource.get("resourceType")
+    if not isinstance(resource_type, str) or resource_type not in resource_types():
+        reason = (
+            "it has no resourceType"
+            if resource_type is None
+            else f"{shown(resource_type)} is not a resource of FHIR R4"
+        )
         return f"resource.resourceType: {reason}"
-    if kind in _NO_RECORDS:
-        return f"holds a {kind}, which has resources inside: import these as entries of the bundle"
+    if resource_type in _NO_RECORDS:
+        return f"holds a {resource_type}, which has resources inside: import these as entries of the bundle"
     if not isinstance(resource.get("id", ""), str):
-        return f"{kind}.id: is not a JSON string"
+        return f"{resource_type}.id: is not a JSON string"
     if full_url is not None and full_url in indexes_by_url:
         return f"has the fullUrl of entry[{indexes_by_url[full_url]}] again (bdl-7)"
-    return _url_fault(method, str(url), kind, resource.get("id"), full_url)
+    return _url_fault(method, str(url), resource_type, resource.get("id"), full_url)
 
 
-def _url_fault(method: str, url: str, kind: str, resource_id: str | None, full_url: str | None) -> str | None:
-    if method == "POST" and url != kind:
-        return f"request.url: a POST of this resource goes to {kind!r}, not to {shown(url)}"
-    if method == "PUT" and not url.startswith(f"{kind}?"):
-        if not url.startswith(f"{kind}/"):
-            return f"request.url: a PUT of this resource goes to '{kind}/[id]', not to {shown(url)}"
-        if resource_id != url.removeprefix(f"{kind}/"):
+def _url_fault(
+    method: str, url: str, resource_type: str, resource_id: str | None, full_url: str | None
+) -> str | None:
+    if method == "POST" and url != resource_type:
+        return f"request.url: a POST of this resource goes to {resource_type!r}, not to {shown(url)}"
+    if method == "PUT" and not url.startswith(f"{resource_type}?"):
+        if not url.startswith(f"{resource_type}/"):
+            return f"request.url: a PUT of this resource goes to '{resource_type}/[id]', not to {shown(url)}"
+        if resource_id != url.removeprefix(f"{resource_type}/"):
             return f"request.url: {shown(url)} is not the resource's own id"
     if full_url is None:
         return None
@@ -293,7 +308,7 @@ def _url_fault(method: str, url: str, kind: str, resource_id: str | None, full_u
         return "fullUrl: names a version (bdl-8)"
     rest_match = _REST_URL.fullmatch(full_url)
     disagrees = rest_match is not None and (
-        rest_match["type"] != kind or resource_id not in (None, rest_match["id"])
+        rest_match["type"] != resource_type or resource_id not in (None, rest_match["id"])
     )
     return "fullUrl: disagrees with the resource's type or id" if disagrees else None
 

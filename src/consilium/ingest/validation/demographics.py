@@ -259,5 +259,5 @@ def _covers(full_name: Name, partial_name: Name) -> bool:
     return True
 
 
-def _salted_hash(salt: bytes, kind: str, text: str) -> bytes:
-    return blake2b(text.encode(), key=salt, digest_size=MARK_BYTES, person=kind.encode()).digest()
+def _salted_hash(salt: bytes, domain: str, text: str) -> bytes:
+    return blake2b(text.encode(), key=salt, digest_size=MARK_BYTES, person=domain.encode()).digest()

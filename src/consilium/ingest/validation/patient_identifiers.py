@@ -244,9 +244,9 @@ def released_key(patient: Mapping[str, Any], full_url: str | None = None) -> Pat
     return _key("identifier", identifier.get("system", ""), identifier["value"])
 
 
-def document_key(document: bytes) -> PatientKey:
+def document_key(document_sha256: bytes) -> PatientKey:
     """Return the key of a patient without a record number, derived from their document's SHA-256."""
-    return PatientKey(_DOCUMENT_TAG.digest(document).hex())
+    return PatientKey(_DOCUMENT_TAG.digest(document_sha256).hex())
 
 
 def normalise_system(system: str) -> str:
@@ -282,9 +282,9 @@ def _is_record_number(identifier: Mapping[str, Any], configured_systems: frozens
     system, value = identifier.get("system"), identifier.get("value")
     if not system or not value or identifier.get("use") == _PASSING_USE or is_placeholder_number(value):
         return False
-    kind = identifier.get("type", {})
-    codings = kind.get("coding", [])
-    type_texts = [kind.get("text", ""), *(coding.get("display", "") for coding in codings)]
+    identifier_type = identifier.get("type", {})
+    codings = identifier_type.get("coding", [])
+    type_texts = [identifier_type.get("text", ""), *(coding.get("display", "") for coding in codings)]
     if any(_OTHER_PERSON_WORDS.search(folded(text)) for text in type_texts):
         return False
     if configured_systems:

@@ -83,9 +83,11 @@ class _Resolver:
         declared_type = type_element.rpartition("/")[2] if isinstance(type_element, str) else None
         if declared_type not in resource_types():
             declared_type = None
-        literal = reference.value.get("reference")
+        reference_text = reference.value.get("reference")
         target = (
-            self._resolve(node, reference, literal) if isinstance(literal, str) else Target(declared_type)
+            self._resolve(node, reference, reference_text)
+            if isinstance(reference_text, str)
+            else Target(declared_type)
         )
         if target.fault is not None:
             return target.fault
@@ -96,23 +98,23 @@ class _Resolver:
         if target.type and declared_type and target.type != declared_type:
             reason = f"says type {declared_type}, but refers to {_with_article(target.type)}"
             return self._problem(node, reference, "bundle.invalid_resource", reason)
-        if self._is_another_patient(reference, target, literal):
+        if self._is_another_patient(reference, target, reference_text):
             reason = "refers to a patient other than the bundle's"
             return self._problem(node, reference, "bundle.another_patient", reason)
         return None
 
-    def _resolve(self, node: Node, reference: FoundReference, literal: str) -> Target:
-        if literal.startswith("#"):
-            return self._contained(node, reference, literal[1:])
-        exact_match = self._by_url.get(literal)
+    def _resolve(self, node: Node, reference: FoundReference, reference_text: str) -> Target:
+        if reference_text.startswith("#"):
+            return self._contained(node, reference, reference_text[1:])
+        exact_match = self._by_url.get(reference_text)
         if exact_match is not None:
             return Target(exact_match.resource["resourceType"], exact_match.index)
-        url = literal.partition("#")[0]
+        url = reference_text.partition("#")[0]
         versionless_match = self._by_url.get(url.partition("/_history/")[0])
         if versionless_match is not None:
             return Target(versionless_match.resource["resourceType"], versionless_match.index)
         if url.startswith(("urn:uuid:", "urn:oid:")):
-            reason = f"{literal:.60} is not the fullUrl of any entry in the bundle"
+            reason = f"{reference_text:.60} is not the fullUrl of any entry in the bundle"
             return Target(fault=self._problem(node, reference, "bundle.dangling_reference", reason))
         if _ABSOLUTE.match(url):
             tail = _RELATIVE.fullmatch("/".join(url.partition("/_history/")[0].rsplit("/", 2)[-2:]))
@@ -120,7 +122,7 @@ class _Resolver:
             return Target(tail["type"] if tail is not None and is_known_type else None)
         relative_match = _RELATIVE.fullmatch(url) or _CONDITIONAL.fullmatch(url)
         if relative_match is None or relative_match["type"] not in resource_types():
-            reason = f"{shown(literal)} is not a reference: expected a URL, Type/id or #id"
+            reason = f"{shown(reference_text)} is not a reference: expected a URL, Type/id or #id"
             return Target(fault=self._problem(node, reference, "bundle.invalid_resource", reason))
         target_node = self._by_id.get(url.partition("/_history/")[0])
         return Target(relative_match["type"], target_node.index if target_node else None)
@@ -145,7 +147,7 @@ class _Resolver:
             }
         return self._cached_contained_types
 
-    def _is_another_patient(self, reference: FoundReference, target: Target, literal: object) -> bool:
+    def _is_another_patient(self, reference: FoundReference, target: Target, reference_text: object) -> bool:
         if (
             target.type != "Patient"
             or reference.member not in ABOUT
@@ -154,15 +156,17 @@ class _Resolver:
             return False
         if target.entry is not None:
             return target.entry != self._patient.index
-        if isinstance(literal, str):
-            conditional = _CONDITIONAL.fullmatch(literal)
+        if isinstance(reference_text, str):
+            conditional = _CONDITIONAL.fullmatch(reference_text)
             return conditional is None or not self._names_patient(conditional["query"])
         identifier = reference.value.get("identifier", {})
-        pair = (identifier.get("system"), identifier.get("value"))
+        system_and_value = (identifier.get("system"), identifier.get("value"))
         same_system_identifiers = [
-            patient_identifier for patient_identifier in self._identifiers if patient_identifier[0] == pair[0]
+            patient_identifier
+            for patient_identifier in self._identifiers
+            if patient_identifier[0] == system_and_value[0]
         ]
-        return bool(same_system_identifiers) and pair not in same_system_identifiers
+        return bool(same_system_identifiers) and system_and_value not in same_system_identifiers
 
     def _names_patient(self, query: str) -> bool:
         """Return whether a conditional reference searches for one of the patient's identifiers."""

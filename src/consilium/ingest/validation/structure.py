@@ -89,41 +89,42 @@ class _Walk:
             return
         self.object(value, self._types[name], path or name, name)
 
-    def object(self, value: Any, kind: TypeDefinition, path: str, holder: str) -> None:
+    def object(self, value: Any, definition: TypeDefinition, path: str, resource_type: str) -> None:
         if not isinstance(value, dict):
-            self.fault(path, f"is not a JSON object ({kind.name})")
+            self.fault(path, f"is not a JSON object ({definition.name})")
             return
         if not value:
             self.fault(path, "is an empty object")
             return
-        members, primitive_checks = kind.members, kind.simple_validators
+        members, primitive_checks = definition.members, definition.simple_validators
         for name, member_value in value.items():
             if name in primitive_checks and primitive_checks[name](member_value) is None:
                 continue
             element = members.get(name)
             if element is not None:
-                self._member(value, name, member_value, element, path, holder)
-            elif name != "resourceType" or not kind.is_resource:
-                self._other_member(value, name, member_value, kind, path, holder)
-        if kind.required or kind.choices:
-            self._groups(value, kind, path)
-        if kind.name == "Extension" and not self._extension_holds_one(value):
+                self._member(value, name, member_value, element, path, resource_type)
+            elif name != "resourceType" or not definition.is_resource:
+                self._other_member(value, name, member_value, definition, path, resource_type)
+        if definition.required or definition.choices:
+            self._groups(value, definition, path)
+        if definition.name == "Extension" and not self._extension_holds_one(value):
             self.fault(path, "must have either a value[x] or extensions (ext-1)")
 
-    def _groups(self, value: Mapping[str, Any], kind: TypeDefinition, path: str) -> None:
-        for names in kind.required:
+    def _groups(self, value: Mapping[str, Any], definition: TypeDefinition, path: str) -> None:
+        for names in definition.required:
             if value.get(names[0], _NOTHING) == _NOTHING and not any(
                 value.get(name, []) != [] or "_" + name in value for name in names
             ):
-                self.fault(f"{path}.{kind.members[names[0]].name}", "is required, and missing")
-        for names, members in zip(kind.choices, kind.choice_members, strict=True):
+                self.fault(f"{path}.{definition.members[names[0]].name}", "is required, and missing")
+        for names, members in zip(definition.choices, definition.choice_members, strict=True):
             if len(members.intersection(value)) < 2:
                 continue
             present_names = [name for name in names if name in value or "_" + name in value]
             if len(present_names) > 1:
                 name_list = " and ".join(present_names[:3])
                 self.fault(
-                    f"{path}.{kind.members[names[0]].name}", f"is a choice of one type, but has {name_list}"
+                    f"{path}.{definition.members[names[0]].name}",
+                    f"is a choice of one type, but has {name_list}",
                 )
 
     def _extension_holds_one(self, value: Mapping[str, Any]) -> bool:
@@ -132,12 +133,12 @@ class _Walk:
 
     def _member(
         self,
-        owner: Mapping[str, Any],
+        parent: Mapping[str, Any],
         name: str,
         member_value: Any,
         element: ElementDefinition,
         path: str,
-        holder: str,
+        resource_type: str,
     ) -> None:
         member_path = f"{path}.{name}"
         if not element.many:
@@ -146,7 +147,7 @@ class _Walk:
             elif member_value is None:
                 self.fault(member_path, "is null")
             else:
-                self._value(member_value, element, name, member_path, holder)
+                self._value(member_value, element, name, member_path, resource_type)
             return
         if not isinstance(member_value, list):
             self.fault(member_path, "is not a list, but may repeat")
@@ -157,16 +158,18 @@ class _Walk:
         for position, repetition in enumerate(member_value):
             repetition_path = f"{member_path}[{position}]"
             if repetition is not None:
-                self._value(repetition, element, name, repetition_path, holder)
+                self._value(repetition, element, name, repetition_path, resource_type)
             elif not (
                 element.type in primitives.REASON
-                and isinstance(siblings := owner.get("_" + name), list)
+                and isinstance(siblings := parent.get("_" + name), list)
                 and position < len(siblings)
                 and siblings[position] is not None
             ):
                 self.fault(repetition_path, "is null")
 
-    def _value(self, value: Any, element: ElementDefinition, name: str, path: str, holder: str) -> None:
+    def _value(
+        self, value: Any, element: ElementDefinition, name: str, path: str, resource_type: str
+    ) -> None:
         if element.type in primitives.REASON:
             reason = primitives.REASON[element.type](value)
             if reason is not None and element.type == "id" and primitives.is_odd_id(value):
@@ -182,7 +185,7 @@ class _Walk:
         if element.type == "Resource":
             self.resource(value, path, contained=name == "contained")
             return
-        self.object(value, self._types[element.type], path, holder)
+        self.object(value, self._types[element.type], path, resource_type)
         if not isinstance(value, dict):
             return
         if element.binding is not None:
@@ -192,38 +195,38 @@ class _Walk:
             elif reason is not None:
                 self.fault(path, reason)
         if element.type == "Reference":
-            reference = FoundReference(path, name, holder, value, element.targets)
+            reference = FoundReference(path, name, resource_type, value, element.targets)
             self.findings.references.append(reference)
 
     def _other_member(
         self,
-        owner: Mapping[str, Any],
+        parent: Mapping[str, Any],
         name: str,
         member_value: Any,
-        kind: TypeDefinition,
+        definition: TypeDefinition,
         path: str,
-        holder: str,
+        resource_type: str,
     ) -> None:
         """Validate a key that is not an element: either a primitive's `_name` extension or an unknown key."""
-        element = kind.members.get(name[1:]) if name.startswith("_") else None
+        element = definition.members.get(name[1:]) if name.startswith("_") else None
         if element is None or element.type not in primitives.REASON:
             safe_name = name if _MEMBER_NAME.fullmatch(name) else "?"
-            report = self.remark if kind.name == "Meta" else self.fault
-            report(f"{path}.{safe_name}", f"{shown(name)} is not an element of {kind.name} in FHIR R4")
+            report = self.remark if definition.name == "Meta" else self.fault
+            report(f"{path}.{safe_name}", f"{shown(name)} is not an element of {definition.name} in FHIR R4")
             return
         member_path = f"{path}.{name}"
         element_type = self._types["Element"]
         if not element.many:
-            self.object(member_value, element_type, member_path, holder)
+            self.object(member_value, element_type, member_path, resource_type)
             return
         if not isinstance(member_value, list) or not member_value:
             self.fault(member_path, "is not a non-empty list, although its element may repeat")
             return
-        values = owner.get(name[1:])
+        values = parent.get(name[1:])
         if isinstance(values, list) and len(values) != len(member_value):
             self.fault(member_path, "is not as long as the list of values")
         for position, repetition in enumerate(member_value):
             if repetition is not None:
-                self.object(repetition, element_type, f"{member_path}[{position}]", holder)
+                self.object(repetition, element_type, f"{member_path}[{position}]", resource_type)
             elif not isinstance(values, list):
                 self.fault(f"{member_path}[{position}]", "is null, and so is its value")

@@ -74,8 +74,8 @@ def configure_logging(level: str = "info", style: str = "auto", stream: TextIO |
         redact,
         add_known_names,
     ]
-    target = stream if stream is not None else sys.stderr
-    on_terminal = _is_terminal(target)
+    output_stream = stream if stream is not None else sys.stderr
+    on_terminal = _is_terminal(output_stream)
     renderer: Any = (
         console_renderer(colours=on_terminal)
         if style == "console" or (style == "auto" and on_terminal)
@@ -85,7 +85,7 @@ def configure_logging(level: str = "info", style: str = "auto", stream: TextIO |
         foreign_pre_chain=[structlog.stdlib.ExtraAdder(), *processors],
         processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, renderer],
     )
-    handler = logging.StreamHandler(target) if stream is not None else _Handler(_own_writer())
+    handler = logging.StreamHandler(output_stream) if stream is not None else _Handler(_own_writer())
     handler.addFilter(_hide_malformed_request)
     handler.addFilter(_RepeatFilter())
     handler.setFormatter(formatter)
@@ -111,9 +111,11 @@ def log_uncaught() -> None:
     """
 
     def in_thread(hook_args: threading.ExceptHookArgs) -> None:
-        name = "" if hook_args.thread is None else hook_args.thread.name
+        thread_name = "" if hook_args.thread is None else hook_args.thread.name
         _log.error(
-            "thread.failed", thread=name, exc_info=_exception(hook_args.exc_value, hook_args.exc_traceback)
+            "thread.failed",
+            thread=thread_name,
+            exc_info=_exception(hook_args.exc_value, hook_args.exc_traceback),
         )
 
     def unraisable(hook_args: Any) -> None:
@@ -158,9 +160,9 @@ def _own_writer() -> LogWriter:
     return _writer
 
 
-def _is_terminal(target: TextIO | None) -> bool:
+def _is_terminal(stream: TextIO | None) -> bool:
     try:
-        return target is not None and target.isatty()
+        return stream is not None and stream.isatty()
     except ValueError:  # closed
         return False
 
@@ -285,7 +287,10 @@ def _to_loggable(value: Any, depth: int, limit: int) -> Any:
     if depth == 0:
         return f"<{type(value).__name__}>"
     if isinstance(value, Mapping):
-        return {str(name): _redact_field(str(name), item, depth - 1) for name, item in value.items()}
+        return {
+            str(name): _redact_field(str(name), nested_value, depth - 1)
+            for name, nested_value in value.items()
+        }
     if isinstance(value, list | tuple | set | frozenset):
-        return [_to_loggable(item, depth - 1, limit) for item in value]
+        return [_to_loggable(nested_value, depth - 1, limit) for nested_value in value]
     return _to_loggable(str(value), depth, limit)

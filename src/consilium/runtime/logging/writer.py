@@ -63,7 +63,7 @@ class LogWriter:
         self._waiting: deque[bytes | None] = deque()
         """The queued lines. None is a request to reopen the file."""
         self._waiting_bytes = 0
-        self._since_s: float | None = None
+        self._write_started_s: float | None = None
         """When the thread started its current write."""
         self._error = "" if descriptor is not None else "standard error is closed"
         self._dropped = self._unreported_drops = 0
@@ -72,14 +72,14 @@ class LogWriter:
 
     def put(self, line: str) -> None:
         """Queue a line, or drop it if the queue is full. Never blocks on the reader."""
-        raw = f"{line}\n".encode("utf-8", "backslashreplace")
+        encoded_line = f"{line}\n".encode("utf-8", "backslashreplace")
         with self._changed:
-            if self._descriptor is None or self._waiting_bytes + len(raw) > self._waiting_bytes_max:
+            if self._descriptor is None or self._waiting_bytes + len(encoded_line) > self._waiting_bytes_max:
                 self._dropped += 1
                 self._unreported_drops += 1
                 return
-            self._waiting.append(raw)
-            self._waiting_bytes += len(raw)
+            self._waiting.append(encoded_line)
+            self._waiting_bytes += len(encoded_line)
             self._changed.notify_all()
 
     def reopen(self) -> None:
@@ -95,14 +95,16 @@ class LogWriter:
     def flush(self, timeout_s: float = FLUSH_TIMEOUT_S) -> bool:
         """Wait up to `timeout_s` for all queued lines to be written, and return whether they were."""
         with self._changed:
-            return self._changed.wait_for(lambda: not self._waiting and self._since_s is None, timeout_s)
+            return self._changed.wait_for(
+                lambda: not self._waiting and self._write_started_s is None, timeout_s
+            )
 
     def state(self) -> LogState:
         """Return the number of dropped lines and the current problem."""
         with self._changed:
-            problem, since_s, queued_count = self._error, self._since_s, len(self._waiting)
+            problem, write_started_s, queued_count = self._error, self._write_started_s, len(self._waiting)
             dropped_count = self._dropped
-        if since_s is not None and (stuck_s := stopwatch_s() - since_s) >= STUCK_S:
+        if write_started_s is not None and (stuck_s := stopwatch_s() - write_started_s) >= STUCK_S:
             problem = f"the log has not been read for {stuck_s:.0f} s; {queued_count + 1} lines are waiting"
         return LogState(dropped_count, problem)
 
@@ -111,17 +113,17 @@ class LogWriter:
     def _run(self) -> None:
         while True:
             with self._changed:
-                self._since_s = None
+                self._write_started_s = None
                 self._changed.notify_all()
                 self._changed.wait_for(lambda: self._waiting)
-                raw = self._waiting.popleft()
-                self._waiting_bytes -= len(raw or b"")
-                self._since_s = stopwatch_s()
-            if raw is None:
+                encoded_line = self._waiting.popleft()
+                self._waiting_bytes -= len(encoded_line or b"")
+                self._write_started_s = stopwatch_s()
+            if encoded_line is None:
                 self._reopen_file()
                 continue
             try:
-                self._write(raw)
+                self._write(encoded_line)
             except (
                 OSError,
                 ValueError,
@@ -138,10 +140,10 @@ class LogWriter:
             if unreported_drops:
                 self._recovered(unreported_drops)
 
-    def _write(self, raw: bytes) -> None:
+    def _write(self, encoded_line: bytes) -> None:
         if self._descriptor is None:
             return
-        remaining_bytes = memoryview(b"\n" + raw if self._is_line_partial else raw)
+        remaining_bytes = memoryview(b"\n" + encoded_line if self._is_line_partial else encoded_line)
         while remaining_bytes:
             try:
                 written_count = os.write(self._descriptor, remaining_bytes)

@@ -34,48 +34,49 @@ class ConnectionSlots(Generic[Caller]):
     ) -> None:
         self._slots_max = slots_max
         self._per_host_max = per_host_max
-        self._fair = fair
+        self._fair_share = fair
         self._choose = choose
         self._host_of: dict[Caller, str] = {}
-        self._callers_by_host: dict[str, set[Caller]] = {}
+        self._connections_by_host: dict[str, set[Caller]] = {}
 
     def __len__(self) -> int:
         return len(self._host_of)
 
-    def enter(self, address: str, new_caller: Caller) -> Caller | None:
+    def enter(self, address: str, new_connection: Caller) -> Caller | None:
         """Give a new connection a slot, and return the connection that was evicted for it, if any."""
         host = address_group(address)
-        evicted_caller: Caller | None = None
-        if len(self._callers_by_host.get(host, ())) >= self._per_host_max:
-            evicted_caller = self._choose(list(self._callers_by_host[host]))
+        evicted_connection: Caller | None = None
+        if len(self._connections_by_host.get(host, ())) >= self._per_host_max:
+            evicted_connection = self._choose(list(self._connections_by_host[host]))
         elif len(self) >= self._slots_max:
-            evicted_caller = self._choose(self._eviction_candidates(host))
-        if evicted_caller is not None:
-            self.leave(evicted_caller)
-        self._host_of[new_caller] = host
-        self._callers_by_host.setdefault(host, set()).add(new_caller)
-        return evicted_caller
+            evicted_connection = self._choose(self._eviction_candidates(host))
+        if evicted_connection is not None:
+            self.leave(evicted_connection)
+        self._host_of[new_connection] = host
+        self._connections_by_host.setdefault(host, set()).add(new_connection)
+        return evicted_connection
 
-    def leave(self, caller: Caller) -> None:
+    def leave(self, connection: Caller) -> None:
         """Release a slot. Does nothing if it was already released."""
-        host = self._host_of.pop(caller, None)
+        host = self._host_of.pop(connection, None)
         if host is not None:
-            self._callers_by_host[host].discard(caller)
-            if not self._callers_by_host[host]:
-                del self._callers_by_host[host]
+            self._connections_by_host[host].discard(connection)
+            if not self._connections_by_host[host]:
+                del self._connections_by_host[host]
 
     def _eviction_candidates(self, new_host: str) -> list[Caller]:
         """Return the eviction candidates: the connections of the most loaded hosts, counting the new connection."""
         load_by_host = {
-            host: max(self._fair, len(callers)) for host, callers in self._callers_by_host.items()
+            host: max(self._fair_share, len(connections))
+            for host, connections in self._connections_by_host.items()
         }
-        load_by_host[new_host] = max(self._fair, len(self._callers_by_host.get(new_host, ())) + 1)
+        load_by_host[new_host] = max(self._fair_share, len(self._connections_by_host.get(new_host, ())) + 1)
         highest_load = max(load_by_host.values())
         return [
-            caller
-            for host, callers in self._callers_by_host.items()
+            connection
+            for host, connections in self._connections_by_host.items()
             if load_by_host[host] == highest_load
-            for caller in callers
+            for connection in connections
         ]
 
 

@@ -88,9 +88,9 @@ class HttpListener:
         transport: asyncio.Transport | None = None
         try:
             async with asyncio.timeout(OPENING_TIMEOUT_S):
-                tls = self.certificate.context if self.certificate is not None else None
+                tls_context = self.certificate.context if self.certificate is not None else None
                 transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
-                    lambda: protocol, client_socket, ssl=tls
+                    lambda: protocol, client_socket, ssl=tls_context
                 )
                 await first_request
         except (TimeoutError, OSError):
@@ -101,7 +101,7 @@ class HttpListener:
         finally:
             del self._first_requests[protocol]
 
-    def _choose(self, callers: Sequence[_Task]) -> _Task:
+    def _choose(self, connection_tasks: Sequence[_Task]) -> _Task:
         """Choose a connection to evict: one that is already closed, or else a random one."""
-        closed_tasks = [task for task in callers if self._sockets_by_task[task].fileno() < 0]
-        return (closed_tasks or [random.choice(callers)])[0]
+        closed_tasks = [task for task in connection_tasks if self._sockets_by_task[task].fileno() < 0]
+        return (closed_tasks or [random.choice(connection_tasks)])[0]

@@ -231,9 +231,9 @@ async def _start_all(
         )
         if isinstance(error, TimeoutError):
             slow_node = next((node for node in nodes if not _has_recorded_ports(node.config())), nodes[0])
-            tail = processes.log_tail(slow_node.path)
+            log_tail = processes.log_tail(slow_node.path)
             raise Refused(
-                "cluster.not_ready", f"{slow_node.name} is not healthy after {timeout_s:g} s\n{tail}"
+                "cluster.not_ready", f"{slow_node.name} is not healthy after {timeout_s:g} s\n{log_tail}"
             ) from None
         raise
 
@@ -283,7 +283,7 @@ async def reach_time(folder: Path, time_ms: int, timeout_s: float = CLOCK_TIMEOU
             raise Refused("clock.not_followed", f"no block had the new time after {timeout_s:g} s") from None
 
 
-async def wait_healthy(node: NodeFolder, mark: ProcessMark, *, only_answering: bool = False) -> None:
+async def wait_healthy(node: NodeFolder, process: ProcessMark, *, only_answering: bool = False) -> None:
     """Wait until a newly started node reports that it is healthy. The caller sets the timeout.
 
     With `only_answering`, any HTTP response is enough.
@@ -297,7 +297,7 @@ async def wait_healthy(node: NodeFolder, mark: ProcessMark, *, only_answering: b
         async for _ in HEALTH_POLL.schedule():
             if await _is_healthy(session, config, only_answering):
                 return
-            if not await asyncio.to_thread(lambda: mark.alive):
+            if not await asyncio.to_thread(lambda: process.alive):
                 exit_reason = processes.exit_reason(node.path, DETAIL_CHARS_MAX - len(node.name) - 1)
                 raise Refused("cluster.node_died", f"{node.name}\n{exit_reason}")
 
@@ -308,21 +308,22 @@ def forget_ports(config: Config) -> None:
 
 
 def _default_endpoints(
-    nodes: int, hosts: str | None, ports: Sequence[int], settings: Mapping[str, Mapping[str, Any]]
+    node_count: int, host_pattern: str | None, ports: Sequence[int], settings: Mapping[str, Mapping[str, Any]]
 ) -> list[NodeEndpoints]:
-    if hosts is not None:
-        if nodes > 1 and hosts.format("0") == hosts.format("1"):
+    if host_pattern is not None:
+        if node_count > 1 and host_pattern.format("0") == host_pattern.format("1"):
             raise Refused(
-                "founding.bad_address", f"{hosts!r} must contain {{}} as a placeholder for the node's number"
+                "founding.bad_address",
+                f"{host_pattern!r} must contain {{}} as a placeholder for the node's number",
             )
         return [
             NodeEndpoints(
-                f"{hosts.format(index)}:{HOST_P2P_PORT}",
+                f"{host_pattern.format(index)}:{HOST_P2P_PORT}",
                 (ALL_INTERFACES, HOST_P2P_PORT),
                 (ALL_INTERFACES, HOST_RPC_PORT),
                 settings=settings,
             )
-            for index in range(nodes)
+            for index in range(node_count)
         ]
     return [
         NodeEndpoints(
@@ -331,13 +332,13 @@ def _default_endpoints(
             (LOOPBACK, ports[2 * index + 1]),
             settings=settings,
         )
-        for index in range(nodes)
+        for index in range(node_count)
     ]
 
 
 def _build(
     folder: Path,
-    network: str,
+    network_name: str,
     endpoints: Sequence[NodeEndpoints],
     network_settings: Mapping[str, Any],
     names: Sequence[str],
@@ -347,13 +348,13 @@ def _build(
     # This import loads the whole node, which the other functions here do not need.
     from consilium.node.stores.disk import init_stores
 
-    roots = [secrets.token_bytes(ROOT_BYTES) for _ in endpoints]
-    roots.sort(key=lambda root: Wallet.of_root(root).identity)
-    cards = []
+    root_secrets = [secrets.token_bytes(ROOT_BYTES) for _ in endpoints]
+    root_secrets.sort(key=lambda root_secret: Wallet.of_root(root_secret).identity)
+    descriptors = []
     for index, node_endpoints in enumerate(endpoints):
         path = folder / f"node-{index}"
         passphrase = secrets.token_hex(PASSPHRASE_BYTES)
-        cards.append(
+        descriptors.append(
             founding.make_folder(
                 path,
                 names[index] if names else path.name,
@@ -361,17 +362,21 @@ def _build(
                 passphrase,
                 passphrase_file=PASSPHRASE_FILE,
                 cost=LOCAL_COST,
-                root=roots[index],
+                root=root_secrets[index],
             )
         )
         files.create_secret(path / PASSPHRASE_FILE, passphrase)
         progress(f"{path.name}: keys")
-    network_terms = terms.local_terms([card.institution for card in cards], network_settings)
+    network_terms = terms.local_terms(
+        [descriptor.institution for descriptor in descriptors], network_settings
+    )
     genesis = founding.build_genesis(
-        network, cards, wall_ms() if begins_ms is None else begins_ms, network_terms
+        network_name, descriptors, wall_ms() if begins_ms is None else begins_ms, network_terms
     )
     files.write_atomically(folder / GENESIS_FILE, genesis_to_json(genesis))
-    configs = [founding.join(folder / f"node-{index}", genesis, cards, {}) for index in range(len(endpoints))]
+    configs = [
+        founding.join(folder / f"node-{index}", genesis, descriptors, {}) for index in range(len(endpoints))
+    ]
     if begins_ms is not None:
         if not all(on_loopback(config) for config in configs):
             raise Refused("clock.real_network", "only a cluster on loopback can start at a simulated time")
@@ -386,17 +391,22 @@ def _deal_tag_key(chain_id: bytes, configs: Sequence[Config]) -> None:
     """Generate the shared key for patient discovery, with a threshold of half the institutions."""
     from consilium.node.services.patient_index.key_file import PATIENTS_FOLDER, write_deals
 
-    owners = [
+    institution_wallets = [
         wallets.load(
             config.folder / config.custodian.wallet_file,
             files.read_secret(config.folder / config.custodian.passphrase_file),
         )
         for config in configs[:CUSTODIANS_MAX]
     ]
-    plan = tag_keys.plan(chain_id, [owner.identity for owner in owners], (len(owners) + 1) // 2)
-    keys_by_identity = {owner.identity: owner.encryption_public for owner in owners}
+    plan = tag_keys.plan(
+        chain_id, [wallet.identity for wallet in institution_wallets], (len(institution_wallets) + 1) // 2
+    )
+    keys_by_identity = {wallet.identity: wallet.encryption_public for wallet in institution_wallets}
     recipients = [keys_by_identity[member] for member in plan.members]
-    deals = [tag_keys.make_deal(plan, owner.identity, owner.signing, recipients) for owner in owners]
+    deals = [
+        tag_keys.make_deal(plan, wallet.identity, wallet.signing, recipients)
+        for wallet in institution_wallets
+    ]
     for config in configs:
         write_deals(config.data_dir / PATIENTS_FOLDER, deals)
 
@@ -413,8 +423,8 @@ def _reassign_taken_ports(nodes: Sequence[NodeFolder], starting_nodes: Sequence[
         raise Refused("cluster.port_taken", _describe_taken_port(blocked_nodes[0]))
     with Reservation(2 * len(blocked_nodes)) as reservation:
         for index, node in enumerate(blocked_nodes):
-            p2p, rpc = reservation.ports[2 * index : 2 * index + 2]
-            change_config(node.path / CONFIG_FILE, {"p2p.port": str(p2p), "rpc.port": str(rpc)}, {})
+            p2p_port, rpc_port = reservation.ports[2 * index : 2 * index + 2]
+            change_config(node.path / CONFIG_FILE, {"p2p.port": str(p2p_port), "rpc.port": str(rpc_port)}, {})
     peers = [_peer(node) for node in nodes]
     for node, own_peer in zip(nodes, peers, strict=True):
         write_peers(node.config().peers_path, [peer for peer in peers if peer is not own_peer])
@@ -436,9 +446,9 @@ def _describe_taken_port(node: NodeFolder) -> str:
 
 def _peer(node: NodeFolder) -> Peer:
     """Return a node's current address. Its validator descriptor still has the address from genesis."""
-    card, config = node.card(), node.config()
-    host, _ = host_and_port(card.address)
-    return Peer(key=card.node_key, address=f"{host}:{config.p2p.port}", name=card.name)
+    descriptor, config = node.card(), node.config()
+    host, _ = host_and_port(descriptor.address)
+    return Peer(key=descriptor.node_key, address=f"{host}:{config.p2p.port}", name=descriptor.name)
 
 
 def _ports_free(config: Config) -> bool:

@@ -22,13 +22,13 @@ LATE_BYTES_MAX: Final = 16 * 1024 * 1024
 """The most bytes in flight on a delayed link, in each direction."""
 
 
-class _End(asyncio.Protocol):
+class _ConnectionEnd(asyncio.Protocol):
     """One end of a forwarded connection. `other` receives its bytes."""
 
     def __init__(self, link: Link) -> None:
         self._link = link
         self.transport: asyncio.Transport | None = None
-        self.other: _End | None = None
+        self.other: _ConnectionEnd | None = None
         self._delayed_chunks: deque[tuple[float, bytes]] = deque()
         """The delayed chunks, each with its arrival time."""
         self._delayed_bytes = 0
@@ -109,7 +109,7 @@ class Link:
     def __init__(self, target_port: int) -> None:
         self._target_port = target_port
         self._server: asyncio.Server | None = None
-        self._ends: set[_End] = set()
+        self._ends: set[_ConnectionEnd] = set()
         self._dials: set[asyncio.Task[None]] = set()
         self.is_cut = False
         self.delay_s = 0.0
@@ -118,7 +118,7 @@ class Link:
     async def start(self) -> int:
         """Start the proxy's listener on loopback, and return its port."""
         loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(lambda: _Accepted(self), LOOPBACK, 0)
+        self._server = await loop.create_server(lambda: _AcceptedEnd(self), LOOPBACK, 0)
         return int(self._server.sockets[0].getsockname()[1])
 
     def cut(self) -> None:
@@ -137,25 +137,27 @@ class Link:
             self._server.close()
             self._server = None
 
-    def adopt(self, end: _End) -> None:
+    def adopt(self, end: _ConnectionEnd) -> None:
         """Register a new connection end."""
         self._ends.add(end)
 
-    def lose(self, end: _End) -> None:
+    def lose(self, end: _ConnectionEnd) -> None:
         """Unregister a closed connection end."""
         self._ends.discard(end)
 
-    def forward(self, accepted_end: _End) -> None:
+    def forward(self, accepted_end: _ConnectionEnd) -> None:
         """Connect an accepted end with the target."""
         task = asyncio.get_running_loop().create_task(self._forward(accepted_end))
         self._dials.add(task)
         task.add_done_callback(self._dials.discard)
 
-    async def _forward(self, accepted_end: _End) -> None:
+    async def _forward(self, accepted_end: _ConnectionEnd) -> None:
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                _, target_end = await loop.create_connection(lambda: _End(self), LOOPBACK, self._target_port)
+                _, target_end = await loop.create_connection(
+                    lambda: _ConnectionEnd(self), LOOPBACK, self._target_port
+                )
         except OSError:  # TimeoutError is also an OSError.
             accepted_end.end()
             return
@@ -174,7 +176,7 @@ class Link:
             end.end()
 
 
-class _Accepted(_End):
+class _AcceptedEnd(_ConnectionEnd):
     """The end that a node dialled; it is not read from until the target is connected."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -192,11 +194,11 @@ class Network:
     """The links of every pair of nodes. `ports[i][j]` is where node i dials node j."""
 
     def __init__(self, p2p_ports: Iterable[int]) -> None:
-        targets = tuple(p2p_ports)
-        self.size = len(targets)
+        target_ports = tuple(p2p_ports)
+        self.size = len(target_ports)
         self._links = {
             (source, target): Link(port)
-            for target, port in enumerate(targets)
+            for target, port in enumerate(target_ports)
             for source in range(self.size)
             if source != target
         }
@@ -209,7 +211,7 @@ class Network:
 
     def partition(self, *groups: Iterable[int]) -> None:
         """Connect only nodes that are in the same group. A node that is in no group is isolated."""
-        group_by_node = {node: number for number, group in enumerate(groups) for node in group}
+        group_by_node = {node: group_index for group_index, group in enumerate(groups) for node in group}
         for (source, target), link in self._links.items():
             if group_by_node.get(source, -1 - source) == group_by_node.get(target, -1 - target):
                 link.heal()
@@ -234,11 +236,15 @@ class Network:
 
 def dial_through(nodes: Sequence[NodeFolder], ports: Mapping[tuple[int, int], int]) -> None:
     """Configure each node to dial its peers at `ports[own index, peer index]`, from its next start."""
-    cards = [node.card() for node in nodes]
+    descriptors = [node.card() for node in nodes]
     for node in nodes:
         peers = [
-            Peer(key=card.node_key, address=f"{LOOPBACK}:{ports[node.index, target]}", name=card.name)
-            for target, card in enumerate(cards)
+            Peer(
+                key=descriptor.node_key,
+                address=f"{LOOPBACK}:{ports[node.index, target]}",
+                name=descriptor.name,
+            )
+            for target, descriptor in enumerate(descriptors)
             if target != node.index
         ]
         write_peers(node.config().peers_path, peers)

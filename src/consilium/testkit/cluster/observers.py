@@ -35,11 +35,15 @@ def add_observers(
 
     genesis = cluster_genesis(folder)
     observers = []
-    for number in range(len(ports) // 2):
-        node = NodeFolder(len(nodes) + number, folder / f"node-{len(nodes) + number}")
-        p2p, rpc = ports[2 * number : 2 * number + 2]
+    for observer_index in range(len(ports) // 2):
+        node = NodeFolder(len(nodes) + observer_index, folder / f"node-{len(nodes) + observer_index}")
+        p2p_port, rpc_port = ports[2 * observer_index : 2 * observer_index + 2]
         endpoints = NodeEndpoints(
-            f"{LOOPBACK}:{p2p}", (LOOPBACK, p2p), (LOOPBACK, rpc), role="observer", settings=settings or {}
+            f"{LOOPBACK}:{p2p_port}",
+            (LOOPBACK, p2p_port),
+            (LOOPBACK, rpc_port),
+            role="observer",
+            settings=settings or {},
         )
         passphrase = secrets.token_hex(PASSPHRASE_BYTES)
         ceremony.make_folder(
@@ -52,11 +56,11 @@ def add_observers(
         )
         files.create_secret(node.path / PASSPHRASE_FILE, passphrase)
         observers.append(node)
-    cards = [node.card() for node in (*nodes, *observers)]
+    descriptors = [node.card() for node in (*nodes, *observers)]
     for node in observers:
-        init_stores(ceremony.join(node.path, genesis, cards, {}))
+        init_stores(ceremony.join(node.path, genesis, descriptors, {}))
     for node in nodes:
         path = node.config().peers_path
         existing_peers = read_peers(path)
-        write_peers(path, [*existing_peers, *(card.peer for card in cards[len(nodes) :])])
+        write_peers(path, [*existing_peers, *(descriptor.peer for descriptor in descriptors[len(nodes) :])])
     return observers

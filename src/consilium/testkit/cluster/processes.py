@@ -50,12 +50,12 @@ class ProcessMark(msgspec.Struct, frozen=True):
         """Whether this process is still running. A zombie does not count."""
         return _start_time(self.pid) == self.started
 
-    def send(self, number: signal.Signals) -> bool:
+    def send(self, signal_number: signal.Signals) -> bool:
         """Send a signal to this process. Return False if it has exited."""
         if not self.alive:
             return False
         with contextlib.suppress(ProcessLookupError):
-            os.kill(self.pid, number)
+            os.kill(self.pid, signal_number)
             return True
         return False
 
@@ -123,25 +123,25 @@ def start_node(
     command = [*program, str(folder.absolute())]  # Port diagnostics read the folder from the command line.
     if owned:
         command.append("--stop-on-eof")
-    log = os.open(folder / log_file, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+    log_descriptor = os.open(folder / log_file, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
     try:
         process = spawn(
             command,
             stdin=subprocess.PIPE if owned else subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
+            stdout=log_descriptor,
+            stderr=log_descriptor,
             env=node_environment(environment),
             # Use a separate process group either way, so that Ctrl-C reaches only the launcher.
             start_new_session=not owned,
             process_group=0 if owned else None,
         )
     finally:
-        os.close(log)
+        os.close(log_descriptor)
     if not owned:
         _detached[process.pid] = process
-    mark = mark_of(process.pid)
-    write_atomically(folder / pid_file, msgspec.json.encode(mark) + b"\n")
-    return Child(process, mark)
+    process_identity = mark_of(process.pid)
+    write_atomically(folder / pid_file, msgspec.json.encode(process_identity) + b"\n")
+    return Child(process, process_identity)
 
 
 def mark_of(pid: int) -> ProcessMark:
@@ -152,10 +152,12 @@ def mark_of(pid: int) -> ProcessMark:
 def running(folder: Path, pid_file: str = PID_FILE) -> ProcessMark | None:
     """Return the running process that `start_node` recorded in a folder, or None."""
     try:
-        mark = msgspec.json.decode(read_bounded(folder / pid_file, PID_BYTES_MAX), type=ProcessMark)
+        process_identity = msgspec.json.decode(
+            read_bounded(folder / pid_file, PID_BYTES_MAX), type=ProcessMark
+        )
     except (Refused, msgspec.DecodeError, UnicodeDecodeError):
         return None
-    return mark if mark.alive else None
+    return process_identity if process_identity.alive else None
 
 
 def forget(folder: Path) -> None:
@@ -179,8 +181,8 @@ def log_tail(folder: Path, lines: int = LOG_TAIL_LINES) -> str:
 def exit_reason(folder: Path, chars_max: int) -> str:
     """Return the error at the end of a node's log, or its last lines if there is no error."""
     tail = log_tail(folder)
-    _, error, rest = tail.rpartition("\nerror: ")
-    return (error[1:] + rest if error else tail)[-chars_max:]
+    _, error_prefix, error_text = tail.rpartition("\nerror: ")
+    return (error_prefix[1:] + error_text if error_prefix else tail)[-chars_max:]
 
 
 def node_environment(environment: Mapping[str, str]) -> dict[str, str]:
@@ -197,12 +199,12 @@ def _start_time(pid: int) -> str | None:
     """Return a process's start time as opaque text, or None if the process does not exist or has exited."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_bytes()
-        boot = Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip()
+        boot_id = Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip()
     except (FileNotFoundError, ProcessLookupError):
         return None if Path("/proc/self").exists() else _start_time_from_ps(pid)
     # Fields are counted from the last parenthesis: the name before it may hold anything. proc(5): 3 state, 22 start.
     fields = stat.rpartition(b")")[2].split()
-    return None if fields[0] in (b"Z", b"X") else f"{boot} {fields[19].decode('ascii')}"
+    return None if fields[0] in (b"Z", b"X") else f"{boot_id} {fields[19].decode('ascii')}"
 
 
 def _start_time_from_ps(pid: int) -> str | None:

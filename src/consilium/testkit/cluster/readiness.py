@@ -21,9 +21,9 @@ A timeout is not an error, because a node may have banned a peer or have a wrong
 Status = Mapping[str, Any]
 
 
-async def wait_connected(read: Callable[[], Awaitable[Sequence[Status]]]) -> Sequence[Status]:
+async def wait_connected(read_statuses: Callable[[], Awaitable[Sequence[Status]]]) -> Sequence[Status]:
     """Poll a group's statuses until all of its validators are connected to each other. Return the last statuses."""
-    return await CONNECTION_POLL.poll(read, _are_connected)
+    return await CONNECTION_POLL.poll(read_statuses, _are_connected)
 
 
 async def level_height(clients: Sequence[RpcClient], statuses: Sequence[Status]) -> int:

@@ -29,18 +29,18 @@ async def replace_validator(node: NodeFolder, session: Session) -> None:
 async def conflicting_receipts(nodes: Sequence[NodeFolder], session: Session) -> tuple[bytes, bytes]:
     """Return a receipt, and a copy whose header differs and is also signed with the validators' current keys."""
     keys = await asyncio.to_thread(lambda: [load_node_key(node.config().key_path) for node in nodes])
-    raw = await session.rpc.state_receipt(bytes(1))
-    receipt = decode_receipt(raw)
+    receipt_bytes = await session.rpc.state_receipt(bytes(1))
+    receipt = decode_receipt(receipt_bytes)
     header, validators = (
         replace(receipt.header, time_ms=receipt.header.time_ms + 1),
         validators_of(receipt, session.genesis),
     )
-    by_key = {signing_key.public: signing_key for signing_key in keys}
-    if validators is None or by_key.keys() != {*validators.keys}:
+    keys_by_public_key = {signing_key.public: signing_key for signing_key in keys}
+    if validators is None or keys_by_public_key.keys() != {*validators.keys}:
         raise Refused("receipt.invalid", "the nodes' current keys did not sign the newest header")
-    seals = [
-        Seal(index, sign_seal(by_key[key], header.chain_id, header.height, 0, header.hash))
+    commit_signatures = [
+        Seal(index, sign_seal(keys_by_public_key[key], header.chain_id, header.height, 0, header.hash))
         for index, key in enumerate(validators.keys[: validators.quorum])
     ]
-    sealing = sealing_of(CommitCertificate(header.height, 0, header.hash, seals))
-    return raw, encode_receipt(replace(receipt, header=header, sealing=sealing))
+    certificate = sealing_of(CommitCertificate(header.height, 0, header.hash, commit_signatures))
+    return receipt_bytes, encode_receipt(replace(receipt, header=header, sealing=certificate))

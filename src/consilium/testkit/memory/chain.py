@@ -201,8 +201,8 @@ class ChainHarness:
         self, transactions: Sequence[Verified[Transaction]], author: int = 0, sequence: int | None = None
     ) -> VerifiedBatch:
         self._counter += 1
-        number = self._counter if sequence is None else sequence
-        return seal_batch(self.keys[author], self.chain_id, number, list(transactions))
+        sequence_number = self._counter if sequence is None else sequence
+        return seal_batch(self.keys[author], self.chain_id, sequence_number, list(transactions))
 
     def certificate(self, block: Block, view: int = 0) -> CommitCertificate:
         seals = [

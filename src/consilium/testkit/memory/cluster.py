@@ -52,7 +52,7 @@ class MemoryCluster:
         """Move block time forward, and wait until every node has a block of that time."""
         await self._forward(round(seconds * 1000))
 
-    async def _forward(self, ms: int) -> None:
-        self._network.node.clock.wall_ms += max(0, ms)
+    async def _forward(self, duration_ms: int) -> None:
+        self._network.node.clock.wall_ms += max(0, duration_ms)
         async with asyncio.timeout(CLOCK_TIMEOUT_S):
             await reach([self.session(index) for index in range(3)], self._network.node.clock.now_ms())

@@ -16,14 +16,14 @@ from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import MemoryNetwork, network
 
 
-async def as_it_is(memory_network: MemoryNetwork) -> None:
+async def leave_unchanged(memory_network: MemoryNetwork) -> None:
     """Leave the network unchanged. This is the default `prepare` function."""
 
 
 class MemoryNode:
     """Implements `appkit.cli.nodes.Node`. Each command gets a new in-memory network, which `prepare` sets up first."""
 
-    def __init__(self, prepare: Callable[[MemoryNetwork], Awaitable[object]] = as_it_is) -> None:
+    def __init__(self, prepare: Callable[[MemoryNetwork], Awaitable[object]] = leave_unchanged) -> None:
         self.prepare = prepare
         self.asked: list[str] = []
 

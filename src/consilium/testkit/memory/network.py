@@ -39,9 +39,10 @@ DAY_MS = 86_400_000
 
 @dataclass
 class MemoryNetwork:
-    """`north` keeps the records of `petra` and is their custodian; `south` wants to read; `west` is a third.
+    """A test network with three institutions and one patient, `petra`.
 
-    The sessions of `south` use `lagging_rpc`, whose node trails by LAG_S. All other sessions share `rpc`.
+    `north` stores the patient's records and is their custodian, `south` requests them, and `west` is a third
+    institution. The sessions of `south` use `lagging_rpc`, whose node trails by LAG_S. All other sessions share `rpc`.
     """
 
     harness: ChainHarness
@@ -111,8 +112,8 @@ class MemoryNetwork:
 
     async def catch_up(self) -> None:
         """Wait until both nodes have certified every committed transaction."""
-        tip = self.node.height
-        target_height = tip + bool(self.node.executor.store.block(tip).batches)
+        tip_height = self.node.height
+        target_height = tip_height + bool(self.node.executor.store.block(tip_height).batches)
         for client in (self.rpc, self.lagging_rpc):
             await client.view.reach(target_height)
 

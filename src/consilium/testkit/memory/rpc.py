@@ -134,10 +134,10 @@ class MemoryRpcClient:
 
     async def status(self) -> dict[str, Any]:
         self._called("status")
-        status, tip = self.service.status(), self.view.tip
-        if tip < status["height"]:
-            block = self.service._store.block(tip)
-            status |= {"height": tip, "certified_height": max(0, tip - 1)}
+        status, tip_height = self.service.status(), self.view.tip
+        if tip_height < status["height"]:
+            block = self.service._store.block(tip_height)
+            status |= {"height": tip_height, "certified_height": max(0, tip_height - 1)}
             status |= {"tip_hash": block.hash.hex(), "tip_time_ms": block.header.time_ms}
         return status
 
@@ -168,10 +168,10 @@ class MemoryRpcClient:
 
     async def transaction(self, transaction: bytes) -> rpc.Committed:
         self._called("transaction")
-        tip, committed = await self._tip(), await self.service.transaction(transaction)
-        if committed.height > tip:
+        tip_height, committed = await self._tip(), await self.service.transaction(transaction)
+        if committed.height > tip_height:
             raise Refused("transaction.unknown", transaction.hex())
-        return await self._observe(replace(committed, certified=tip > committed.height))
+        return await self._observe(replace(committed, certified=tip_height > committed.height))
 
     async def block(self, height: int) -> rpc.StoredBlock:
         self._called("block")
@@ -215,8 +215,8 @@ class MemoryRpcClient:
     ) -> list[rpc.EventAt]:
         self._called("events")
         kind_filter = None if kinds is None else frozenset(kinds)
-        tip, events = await self._tip(), await self.service.events(after, limit, kind_filter, subject)
-        return [event for event in events if event.cursor.height <= tip]
+        tip_height, events = await self._tip(), await self.service.events(after, limit, kind_filter, subject)
+        return [event for event in events if event.cursor.height <= tip_height]
 
     async def put_envelopes(self, envelopes: Sequence[bytes]) -> list[bytes]:
         self._called("put_envelopes")

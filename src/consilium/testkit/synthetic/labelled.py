@@ -36,17 +36,17 @@ CONFIDENTIAL_FOR_MINORS: Final = ("psychiatry", "substance-use", "hiv", "reprodu
 _Resource = dict[str, Any]
 
 
-class Labelled(NamedTuple):
+class LabelledBundle(NamedTuple):
     """A transaction bundle, and the names of the expected sensitivity categories of each of its entries."""
 
     raw: bytes
     expected: tuple[frozenset[str], ...]
 
 
-def generate_labelled(seed: int, *, minor: bool = False) -> Labelled:
+def generate_labelled(seed: int, *, minor: bool = False) -> LabelledBundle:
     """Generate an adult or a fifteen-year-old with one record of every kind, in an order that the seed selects."""
-    story = _Story(SeededRandom(f"labelled/{seed}/{minor}"), minor)
-    entries = story.entries()
+    generator = _ChartGenerator(SeededRandom(f"labelled/{seed}/{minor}"), minor)
+    entries = generator.entries()
     bundle = {
         "resourceType": "Bundle",
         "type": "transaction",
@@ -61,15 +61,15 @@ def generate_labelled(seed: int, *, minor: bool = False) -> Labelled:
     }
     layout = LAYOUTS[seed % len(LAYOUTS)]
     raw = (serialise_json(bundle, layout) + layout.newline).encode("utf-8")
-    return Labelled(raw, tuple(frozenset(names) for _, names in entries))
+    return LabelledBundle(raw, tuple(frozenset(categories) for _, categories in entries))
 
 
-class _Story:
-    def __init__(self, numbers: SeededRandom, minor: bool) -> None:
-        self._numbers = numbers
+class _ChartGenerator:
+    def __init__(self, rng: SeededRandom, minor: bool) -> None:
+        self._rng = rng
         self._minor = minor
-        self._when = FIRST_VISIT + timedelta(days=numbers.below(200))
-        self._patient = numbers.uuid()
+        self._current_time = FIRST_VISIT + timedelta(days=rng.below(200))
+        self._patient_id = rng.uuid()
 
     def entries(self) -> list[tuple[_Resource, set[str]]]:
         """Return the patient's entry, then each group's entries. References point only to earlier entries."""
@@ -78,14 +78,14 @@ class _Story:
         ]  # fmt: skip
         entries = [(self._person(), {"general"})]
         while groups:
-            entries += groups.pop(self._numbers.below(len(groups)))()
-        return [(resource, self._with_age(resource, names)) for resource, names in entries]
+            entries += groups.pop(self._rng.below(len(groups)))()
+        return [(resource, self._with_age(resource, categories)) for resource, categories in entries]
 
-    def _with_age(self, resource: _Resource, names: set[str]) -> set[str]:
+    def _with_age(self, resource: _Resource, categories: set[str]) -> set[str]:
         is_confidential = (
-            self._minor and resource["resourceType"] != "Patient" and names & {*CONFIDENTIAL_FOR_MINORS}
+            self._minor and resource["resourceType"] != "Patient" and categories & {*CONFIDENTIAL_FOR_MINORS}
         )
-        return names | {"adolescent-confidential"} if is_confidential else names
+        return categories | {"adolescent-confidential"} if is_confidential else categories
 
     def _labels(self) -> list[tuple[_Resource, set[str]]]:
         return [
@@ -144,12 +144,12 @@ class _Story:
 
     def _texts(self) -> list[tuple[_Resource, set[str]]]:
         letter = self._note() | {"type": coded(LOINC, "11502-2")}
-        uncoded = self._condition(SNOMED, "0") | {"code": {"text": "see the letter"}}
+        uncoded_condition = self._condition(SNOMED, "0") | {"code": {"text": "see the letter"}}
         return [
             (self._note(), {"restricted"}),
             (self._note(CONFIDENTIALITY, "N"), {"general"}),
             (letter, {"general"}),
-            (uncoded, {"restricted"}),
+            (uncoded_condition, {"restricted"}),
         ]
 
     def _harmless(self) -> list[tuple[_Resource, set[str]]]:
@@ -162,29 +162,29 @@ class _Story:
 
     # --- the resources ---
 
-    def _new(self, kind: str, label: Sequence[str] = ()) -> _Resource:
-        resource: _Resource = {"resourceType": kind, "id": self._numbers.uuid()}
-        if label:
-            resource["meta"] = {"security": [{"system": label[0], "code": label[1]}]}
+    def _new(self, resource_type: str, security_label: Sequence[str] = ()) -> _Resource:
+        resource: _Resource = {"resourceType": resource_type, "id": self._rng.uuid()}
+        if security_label:
+            resource["meta"] = {"security": [{"system": security_label[0], "code": security_label[1]}]}
         return resource
 
     def _subject(self) -> _Resource:
-        return {"reference": f"urn:uuid:{self._patient}"}
+        return {"reference": f"urn:uuid:{self._patient_id}"}
 
     def _time(self, minutes: int = 0) -> str:
-        self._when += timedelta(minutes=1)
-        return (self._when + timedelta(minutes=minutes)).isoformat()
+        self._current_time += timedelta(minutes=1)
+        return (self._current_time + timedelta(minutes=minutes)).isoformat()
 
     def _person(self) -> _Resource:
-        numbers = self._numbers
-        name = {"family": numbers.one_of(FAMILY_NAMES), "given": [numbers.one_of(GIVEN_NAMES)]}
+        rng = self._rng
+        name = {"family": rng.one_of(FAMILY_NAMES), "given": [rng.one_of(GIVEN_NAMES)]}
         return {
             "resourceType": "Patient",
-            "id": self._patient,
+            "id": self._patient_id,
             "identifier": [
                 {
                     "system": "https://hospital.example/medical-record-number",
-                    "value": f"{numbers.below(10**9):09}",
+                    "value": f"{rng.below(10**9):09}",
                 }
             ],
             "name": [name],
@@ -197,7 +197,7 @@ class _Story:
             "code": coded(LOINC, code),
             "subject": self._subject(),
             "effectiveDateTime": self._time(),
-            "valueInteger": 50 + self._numbers.below(50),
+            "valueInteger": 50 + self._rng.below(50),
         }
 
     def _condition(self, system: str, code: str) -> _Resource:
@@ -218,7 +218,7 @@ class _Story:
         }
 
     def _note(self, *label: str) -> _Resource:
-        title, _ = self._numbers.one_of(DOCUMENTS)
+        title, _ = self._rng.one_of(DOCUMENTS)
         return self._new("DocumentReference", label) | {
             "status": "current",
             "type": coded(LOINC, "34108-1"),

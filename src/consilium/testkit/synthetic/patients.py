@@ -55,7 +55,7 @@ def generate_bundle(seed: int, resources: int = RESOURCES_DEFAULT) -> bytes:
     """
     if resources < RESOURCES_MIN:
         raise ValueError(f"a bundle has at least {RESOURCES_MIN} resources, not {resources}")
-    patient = _Patient(SeededRandom(f"patient/{seed}"))
+    patient_generator = _Patient(SeededRandom(f"patient/{seed}"))
     bundle = {
         "resourceType": "Bundle",
         "type": "transaction",
@@ -65,7 +65,7 @@ def generate_bundle(seed: int, resources: int = RESOURCES_DEFAULT) -> bytes:
                 "resource": resource,
                 "request": {"method": "POST", "url": resource["resourceType"]},
             }
-            for resource in islice(patient.resources(), resources)
+            for resource in islice(patient_generator.resources(), resources)
         ],
     }
     layout = LAYOUTS[seed % len(LAYOUTS)]

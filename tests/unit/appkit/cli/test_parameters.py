@@ -40,7 +40,7 @@ def test_help_shows_each_declaration():
     assert "--patient ID Only this patient." in lines
 
 
-def test_a_variant_leaves_the_shared_option_unchanged():
+def test_an_option_variant_leaves_the_shared_option_unchanged():
     changed = variant(options.Patient, parser=None, show_default="the signer")
     (shared,) = options.Patient.__metadata__
     assert (changed.help, changed.parser, changed.autocompletion) == (shared.help, None, None)
@@ -48,7 +48,7 @@ def test_a_variant_leaves_the_shared_option_unchanged():
     assert shared.show_default != "the signer"
 
 
-def test_a_variant_rejects_an_unknown_setting():
+def test_an_option_variant_rejects_an_unknown_setting():
     with pytest.raises(TypeError, match="no setting 'minimum'"):
         variant(options.Patient, minimum=1)
 

@@ -53,7 +53,7 @@ def test_a_node_without_backups_warns_after_26_hours_unless_other_tools_take_the
     assert reports() == ([], "", False)
 
 
-def test_an_institution_whose_node_began_from_a_snapshot_is_told_that_it_lacks_the_history(tmp_path):
+def test_doctor_reports_missing_history_if_the_node_began_from_a_snapshot(tmp_path):
     config = SimpleNamespace(folder=tmp_path, custodian=SimpleNamespace(wallet_file="wallet"))
 
     def findings(base):

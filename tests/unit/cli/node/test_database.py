@@ -200,7 +200,7 @@ def test_the_request_to_reapply_erasures_survives_a_crash_after_the_import(tmp_p
     request.parent.mkdir(exist_ok=True)
     with closing(sqlite3.connect(folder / BOOK_FILE)) as file:
         file.executescript(EARLIER_TABLES)
-    mark = legacy._mark
+    mark = legacy._mark_imported
 
     def answer_the_first_request(*arguments):
         request.unlink()

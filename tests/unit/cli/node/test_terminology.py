@@ -39,6 +39,6 @@ async def test_a_node_without_a_database_has_no_tables_and_needs_no_wallet(tmp_p
         assert (await terminology_of(SimpleNamespace(folder=folder, institution=None))).tables == ()
 
 
-def test_backups_include_the_tables():
+def test_backups_include_the_terminology_tables():
     assert SCHEMA in plugins.schemas()
     assert TABLES.info["backed_up"]

@@ -28,7 +28,7 @@ def accept(tmp_path: Path) -> Iterator[Accept]:
         delivery = context.__enter__()
         opened.append(context)
         return import_report.accepted_parts(
-            report, delivery, paths, partial=partial, is_named=is_named, is_check=False
+            report, delivery, paths, partial=partial, is_patient_specified=is_named, is_check=False
         )
 
     yield run

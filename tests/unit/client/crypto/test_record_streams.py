@@ -22,8 +22,8 @@ from consilium.client.crypto.sharing import CompartmentKey, ShareParcel, make_co
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 
-SECRET = make_compartment(threshold=2, custodians=3)
-AUTHOR_SECRET = make_compartment(threshold=1, custodians=1).shares[0].scalar
+SECRET = make_compartment(threshold=2, custodian_count=3)
+AUTHOR_SECRET = make_compartment(threshold=1, custodian_count=1).shares[0].scalar
 CONTEXT = Context(b"c" * 32, b"r" * 16, b"p" * 16, 0, b"a" * 16)
 KEY = CompartmentKey(CONTEXT.chain_id, CONTEXT.compartment, 0, SECRET.commitments)
 AUTHOR = AuthorKeys(SigningKey(b"s" * 32), group.multiply_base(AUTHOR_SECRET))

@@ -17,7 +17,7 @@ def code_of(action, *arguments) -> str:
     return refused.value.code
 
 
-def test_a_partial_is_the_share_times_the_point_and_has_a_valid_proof(shared) -> None:
+def test_a_partial_decryption_is_the_share_times_the_point_with_a_valid_proof(shared) -> None:
     for parcel, partial in zip(shared.parcels, shared.partials, strict=True):
         assert partial.index == parcel.share.index
         assert partial.point == group.multiply(parcel.share.scalar, shared.head.wrap.point)

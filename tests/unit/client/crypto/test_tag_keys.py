@@ -85,7 +85,7 @@ def test_resharing_to_new_members_preserves_the_secret() -> None:
     assert secret_of(shares_of(third, tag_keys.combine(third, speaks_for)), 2) == secret_of(shares, 2)
 
 
-def test_impossible_plans_are_refused() -> None:
+def test_impossible_key_generation_plans_are_rejected() -> None:
     for members, threshold in ((NAMES[:2], 3), (NAMES[:2], 0), ((), 1), ((NAMES[0], NAMES[0]), 1)):
         assert code_of(tag_keys.plan, CHAIN, members, threshold) == "patients.bad_plan"
 

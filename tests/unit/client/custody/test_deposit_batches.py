@@ -26,7 +26,7 @@ async def codes(custodian, count, after=lambda parcel: None):
     return [one and one.code for one in await asyncio.gather(*deposits, return_exceptions=True)]
 
 
-async def test_ten_deposits_take_two_calls():
+async def test_ten_key_share_deposits_are_batched_into_two_calls():
     custodian = Custodian({})
     assert await codes(custodian, 10) == [None] * 10
     assert (custodian.calls, len(custodian.stored)) == (2, 10)

@@ -93,7 +93,7 @@ async def test_a_slowly_arriving_response_does_not_trigger_failover() -> None:
     assert asked == [0]
 
 
-async def test_the_call_fails_after_the_last_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_rpc_call_fails_after_the_last_failover_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover, "RETRY_MIN_S", 0.001)
     asked: list[int] = []
 

@@ -98,7 +98,7 @@ def test_a_wrong_passphrase_is_distinguished_from_a_damaged_file(raw: bytes) -> 
     assert code_of(Wallet.opened, raw, "\ud800" * 9) == "wallet.wrong_passphrase"
 
 
-def test_every_flipped_byte_is_reported_as_damage(raw: bytes) -> None:
+def test_every_flipped_byte_of_a_wallet_file_is_reported_as_damage(raw: bytes) -> None:
     for place in range(
         len(raw)
     ):  # the digit of the version too: it becomes another that is read, whose checksum differs
@@ -106,13 +106,13 @@ def test_every_flipped_byte_is_reported_as_damage(raw: bytes) -> None:
         assert code_of(Wallet.opened, changed, PASSPHRASE) == "wallet.damaged"
 
 
-def test_every_truncation_is_reported_as_damage(raw: bytes) -> None:
+def test_every_truncated_wallet_file_is_reported_as_damaged(raw: bytes) -> None:
     for end in range(len(raw)):
         assert code_of(Wallet.opened, raw[:end], PASSPHRASE) == "wallet.damaged"
 
 
 @given(st.binary(max_size=200))
-def test_garbage_is_reported_as_damage(garbage: bytes) -> None:
+def test_a_wallet_file_with_garbage_is_reported_as_damaged(garbage: bytes) -> None:
     assert code_of(Wallet.opened, garbage, PASSPHRASE) == "wallet.damaged"
     assert code_of(Wallet.opened, wallet.MAGIC + garbage, PASSPHRASE) == "wallet.damaged"
 
@@ -265,7 +265,7 @@ def test_no_secret_appears_in_reprs_or_errors(mine: Wallet, raw: bytes) -> None:
         assert secret not in raw
 
 
-def test_labels_are_bounded() -> None:
+def test_wallet_labels_have_a_length_limit() -> None:
     with pytest.raises(ValueError, match="label"):
         Wallet.create("x" * (wallet.LABEL_CHARS_MAX + 1))
     with pytest.raises(ValueError, match="role"):
@@ -313,10 +313,10 @@ def kept_in(mine: Wallet, number: int) -> KeptCompartment:
 def test_a_held_wallet_adopts_a_new_key_only_for_the_same_identity() -> None:
     mine = Wallet.create("St. Anna")
     held = wallet.HeldWallet(mine)
-    held.take(replaced(mine, b"s" * 32))
+    held.adopt_keys(replaced(mine, b"s" * 32))
     assert held.signing.public == replaced(mine, b"s" * 32).signing.public
     assert held.identity == mine.identity
-    assert code_of(held.take, Wallet.create("another")) == "wallet.changed"
+    assert code_of(held.adopt_keys, Wallet.create("another")) == "wallet.changed"
 
 
 def test_changing_the_passphrase_twice_succeeds(tmp_path: Path) -> None:

@@ -79,7 +79,7 @@ def test_files_and_recovery_phrases_keep_all_generations():
 
 def test_a_held_wallet_adopts_new_keys_and_two_replacements_do_not_merge():
     held = HeldWallet(FIRST)
-    held.take(FIRST.with_change(FIRST, SECOND))
+    held.adopt_keys(FIRST.with_change(FIRST, SECOND))
     assert (held.encryption_public, held.point) == (SECOND.encryption_public, SECOND.point)
     with pytest.raises(Refused, match=r"wallet\.changed"):
         SECOND.with_change(FIRST, THIRD)

@@ -52,7 +52,7 @@ def test_a_denial_applies_only_to_its_compartments_purposes_and_period(world):
     assert not denied(world, purpose="HPAYMT")
 
 
-def test_a_nested_permit_is_an_exception(world):
+def test_a_nested_permit_is_an_exception_to_a_personal_denial(world):
     provisions = [w.provision(DORA, effect="deny"), w.provision(DORA, depth=1, compartments=[GENERAL])]
     world.ok(PETRA, consent.GrantConsent(w.some("no"), PETRA.id, provisions))
     assert denied(world) == everything(world) - {GENERAL}

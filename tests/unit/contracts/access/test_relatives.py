@@ -36,7 +36,7 @@ def test_a_relative_reads_what_the_consent_names_and_the_read_is_logged(world: C
     assert basis(world, SISTER, place=SENSITIVE) == "no-basis"
 
 
-def test_version_5_refuses_a_relative() -> None:
+def test_protocol_version_5_rejects_a_consent_for_a_relative() -> None:
     world = ContractHarness(registry=Registry(SHARED[5])).populate()
     assert world.refused(PETRA, sharing(PAUL)) == "consent.unknown_grantee"
 

@@ -47,7 +47,7 @@ def test_a_reported_opening_emits_an_event_and_requires_a_review(world: Contract
     assert emergency.institutions_owing(world.state) == []
 
 
-def test_entries_must_be_reported_in_order_and_without_gaps(world: ContractHarness) -> None:
+def test_offline_access_log_entries_must_be_reported_in_order_without_gaps(world: ContractHarness) -> None:
     first = s.opening(world)
     second = s.opening(world, sequence=2, previous=first.hash)
     third = s.opening(world, sequence=3, previous=second.hash)
@@ -79,7 +79,7 @@ def test_an_irregular_opening_is_still_recorded_and_marked_as_unsound(world: Con
         assert not told(world).is_sound
 
 
-def test_a_late_report_is_counted(world: ContractHarness) -> None:
+def test_a_late_report_of_offline_emergency_access_is_counted(world: ContractHarness) -> None:
     entry = s.opening(world)
     world.time_ms += settings.DEFAULTS.summary_report_ms
     world.ok(SOUTH, s.reporting(world, entry=entry))
@@ -120,7 +120,7 @@ def test_the_patient_can_opt_out_of_emergency_summaries(world: ContractHarness) 
     assert summaries.refusal_to_open(world.state, PETRA.id) is None
 
 
-def test_a_summary_is_withdrawn_by_either_side(world: ContractHarness) -> None:
+def test_the_patient_or_the_institution_can_withdraw_an_emergency_summary(world: ContractHarness) -> None:
     assert world.refused(WEST, s.WITHDRAWAL) == "records.not_yours"
     world.ok(SOUTH, s.WITHDRAWAL)
     assert summaries.SUMMARIES.get(world.state, PETRA.id, SOUTH.id) is None

@@ -69,7 +69,7 @@ def test_an_institution_has_a_limited_number_of_rules_and_can_replace_them(world
     assert retention_rules.rules_in(world.state)[-1].period_ms == 20 * w.DAY_MS
 
 
-def test_the_largest_verdict_fits_into_a_result():
+def test_the_largest_erasure_outcome_fits_the_operation_result_limit():
     kept = [KeptBack(None, bytes(16), bytes(16), "legal-obligation", 2**60)]
     kept *= HOLDS_PER_PATIENT_MAX + RETENTION_RULES_MAX
     verdict = ErasureVerdict(bytes(16), "partly", 2**60, kept, [bytes(16)] * HOLDERS_MAX)

@@ -31,7 +31,7 @@ def test_a_field_without_a_reason_is_detected() -> None:
 
 
 @for_each("name", sorted(TYPES))
-def test_every_field_is_bounded(name: str) -> None:
+def test_every_on_chain_field_has_a_size_limit(name: str) -> None:
     info = msgspec.inspect.type_info(TYPES[name])
     assert isinstance(info, msgspec.inspect.StructType)
     for field in info.fields:

@@ -16,7 +16,7 @@ def test_the_purpose_codes_match_the_hl7_value_set() -> None:
     assert tops == ["HMARKT", "HOPERAT", "HPAYMT", "HRESCH", "PATRQT", "PUBHLTH", "TREAT"]
 
 
-def test_no_code_has_two_parents() -> None:
+def test_no_purpose_code_has_two_parents() -> None:
     children = [child for parent in purposes.CHILDREN for child in purposes.CHILDREN[parent]]
     assert len(children) == len(set(children))
 
@@ -51,7 +51,7 @@ def test_covers_is_reflexive_antisymmetric_and_transitive() -> None:
             assert all(c in below[a] for c in below[b])
 
 
-def test_unknown_codes_are_refused() -> None:
+def test_unknown_purpose_codes_are_rejected() -> None:
     purposes.require_purpose("TREAT")
     for code in ("treat", "PurposeOfUse", "", "TREAT "):
         with pytest.raises(Refused, match=r"consent\.unknown_purpose"):

@@ -194,7 +194,7 @@ def test_a_document_that_an_application_depends_on_cannot_be_withdrawn() -> None
     assert read(world, document) == b"one"
 
 
-def test_only_institutions_can_publish() -> None:
+def test_only_institutions_can_publish_documents() -> None:
     world = ContractHarness().populate()
     assert publish(world, DORA, b"one") == "identity.not_an_institution"
 

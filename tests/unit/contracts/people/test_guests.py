@@ -74,7 +74,7 @@ def test_a_guests_access_ends_exactly_at_expiry(world: ContractHarness) -> None:
     assert world.refused(GUEST, ASKING) == "identity.session_over"
 
 
-def test_a_link_lasts_ninety_days_at_most(world: ContractHarness) -> None:
+def test_a_share_link_lasts_at_most_ninety_days(world: ContractHarness) -> None:
     longest = guests.GUEST_MS_MAX + w.STEP_MS
     assert world.refused(PETRA, care.inviting(world, lasts_ms=longest + 1)) == "guest.bad_period"
     assert world.refused(PETRA, care.inviting(world, lasts_ms=w.STEP_MS)) == "guest.bad_period"
@@ -222,7 +222,7 @@ def test_an_account_claim_ends_the_share_links_made_with_the_old_key(shared: Con
 
 def test_the_link_holder_and_the_patient_can_read_the_links_private_data(shared: ContractHarness) -> None:
     door = w.actor("door").key.public
-    place = guests.door_id(door)
+    place = guests.share_link_id(door)
     known = guests.GUESTS.get(shared.state, place)
     assert known is not None
     end_ms = known.not_after

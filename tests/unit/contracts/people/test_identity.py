@@ -33,7 +33,7 @@ def test_genesis_registers_the_founding_institutions() -> None:
     assert [event.kind for event in world.events] == ["identity.enrolled"] * 3
 
 
-def test_identity_found_is_accepted_only_in_genesis() -> None:
+def test_the_founding_identity_operation_is_accepted_only_in_genesis() -> None:
     world = ContractHarness()
     body = msgspec.structs.replace(w.founding_operation(NORTH), key=NOBODY.key.public)
     assert world.refused(NORTH, body) == "contract.founding_only"

@@ -85,7 +85,7 @@ def test_the_version_limit_lets_one_erasure_cover_all_versions(world: ContractHa
     assert len(known.records or []) == corrections.VERSIONS_MAX
 
 
-def test_only_the_author_corrects_and_only_within_one_chart(world: ContractHarness) -> None:
+def test_only_the_author_can_correct_a_record_and_only_within_one_chart(world: ContractHarness) -> None:
     world.ok(SOUTH, w.anchoring("south", PETRA, bundle="south"))
     world.ok(NORTH, w.anchoring("paul", PAUL, bundle="paul"))
     assert world.refused(SOUTH, Correct(w.record_id("south"), FIRST, [])) == "corrections.not_yours"
@@ -108,7 +108,7 @@ def test_a_reader_is_not_notified_about_a_record_that_it_did_not_read(world: Con
     assert world.refused(NORTH, Correct(THIRD, late.record, [before])) == "corrections.not_read"
 
 
-def test_an_erasure_of_one_version_erases_all(world: ContractHarness) -> None:
+def test_erasing_one_version_of_a_record_erases_all_its_versions(world: ContractHarness) -> None:
     world.ok(NORTH, Correct(SECOND, FIRST, []))
     world.ok(PETRA, erasing(records=[SECOND]))
     assert records.visible_record(world.state, FIRST) is None

@@ -137,7 +137,7 @@ def test_an_order_based_on_another_order_cannot_outlast_it() -> None:
     assert world.refused(DORA, late) == "writing.no_reason"
 
 
-def test_another_patient_cannot_place_an_order() -> None:
+def test_another_patient_cannot_authorise_writing_to_a_chart() -> None:
     assert _SHARED.copy().refused(PAUL, ordering()) == "writing.no_reason"
 
 

@@ -18,7 +18,7 @@ def test_a_spreadsheets_variations_give_the_same_rows(text):
 @pytest.mark.parametrize(
     "raw", [b"", b"system,code,name\natc,J01,x\n", b'{"resourceType": "ValueSet"}', b"PK\x03\x04"]
 )
-def test_other_files_are_left_to_the_terminology_reader(raw):
+def test_a_file_that_is_not_a_rule_table_is_left_to_the_terminology_reader(raw):
     assert read_rules(raw, "t.csv") is None
 
 

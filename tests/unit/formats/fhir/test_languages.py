@@ -17,5 +17,5 @@ from consilium.formats.fhir.languages import language_tag
         ("haw", "haw"),
     ],
 )
-def test_a_tag_has_the_shortest_code_of_its_language(code, tag):
+def test_a_language_tag_uses_the_shortest_code_of_its_language(code, tag):
     assert language_tag(code) == tag

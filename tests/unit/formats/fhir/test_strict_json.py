@@ -109,7 +109,7 @@ def test_a_resources_bytes_are_preserved() -> None:
 
 
 @given(st.binary(max_size=60) | st.text(alphabet='{}[]",:\\ 01eE.-+tfnul\n', max_size=40).map(str.encode))
-def test_accepts_nothing_that_the_standard_library_refuses(raw: bytes) -> None:
+def test_the_strict_parser_accepts_nothing_that_the_standard_library_rejects(raw: bytes) -> None:
     try:
         value = read(raw)
     except Refused:

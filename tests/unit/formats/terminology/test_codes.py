@@ -51,7 +51,7 @@ def test_matching_a_concept_without_codes_gives_unknown():
     assert match(concept.codes, [Code.parse("icd-10|J45")]) is UNKNOWN
 
 
-def test_unknown_is_neither_true_nor_false():
+def test_an_unknown_truth_value_is_neither_true_nor_false():
     assert (UNKNOWN & NO, UNKNOWN & YES, UNKNOWN | YES, UNKNOWN | NO) == (NO, UNKNOWN, YES, UNKNOWN)
     assert (~UNKNOWN, ~YES, Truth.any([]), Truth.all([])) == (UNKNOWN, NO, NO, YES)
     with pytest.raises(TypeError):

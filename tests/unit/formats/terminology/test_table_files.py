@@ -131,7 +131,7 @@ def test_a_value_set_is_read_from_csv():
         (b"code,schedule\n1049621,II\n", "line 2: the code has no system"),
         (b"rxcui,schedule\n", "no rows"),
         (b"rxcui,schedule\n,II\n", "line 2: the code is missing"),
-        (b"rxcui,schedule\n1,II\n1,III\n", "line 3: it contradicts line 2"),
+        (b"rxcui,schedule\n1,II\n1,III\n", "line 3: this row contradicts line 2"),
         (b"rxcui,atc\n1,opioid\n", "line 2: 'OPIOID' is not an ATC code"),
         (b"gtin,form\n9.521E+12,tablet\n", "line 2: a spreadsheet has rounded"),
         (b"system,code\nicd10,J40-J47\n", "line 2: a range"),

@@ -19,7 +19,7 @@ def comparable(value):
     return isinstance(value, bool), value
 
 
-def test_every_case_gives_its_expected_rows_or_error(test_data):
+def test_every_sql_on_fhir_specification_case_gives_its_expected_rows_or_error(test_data):
     folder = test_data / "formats" / "sql-on-fhir"
     if not folder.is_dir():
         pytest.skip(f"no {folder}: set CONSILIUM_TEST_DATA to the folder that holds formats/sql-on-fhir")

@@ -182,7 +182,7 @@ async def test_a_move_from_a_chart_with_a_damaged_wallet_completes_after_the_rep
         assert (await read_own_record(care.north, result.later)).resource["status"] == "entered-in-error"
 
 
-async def test_an_erasure_destroys_the_stored_ids_and_the_patient_stays_out(tmp_path: Path) -> None:
+async def test_an_erasure_destroys_the_stored_ids_and_blocks_reimporting_the_patient(tmp_path: Path) -> None:
     async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds):
         hospital.put(ADA)
         hospital.put(pulse("one", 61))

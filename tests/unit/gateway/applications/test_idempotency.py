@@ -139,7 +139,7 @@ async def test_an_erasure_deletes_every_response_that_may_concern_the_patient(da
     again.assert_not_awaited()
 
 
-async def test_keys_expire(database):
+async def test_idempotency_keys_expire(database):
     requests = IdempotentRequests(database)
     await requests.run(b"k", b"", returning(DONE._replace(patients=(ADA,))))
     with later(KEY_RETENTION_MS + 1):

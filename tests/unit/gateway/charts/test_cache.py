@@ -159,7 +159,7 @@ async def test_a_requester_who_opens_many_charts_evicts_only_their_own(care: Mem
     assert [one.patient for one in charts.opened(doctor)] == [first]
     assert [one.patient for one in charts.opened(export)] == others[:0:-1]
     await record(care, patients[0])
-    charts.note_news(first)
+    charts.mark_outdated(first)
     assert charts.opened(doctor) != [await charts.open(doctor, first)] == charts.opened(doctor)
 
 
@@ -181,7 +181,7 @@ async def test_new_records_get_their_own_decision_and_do_not_extend_the_expiry(c
     await care.pass_time(5 * MINUTE_MS)
     await record(care, care.petra, "Observation")
     await care.catch_up()
-    charts.note_news(care.petra.identity)
+    charts.mark_outdated(care.petra.identity)
     after = await charts.open(asker, care.petra.identity)
     assert [one.type for one in after] == ["Patient", "Condition", "Observation"]
     assert after.until_ms == before.until_ms
@@ -201,7 +201,7 @@ async def test_a_record_that_arrives_while_a_chart_opens_is_in_the_next_read(
         found = await read(*arguments, **options)
         await record(care, care.petra, "Observation")
         await care.catch_up()
-        charts.note_news(care.petra.identity)
+        charts.mark_outdated(care.petra.identity)
         return found
 
     monkeypatch.setattr(charts._reader, "read", overtaken)

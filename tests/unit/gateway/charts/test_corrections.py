@@ -25,7 +25,7 @@ async def test_the_old_version_stays_until_the_new_one_can_be_opened(opened, mon
         return [await open_own(asker.session, one, record) for one, record in known if record is not None]
 
     async def results():
-        charts.note_news(patient)
+        charts.mark_outdated(patient)
         chart = await charts.open(asker, patient)
         found = [one for one in chart if one.type == "Observation"]
         return [(one.id, one.version, json.loads(one.original)["valueQuantity"]["value"]) for one in found]

@@ -234,7 +234,7 @@ async def test_a_batch_is_acknowledged_per_message_and_a_wrong_count_rejects_it(
     assert (await desk.answer(two)).count("\x0bMSH") == 2
 
 
-async def test_a_truncated_message_gets_ae(desk):
+async def test_a_truncated_message_gets_an_application_error_acknowledgement(desk):
     answer = await desk.taking.answer(Frame(result()[:90].encode(), is_cut=True))
     assert b"MSA|AE|1\rERR||MSH^1^|102^" in answer
 

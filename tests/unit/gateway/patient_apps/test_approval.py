@@ -77,7 +77,7 @@ async def test_an_invalid_approval_is_refused_and_the_request_stays_pending(gate
 
 
 @sqlite_only
-async def test_only_the_browser_that_began_receives_a_code(gateway):
+async def test_only_the_browser_that_began_the_authorisation_receives_a_code(gateway):
     request, _ = await gateway.launch()
     _, decision = await gateway.portal("POST", request, await gateway.approval(request, EVERYTHING))
     async with (

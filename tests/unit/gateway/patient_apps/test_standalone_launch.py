@@ -127,7 +127,7 @@ async def test_a_patient_narrows_a_resource_scope_to_categories(gateway):
         assert await gateway.status(current, f"Observation/{pulse}") in (403, 404)
 
 
-async def test_the_ledger_releases_sensitive_records_only_by_choice(gateway):
+async def test_an_app_reads_sensitive_records_only_if_the_patient_chooses_to_share_them(gateway):
     """This network has too few custodians to decrypt a sensitive record. The browser test reads one."""
     rpc, patient = gateway.care.rpc, gateway.care.petra.identity
     general, general_guest = await gateway.tokens(), gateway.guest

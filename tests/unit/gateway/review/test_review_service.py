@@ -82,7 +82,7 @@ async def test_confirming_the_patient_also_admits_their_later_messages(office):
     assert "|W|" not in await office.send(result("9.1", person=MIXED_UP, number=2))
 
 
-async def test_an_edited_original_is_replayed_and_a_discarded_item_can_return(office):
+async def test_an_edited_original_is_replayed_and_a_discarded_item_can_be_replayed(office):
     await office.admit(NORA)
     sent = result(person=MIXED_UP)
     await office.send(sent)
@@ -125,7 +125,7 @@ async def test_a_confirmed_change_of_number_keeps_the_account(office):
     assert list(office.wallets.accounts()) == [nora]
 
 
-async def test_held_fhir_changes_can_go_to_another_account(office):
+async def test_a_reviewer_can_reassign_held_changes_to_another_patient(office):
     ada, bob = [(await office.hospital.road.take(delivery(one))).patients[0] for one in (ADA, BOB)]
     await office.hospital.bring(ADA)
     await office.hospital.bring(BOB)

@@ -61,7 +61,7 @@ async def test_the_chart_fingerprint_changes_with_the_readable_records(care: Mem
         assert await mark() == first  # another decision, and the same records
         await record(care, care.petra, "Observation")
         await care.tick()
-        charts.note_news(care.petra.identity)
+        charts.mark_outdated(care.petra.identity)
         await charts.open(asker, care.petra.identity)
         assert await mark() not in ("", first)
         await consent.revoke(care.patient, given)
@@ -112,7 +112,7 @@ async def test_the_scope_follows_the_consent_and_no_refusal_is_logged(care: Memo
         assert await call(automated=False) == empty  # Nothing reveals the restricted document.
 
         await record(care, care.petra)
-        charts.note_news(care.petra.identity)
+        charts.mark_outdated(care.petra.identity)
         before = await decisions(care)
         assert [(await call())["outdated"] for _ in range(3)] == [True] * 3
         assert (await call(automated=True))["mark"] != empty["mark"]

@@ -19,7 +19,7 @@ from consilium.testkit.memory.network import DAY_MS, network
 pytestmark = pytest.mark.integration
 
 
-async def test_a_licensed_clinician_attests_and_reverses_once() -> None:
+async def test_a_licensed_clinician_can_attest_and_reverse_a_death_idempotently() -> None:
     async with network() as care:
         lee, clerk = wallet_of("lee"), wallet_of("clerk")
         for one in (lee, clerk):

@@ -112,7 +112,7 @@ class NewsCharts(FakeCharts):
 
     is_late = False
 
-    def note_news(self, patient: bytes) -> None:
+    def mark_outdated(self, patient: bytes) -> None:
         pass
 
     def is_behind(self, asker: FhirRequester, patient: bytes) -> bool:

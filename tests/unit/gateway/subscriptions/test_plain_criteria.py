@@ -65,7 +65,7 @@ async def subscribe(one, criteria=POTASSIUM, status=201, state="requested", **ch
     return json.loads(body)
 
 
-async def test_without_a_payload_each_match_is_an_empty_post(database, monkeypatch):
+async def test_a_subscription_without_a_payload_gets_an_empty_post_for_each_match(database, monkeypatch):
     async with subscriber(database, monkeypatch) as one:
         made = await subscribe(one, header=["Authorization: Bearer secret"])
         assert (made["status"], made["criteria"], "meta" in made) == ("active", POTASSIUM, False)
@@ -82,7 +82,9 @@ async def test_without_a_payload_each_match_is_an_empty_post(database, monkeypat
 @pytest.mark.parametrize(
     ("payload", "start"), [(JSON, b'{"resourceType":"Observation"'), (XML, b"<Observation ")]
 )
-async def test_with_a_payload_each_readable_match_is_an_update(database, monkeypatch, payload, start):
+async def test_a_subscription_with_a_payload_gets_an_update_for_each_readable_match(
+    database, monkeypatch, payload, start
+):
     async with subscriber(database, monkeypatch) as one:
         await subscribe(one, payload=payload)
         one.ledger.closed.add(RESULTS[2].record)

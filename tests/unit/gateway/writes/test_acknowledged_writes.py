@@ -91,7 +91,7 @@ async def test_a_held_write_stays_readable_and_is_recorded_before_its_update(des
     assert ReviewQueue(desk.writes.store.database).totals().open == 0
 
 
-async def test_a_discarded_write_is_gone(desk, monkeypatch):
+async def test_a_write_that_a_reviewer_discards_is_no_longer_readable(desk, monkeypatch):
     await desk.put(desk.pulse(60, id="o1"))
     await desk.record()
     place = await hold(desk, monkeypatch)

@@ -187,7 +187,7 @@ async def test_concurrent_conditional_writes_make_one_resource(desk):
         assert [one["meta"]["versionId"] for one in await desk.search(where)] == ["5"]
 
 
-async def test_a_deleted_resource_is_gone_and_can_return(desk):
+async def test_a_deleted_resource_is_gone_and_can_be_created_again(desk):
     await desk.put(person("p1", "81221"))
     await desk.put(pulse("Patient/p1", id="o1"))
     _, created = await desk.send("POST", "Observation", pulse("Patient/p1", 80), 201)
@@ -219,7 +219,7 @@ async def test_a_deleted_resource_is_gone_and_can_return(desk):
     await desk.put(pulse("Patient/p1", id="o1", meta={"tag": [DELETED]}), 422)
 
 
-async def test_a_changed_subject_moves_the_record_and_a_label_is_a_version(desk):
+async def test_a_new_subject_moves_the_record_and_a_new_label_creates_a_version(desk):
     await desk.put(person("p1", "81221"))
     await desk.put(person("p2", "90210", "Gale", "1950-01-01"))
     _, created = await desk.send("POST", "Observation", pulse("Patient/p1", 88), 201)

@@ -33,7 +33,7 @@ def example(phrase):
 
 
 @pytest.mark.parametrize("name", LISTED.classes)
-def test_finds_every_phrase_of_the_list(name):
+def test_keyword_search_finds_every_phrase_of_the_list(name):
     phrases = [phrase for by_language in LISTED.classes[name].values() for phrase in by_language]
     assert [one for one in phrases if CLASS_CODES[name] not in sensitive_words(example(one))] == []
 
@@ -63,7 +63,7 @@ def test_finds_every_phrase_of_the_list(name):
         ("Syndroom van Down", GENETICS),
     ],
 )
-def test_matches_a_keyword_in_any_spelling(text, class_code):
+def test_keyword_search_matches_a_keyword_in_any_spelling(text, class_code):
     assert list(sensitive_words(text)) == [class_code]
 
 
@@ -80,15 +80,15 @@ def test_matches_a_keyword_in_any_spelling(text, class_code):
         "IVG (insuffisance ventriculaire gauche)",
     ],
 )
-def test_finds_nothing_in_ordinary_text(text):
+def test_keyword_search_finds_nothing_in_ordinary_text(text):
     assert sensitive_words(text) == {}
 
 
-def test_returns_the_phrase_that_matched():
+def test_keyword_search_returns_the_phrase_that_matched():
     assert sensitive_words("Chronic alcohol abuse and HIV")[HIV] == "hiv"
 
 
-def test_ignores_only_the_keywords_inside_an_ordinary_phrase():
+def test_keyword_search_ignores_only_the_keywords_inside_an_ordinary_phrase():
     assert list(sensitive_words("ST depression, known depression")) == [PSYCHIATRY]
     assert list(sensitive_words("Depression, cardiac failure")) == [PSYCHIATRY]
     assert sensitive_words("Cardiac depression, failure") == {}
@@ -96,16 +96,16 @@ def test_ignores_only_the_keywords_inside_an_ordinary_phrase():
     assert list(sensitive_words("Denies drugs. Alcohol abuse")) == [SUBSTANCE_USE]
 
 
-def test_does_not_match_a_phrase_across_two_sentences():
+def test_keyword_search_does_not_match_a_phrase_across_two_sentences():
     assert list(sensitive_words("Alcohol, dependence")) == [SUBSTANCE_USE]
     assert sensitive_words("Skin cleaned with alcohol. Dependence on dialysis") == {}
 
 
-def test_reads_a_long_text_to_its_end():
+def test_keyword_search_reads_a_long_text_to_its_end():
     assert list(sensitive_words("The patient sleeps well. " * 10 * REPEATS_MAX + "HIV")) == [HIV]
 
 
-def test_examines_a_limited_number_of_occurrences_of_a_word():
+def test_keyword_search_examines_a_limited_number_of_occurrences_of_a_word():
     covered = "ST depression. "
     assert list(sensitive_words(covered * (REPEATS_MAX - 1) + "Depression")) == [PSYCHIATRY]
     assert sensitive_words(covered * REPEATS_MAX + "depression") == {}
@@ -129,7 +129,7 @@ def test_examines_a_limited_number_of_occurrences_of_a_word():
         "Depression ausgeschlossen",
     ],
 )
-def test_ignores_a_clearly_negated_keyword(text):
+def test_keyword_search_ignores_a_clearly_negated_keyword(text):
     assert not sensitive_words(text)
 
 
@@ -154,5 +154,5 @@ def test_ignores_a_clearly_negated_keyword(text):
         ("No BRCA1 mutation", GENETICS),
     ],
 )
-def test_finds_a_keyword_outside_the_scope_of_a_negation(text, class_code):
+def test_keyword_search_finds_a_keyword_outside_the_scope_of_a_negation(text, class_code):
     assert class_code in sensitive_words(text)

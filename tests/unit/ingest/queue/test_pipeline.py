@@ -352,8 +352,8 @@ def test_after_a_rejection_the_reference_points_to_the_last_recorded_version(dat
         )
     first, *others = inbox.next_group(database.patient_ref(who)).numbers
     again = b"S" * 16
-    inbox.finish_parts(who, [first], height=1, code="", ledger_ids={ids[0]: again})
+    inbox.finish_parts(who, [first], height=1, error_code="", ledger_ids={ids[0]: again})
     for number in others:
         inbox.leases.claim(database.patient_ref(who))
-        inbox.finish_parts(who, [number], height=0, code="records.not_yours", ledger_ids={})
+        inbox.finish_parts(who, [number], height=0, error_code="records.not_yours", ledger_ids={})
     assert inbox.resolve_references([mark])[mark][1] == again

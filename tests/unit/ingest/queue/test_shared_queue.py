@@ -143,12 +143,12 @@ def test_a_new_lease_does_not_revive_work_that_another_gateway_has_finished(
     if is_passed_on:
         one.store_batches([second])
     two.next_group(ref)
-    two.finish_parts(who, stale.numbers, height=1, code="", ledger_ids={})
+    two.finish_parts(who, stale.numbers, height=1, error_code="", ledger_ids={})
     one.store_batches([second])
     assert one.leases.available((), 1) == [ref]
     with pytest.raises(Refused, match=r"receiving\.taken_over"):
         IntakeJournal(database, one.leases.require).begin(bytes(32), who, bytes(16))
-    one.finish_parts(who, one.next_group(ref).numbers, height=2, code="", ledger_ids={})
+    one.finish_parts(who, one.next_group(ref).numbers, height=2, error_code="", ledger_ids={})
     assert [one.state(row.key).height for row in (first, second)] == [1, 2]
 
 
@@ -165,7 +165,7 @@ def test_a_lease_excludes_others_until_it_expires_and_follows_a_practitioners_se
         [],
         None,
     )
-    one.finish_parts(who, one.next_group(ref).numbers, height=1, code="", ledger_ids={})
+    one.finish_parts(who, one.next_group(ref).numbers, height=1, error_code="", ledger_ids={})
     assert (one.leases.available((), 1), two.next_group(ref).follows_another) == ([], True)
 
     let_leases_expire(monkeypatch)
@@ -174,7 +174,7 @@ def test_a_lease_excludes_others_until_it_expires_and_follows_a_practitioners_se
     let_leases_expire(monkeypatch)
     numbers = one.next_group(ref).numbers
     with pytest.raises(Refused, match=r"receiving\.taken_over"):
-        two.finish_parts(who, numbers, height=2, code="", ledger_ids={})
+        two.finish_parts(who, numbers, height=2, error_code="", ledger_ids={})
     one.leases.release_all()
     assert two.next_group(ref).numbers == numbers
 

@@ -85,7 +85,7 @@ def test_an_erased_item_about_several_patients_leaves_a_notice(database):
     assert (item.description.details, queue.original(held)) == ((), b"")
 
 
-def test_changes_keep_their_bytes():
+def test_encoding_and_decoding_held_changes_preserves_their_bytes():
     changes = [("Observation/1", b'{"value": 1.50}'), ("Observation/2", None), ("", b"{}")]
     assert decode_changes(encode_changes(changes)) == changes
     with pytest.raises(Refused, match=r"review\.bad_original"):

@@ -102,7 +102,7 @@ def test_real_consents_are_valid(test_data: Path, bundle_of: Build, dumped: Dump
     assert files
 
 
-def test_results_can_be_pickled(bundle_of: Build, dumped: Dump) -> None:
+def test_a_parsed_bundle_can_be_pickled(bundle_of: Build, dumped: Dump) -> None:
     bundle = parse_bundle(dumped(bundle_of()))
     assert pickle.loads(pickle.dumps(bundle)) == bundle
 

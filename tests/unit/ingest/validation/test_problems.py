@@ -33,7 +33,7 @@ def test_a_bundle_error_can_be_pickled() -> None:
     assert (again.code, again.detail, again.problems) == (refused.code, refused.detail, refused.problems)
 
 
-def test_values_are_shortened() -> None:
+def test_long_values_are_shortened_in_error_messages() -> None:
     assert shown("final") == "'final'"
     assert len(shown("x" * 1_000)) == 40
     assert "\n" not in shown("a\nb")

@@ -56,7 +56,7 @@ def rows(database, tables):
 
 
 @pytest.mark.parametrize("source", ["backup", "journal"])
-def test_every_row_is_restored(institution, source):
+def test_every_row_of_the_application_stores_is_restored(institution, source):
     institution.schemas += SCHEMAS
     if source == "journal":
         institution.back_up()

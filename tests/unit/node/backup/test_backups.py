@@ -125,7 +125,7 @@ def test_everything_but_the_vote_log_and_tokens_is_restored(institution):
     assert institution.verify()["problems"] == []
 
 
-def test_only_changes_are_written_and_each_backup_keeps_its_own_state(institution):
+def test_a_backup_writes_only_changes_and_keeps_its_own_state(institution):
     for number in range(8):
         institution.admit(ADA, f"note {number}")
     put(institution, LARGE)
@@ -418,7 +418,7 @@ def test_a_restore_overwrites_nothing_and_needs_the_recovery_key(institution, tm
     assert institution.texts("notes") == ["Ada"]
 
 
-def test_one_store_is_restored_and_the_others_are_kept(institution):
+def test_restoring_one_store_leaves_the_other_stores_unchanged(institution):
     institution.admit(ADA, "Ada")
     ShareVault(institution.stores.shares).put_share(b"k" * 16, 0, b"share")
     institution.back_up()

@@ -132,10 +132,10 @@ async def test_many_transactions_are_batched_a_few_batches_per_turn(
 async def test_the_batching_delay_grows_if_commits_are_slow(solo: ChainHarness, took_s, waits_s) -> None:
     driver = HostedNode(solo).driver
     driver._seal_delay_s = drivers.SEAL_DELAY_S
-    driver._commit_took_s, driver._sealed_s = took_s, asyncio.get_running_loop().time() + 3_600
+    driver._commit_duration_s, driver._last_batch_s = took_s, asyncio.get_running_loop().time() + 3_600
     driver.work_arrived()
-    assert driver._seal_timer.when() - driver._sealed_s == pytest.approx(waits_s)
-    driver._seal_timer.cancel()
+    assert driver._batch_timer.when() - driver._last_batch_s == pytest.approx(waits_s)
+    driver._batch_timer.cancel()
 
 
 async def test_with_a_backlog_even_the_first_batch_waits_for_more_transactions(
@@ -146,11 +146,11 @@ async def test_with_a_backlog_even_the_first_batch_waits_for_more_transactions(
     driver = node.driver
     admit(node, 2)
     driver._seal()
-    driver._seal_delay_s, driver._sealed_s = 7_200, loop.time() - 7_200
+    driver._seal_delay_s, driver._last_batch_s = 7_200, loop.time() - 7_200
     before_s = loop.time()
     driver.work_arrived()
-    assert before_s + 3_600 <= driver._seal_timer.when() <= loop.time() + 3_600
-    driver._seal_timer.cancel()
+    assert before_s + 3_600 <= driver._batch_timer.when() <= loop.time() + 3_600
+    driver._batch_timer.cancel()
 
 
 async def test_transactions_over_the_block_weight_limit_go_into_later_blocks(
@@ -362,7 +362,7 @@ async def test_the_number_of_lagging_peers_served_at_once_is_limited(
     assert len(asked) == 2
 
 
-async def test_evidence_is_queued_and_counted(four: ChainHarness) -> None:
+async def test_equivocation_evidence_is_queued_and_counted(four: ChainHarness) -> None:
     evidence = contradiction(four, 3, 5)
     fault = Report(Equivocation(evidence))
     node, machine = scripted(

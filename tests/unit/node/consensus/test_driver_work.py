@@ -52,8 +52,8 @@ async def test_the_first_transaction_is_batched_immediately_and_the_next_one_wai
         node.mempool.admit(four.transaction(four.wallets[0]), START_MS)
         began_s = asyncio.get_running_loop().time()
         node.driver.work_arrived()
-        assert node.driver._seal_timer is not None
-        assert node.driver._seal_timer.when() > began_s + 1
+        assert node.driver._batch_timer is not None
+        assert node.driver._batch_timer.when() > began_s + 1
 
 
 async def test_a_proposal_is_delayed_after_a_commit_but_not_after_a_view_change(four: ChainHarness) -> None:
@@ -129,11 +129,11 @@ async def test_stopping_the_driver_cancels_all_pending_work(
     four.commit(node.executor)
     monkeypatch.setattr(node.executor, "decided", lambda height: go.wait(10) and None)
     node.driver._seal_delay_s = 60.0
-    node.driver._sealed_s = asyncio.get_running_loop().time()
+    node.driver._last_batch_s = asyncio.get_running_loop().time()
     async with running(node):
         node.driver.work_arrived()
         await until(lambda: node.driver._lagging_peers.tasks and node.driver._timers)
-        serving, sealing = list(node.driver._lagging_peers.tasks), node.driver._seal_timer
+        serving, sealing = list(node.driver._lagging_peers.tasks), node.driver._batch_timer
     assert sealing is not None
     assert sealing.cancelled()
     assert node.driver._timers == {}

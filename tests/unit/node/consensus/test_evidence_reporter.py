@@ -123,7 +123,7 @@ async def test_no_evidence_is_submitted_beyond_a_validators_fault_limit() -> Non
     ]
 
 
-async def test_a_node_does_not_report_itself() -> None:
+async def test_a_node_does_not_report_evidence_against_itself() -> None:
     """Others quote a node's own words to it: a validator that came back from an old copy may meet what it forgot."""
     harness = ChainHarness(4)
     submitter = ScriptedSubmitter()

@@ -395,7 +395,7 @@ async def test_a_restarted_peer_reports_the_votes_stored_in_its_vote_log() -> No
     assert network.restarts[3].verdict.memory is VoteLogState.STALE
 
 
-async def test_a_false_answer_is_a_peer_fault() -> None:
+async def test_a_false_answer_to_a_restart_query_is_a_peer_fault() -> None:
     network = Network()
     network.build()
     asker = network.restarts[0]
@@ -407,7 +407,7 @@ async def test_a_false_answer_is_a_peer_fault() -> None:
     assert asker._answers == {}
 
 
-async def test_answers_to_an_earlier_start_are_ignored() -> None:
+async def test_restart_answers_meant_for_an_earlier_start_are_ignored() -> None:
     network = Network()
     network.build()
     old = network.restarts[1]._build_status(b"o" * 16, network.nodes[0].key.public, [])
@@ -415,7 +415,7 @@ async def test_answers_to_an_earlier_start_are_ignored() -> None:
     assert network.restarts[0]._answers == {}
 
 
-async def test_answers_to_a_peer_are_rate_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_restart_answers_to_a_peer_are_rate_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restarts, "RESPONSE_INTERVAL_S", 60.0)
     network = Network()
     network.build()

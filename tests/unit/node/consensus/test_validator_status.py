@@ -30,7 +30,7 @@ def test_a_removed_node_reports_its_removal() -> None:
     assert f"removed this node from the validators at height {council.height + 2}" in found.reason
 
 
-def test_a_node_that_was_never_accepted_reports_it() -> None:
+def test_a_node_that_was_never_accepted_as_a_validator_reports_that_status() -> None:
     council = Council()
     found = of(council, NEW_NODE.key.public)
     assert "not a validator yet" in found.reason

@@ -42,7 +42,7 @@ KEYS = [SigningKey(bytes([number]) * 32).public for number in range(1, 5)]
 VALIDATORS = ValidatorSet([Validator(key, one) for key, one in zip(KEYS, INSTITUTIONS, strict=True)])
 COMPARTMENT = b"c" * 16
 PATIENT = b"p" * 16
-SECRET = make_compartment(threshold=1, custodians=1)
+SECRET = make_compartment(threshold=1, custodian_count=1)
 AUTHOR = AuthorKeys(SigningKey(b"s" * 32), SECRET.point)
 NOW_MS = 10_000_000
 GRACE_MS = 60_000

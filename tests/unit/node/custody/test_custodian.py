@@ -234,7 +234,7 @@ async def test_a_custodian_whose_state_has_diverged_releases_nothing(care: Memor
     assert store.tip.height == fresh.tip.height
 
 
-async def test_a_denial_releases_nothing(care: MemoryNetwork) -> None:
+async def test_a_denied_access_decision_releases_nothing(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     asked = await reading.request(care.south, "TREAT", record_ids=imported.records)
     assert not asked.allowed
@@ -357,7 +357,7 @@ async def test_a_consent_that_expires_after_the_decision_stops_releases(care: Me
     assert refusal(care, asked) == "access.window_closed"
 
 
-async def test_a_stale_tip_releases_nothing(care: MemoryNetwork) -> None:
+async def test_a_custodian_with_a_stale_chain_tip_releases_nothing(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     tip_ms = care.node.executor.store.tip.time_ms
     care.node.clock.wall_ms = tip_ms + STALENESS_MS
@@ -733,7 +733,9 @@ async def test_a_custodian_without_its_key_share_refuses_the_release(care: Memor
     assert refusal(care, asked) == "custodian.no_share"
 
 
-async def test_shares_in_memory_are_bounded(care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_number_of_cached_key_shares_is_limited(
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(custodians, "SHARES_CACHED_MAX", 2)
     _, asked, _ = await allowed(care, 1)
     kept = dict(care.custodian._share_cache._shares)

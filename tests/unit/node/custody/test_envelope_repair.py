@@ -94,7 +94,7 @@ async def test_a_verification_pass_finds_envelopes_that_the_queue_dropped(
     assert custodian.replicator.verification.placements.total() == 50
 
 
-async def test_a_burst_waits_for_room_in_the_queue(
+async def test_a_burst_of_new_records_waits_for_room_in_the_repair_queue(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(envelope_repair, "QUEUED_MAX", 10)
@@ -110,7 +110,7 @@ async def test_a_burst_waits_for_room_in_the_queue(
 
 
 @pytest.mark.parametrize("place", [1, 3], ids=["author", "no custodian"])
-async def test_a_routine_pass_waits_until_a_bulk_load_is_over(
+async def test_a_routine_verification_pass_waits_until_a_bulk_load_is_over(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch, place: int
 ) -> None:
     monkeypatch.setattr(verification, "BULK_RECORDS_PER_S", 0.5)

@@ -423,7 +423,7 @@ async def test_only_erased_data_is_scrubbed_immediately(chain: Chain, nodes: lis
     assert not unscrubbed(author.store)
 
 
-async def test_an_unavailable_store_is_retried(
+async def test_scrubbing_erased_data_is_retried_if_the_store_is_unavailable(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     author = nodes[1]

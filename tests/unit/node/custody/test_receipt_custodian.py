@@ -163,7 +163,9 @@ async def code_of(remote: Remote, asked: Asked, who: Session | None = None, oper
     return "ok"
 
 
-async def test_a_reader_gets_what_the_decision_names(care: MemoryNetwork, remote: Remote) -> None:
+async def test_a_reader_receives_the_records_that_the_access_decision_names(
+    care: MemoryNetwork, remote: Remote
+) -> None:
     asked, _ = await permitted(care)
     found = await reading.fetch(care.south, asked, remote)  # type: ignore[arg-type]
     by_node = await reading.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]

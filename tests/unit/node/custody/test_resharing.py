@@ -452,7 +452,7 @@ def test_missing_shares_are_reported_although_repair_is_turned_off() -> None:
     assert warning.endswith("repair is turned off (`custodian.repair`)")
 
 
-async def test_a_member_is_indispensable_until_its_compartment_has_moved() -> None:
+async def test_a_member_is_needed_until_its_compartment_has_been_reshared() -> None:
     net = Network(1, 1)
     net.world.ok(w.NORTH, w.anchoring("a", w.PETRA))
     state = net.world.state

@@ -15,7 +15,7 @@ def test_a_budget_can_be_used_up_exactly_in_bytes_transactions_and_weight() -> N
 
 
 @pytest.mark.parametrize("asked", [(11, 1, 1), (1, 4, 1), (1, 1, 101)])
-def test_an_amount_that_does_not_fit_deducts_nothing(asked: tuple[int, int, int]) -> None:
+def test_an_amount_that_exceeds_the_budget_deducts_nothing(asked: tuple[int, int, int]) -> None:
     room = Budget(10, 3, 100)
     assert not room.take(*asked)
     assert room.take(10, 3, 100)

@@ -431,7 +431,7 @@ def test_authors_take_turns_in_a_block(four: ChainHarness) -> None:
     assert chosen[4:] == [batch.digest for batch in greedy[2 : BLOCK_BATCHES_MAX - 2]]
 
 
-def test_each_author_leads_in_its_turn_while_blocks_postpone(four: ChainHarness) -> None:
+def test_authors_take_turns_going_first_while_blocks_postpone_transactions(four: ChainHarness) -> None:
     """Whose batch comes first is executed first: who has always older ones would have the block's weight for itself."""
     pool = pool_of(four)
     greedy = [four.batch([four.transaction(four.wallets[0])], author=1) for _ in range(4)]

@@ -102,7 +102,7 @@ def _none_is_left() -> Iterator[None]:
     assert children() == []
 
 
-async def test_a_process_and_a_thread_give_the_same_results() -> None:
+async def test_a_verifier_process_and_a_thread_give_the_same_results() -> None:
     assert said(await Checker().transactions(MIXED, CHAIN)) == EXPECTED
     async with running(1) as checker:
         assert said(await checker.transactions(MIXED, CHAIN)) == EXPECTED
@@ -141,7 +141,7 @@ async def test_the_requests_of_a_lost_process_are_still_verified(monkeypatch: py
         assert said(await checker.transactions(MIXED, CHAIN)) == EXPECTED
 
 
-async def test_a_silent_process_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unresponsive_verifier_process_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(signatures, "RESTART", signatures.RESTART._replace(first_s=0.0))
     monkeypatch.setattr(signatures, "POLL_S", 0.01)
     monkeypatch.setattr(signatures, "ANSWER_TIMEOUT_S", 0.2)
@@ -423,7 +423,7 @@ async def test_queued_requests_are_verified_by_threads_after_the_last_process_is
         assert not checker._client_requests
 
 
-async def test_several_processes_share_a_batch() -> None:
+async def test_several_verifier_processes_share_the_signatures_of_one_batch() -> None:
     both = (GOOD * 2)[: 2 * CLAIMS_MAX]
     async with running(2) as checker:
         for process in children():

@@ -80,7 +80,7 @@ def test_only_staff_list_the_events_of_several_patients(world, subject, kinds):
     assert allowed == [False, False, True]
 
 
-def test_an_anonymous_caller_reads_what_is_public_or_has_a_random_id(world):
+def test_an_anonymous_caller_can_read_public_entries_and_those_with_random_ids(world):
     anonymous, state = credentials(world, None), world.state
     for key in (
         settings.SETTINGS.key(),

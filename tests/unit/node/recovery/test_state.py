@@ -22,7 +22,7 @@ def store_with(folder, consent=None):
     return store
 
 
-def test_a_damaged_file_is_reported_instead_of_ignored(tmp_path):
+def test_a_damaged_recovery_state_file_is_reported_instead_of_ignored(tmp_path):
     assert RecoveryFile(tmp_path).load() == EMPTY
     store = store_with(tmp_path)
     assert store.load().plans == (PLAN,)
@@ -32,7 +32,7 @@ def test_a_damaged_file_is_reported_instead_of_ignored(tmp_path):
         store.load()
 
 
-def test_an_approver_gets_an_empty_vote_log_only_once(tmp_path):
+def test_a_validator_that_approved_a_recovery_gets_an_empty_vote_log_only_once(tmp_path):
     store, keeper = store_with(tmp_path, Consent(PLAN, False, True)), Keeper()
     assert [resume_vote_log(store, None, keeper)] == keeper == [no_promise(PLAN.height + 1, PLAN.generation)]
     assert resume_vote_log(store, None, keeper) is None
@@ -42,7 +42,7 @@ def test_an_approver_gets_an_empty_vote_log_only_once(tmp_path):
 @pytest.mark.parametrize(
     "consent", [None, Consent(plan_of(6), False, True), Consent(plan_of(8), False, True)]
 )
-def test_a_certificate_alone_starts_no_vote_log(tmp_path, consent):
+def test_a_recovery_certificate_alone_does_not_start_a_vote_log(tmp_path, consent):
     store, keeper = store_with(tmp_path, consent), Keeper()
     assert (resume_vote_log(store, None, keeper), keeper) == (None, [])
     assert (store.load().pending is not None) == (consent is not None and consent.plan.generation == 8)
@@ -54,7 +54,7 @@ def test_votes_for_discarded_blocks_count_as_a_lost_log_but_a_voting_floor_stays
     assert resume_vote_log(store, promise_prepare(floor, 0, BLOCK), Keeper()) is None
 
 
-def test_a_request_is_taken_once_and_a_malformed_one_is_removed(tmp_path):
+def test_a_recovery_request_is_read_once_and_a_malformed_one_is_removed(tmp_path):
     request = requests.Request("1", "approve", 0, bytes(32))
     requests.submit(tmp_path, request)
     assert [requests.take(tmp_path), requests.take(tmp_path)] == [request, None]

@@ -274,7 +274,7 @@ async def test_calls_beyond_the_limit_get_a_retry_hint_and_slots_are_freed() -> 
     assert (await harness.call("get_data"))["result"] == ["hello", 5]
 
 
-async def test_a_refused_message_runs_nothing() -> None:
+async def test_no_handler_runs_for_a_rejected_rpc_message() -> None:
     harness = Harness()
     batch = '[{"jsonrpc":"2.0","method":"breaks","id":1},{"jsonrpc":"2.0","method":"breaks"},7]'
     busy, invalid = await harness.raw(batch, refuse=Refused("rpc.busy"))

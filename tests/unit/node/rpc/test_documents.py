@@ -104,7 +104,9 @@ async def test_a_long_document_is_streamed_in_chunks() -> None:
             assert (answer.content_length, await answer.read()) == (len(content), content)
 
 
-async def test_one_download_too_many_is_refused_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_download_beyond_the_concurrency_limit_is_rejected_immediately(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(served, "DOCUMENTS_AT_ONCE", 0)
     async with network() as care, serving(care) as url, aiohttp.ClientSession() as session:
         digest = await published(care)

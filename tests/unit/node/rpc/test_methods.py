@@ -194,7 +194,7 @@ async def test_the_vault_and_custodian_methods_reach_the_node(rpc: Rpc) -> None:
     assert denied["data"]["code"] == "access.not_allowed"
 
 
-async def test_an_accounting_comes_in_pages(rpc: Rpc) -> None:
+async def test_the_accounting_of_disclosures_is_paginated(rpc: Rpc) -> None:
     asked = {"transaction": ID.hex(), "operation": 0, "signature": "01" * 64}
     assert await rpc.result("accounting.list", **asked, after="5.1", limit=9) == {
         "rows": [

@@ -22,7 +22,7 @@ def state_at(version):
     return {rules.SWITCHES.key(): codec.encode(switches)}
 
 
-def test_an_epoch_is_refused_once_it_is_reshared():
+def test_an_outdated_client_cannot_read_a_reshared_epoch():
     state, key = state_at(5), records.EPOCHS.key(*EPOCH)
     require_understood(state, 1, key)
     state[sharings.SHARINGS.key(*EPOCH)] = b"history"
@@ -31,7 +31,7 @@ def test_an_epoch_is_refused_once_it_is_reshared():
         require_understood(state, 1, key)
 
 
-def test_a_payment_is_refused_from_protocol_version_5():
+def test_an_outdated_client_cannot_read_payments_from_protocol_version_5():
     key = PAYMENTS.key(b"p" * 16)
     require_understood(state_at(4), 1, key)
     with pytest.raises(Refused, match=r"rpc\.client_outdated.*upgrade"):
@@ -40,7 +40,7 @@ def test_a_payment_is_refused_from_protocol_version_5():
 
 @pytest.mark.integration
 @pytest.mark.parametrize(("setting", "expected"), [(False, []), (True, ["earlier package"])])
-async def test_only_an_earlier_package_is_refused(setting, expected):
+async def test_only_requests_from_an_outdated_package_are_rejected(setting, expected):
     node = FakeNode()
     node.require_understood = mock.AsyncMock(side_effect=Refused("rpc.client_outdated"))
     request = {"jsonrpc": "2.0", "id": 1, "method": "state.get", "params": {"key": "00"}}

@@ -125,7 +125,7 @@ async def test_privileged_methods_need_the_token_even_from_loopback(
         ({"Content-Encoding": "gzip"}, 415),
     ],
 )
-async def test_what_a_foreign_web_page_could_send_is_refused(
+async def test_requests_that_a_cross_origin_web_page_could_send_are_rejected(
     http: aiohttp.ClientSession, headers: dict[str, str], status: int
 ) -> None:
     async with served(hosts=["node.clinic.example"], cors_origins=["https://portal.example"]) as running:
@@ -313,7 +313,7 @@ async def test_a_node_that_is_behind_passes_the_liveness_probe(
         assert response.status == 503
 
 
-async def test_waiting_calls_leave_room_for_others(http: aiohttp.ClientSession) -> None:
+async def test_long_polling_calls_leave_capacity_for_other_calls(http: aiohttp.ClientSession) -> None:
     node = FakeNode(hold=True)
     wait = {"jsonrpc": "2.0", "method": "transaction.wait", "params": {"id": ID}, "id": 1}
     async with served(node, in_flight_max=8) as running, http.ws_connect(running.url) as socket:

@@ -363,7 +363,7 @@ async def test_an_unhealthy_node_reports_the_reason(four: ChainHarness) -> None:
 # --- envelopes ------------------------------------------------------------------------------------------------------
 
 
-async def test_envelopes_come_back_as_they_were_put(four: ChainHarness) -> None:
+async def test_stored_envelopes_are_returned_unchanged(four: ChainHarness) -> None:
     service = service_of(HostedNode(four))
     envelope = build(1, 1).record.envelope
     (digest,) = await service.put_envelopes([envelope])

@@ -36,7 +36,7 @@ from tests.unit.node.fake_node import FakeNode
 pytestmark = pytest.mark.integration
 
 TOKEN = "t" * 32
-SECRET = make_compartment(threshold=1, custodians=1)
+SECRET = make_compartment(threshold=1, custodian_count=1)
 AUTHOR = AuthorKeys(SigningKey(b"s" * 32), SECRET.point)
 CONTEXT = Context(b"c" * 32, b"r" * 16, b"p" * 16, 0, b"a" * 16)
 BLOCK = bytes(range(256)) * 4_096

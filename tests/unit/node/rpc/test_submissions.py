@@ -54,8 +54,8 @@ async def test_each_transaction_gets_its_own_result(four: ChainHarness) -> None:
     ]
     assert all(answer.detail for answer in answers if answer.code is not None)
     assert node.mempool.pending_count == 2
-    assert node.driver._seal_timer is not None
-    node.driver._seal_timer.cancel()
+    assert node.driver._batch_timer is not None
+    node.driver._batch_timer.cancel()
 
 
 async def test_unknown_senders_are_rejected_at_admission(four: ChainHarness) -> None:
@@ -79,7 +79,7 @@ async def test_an_accepted_key_cannot_sign_for_others_or_after_it_expires(
     forged = four.transaction(who, sender=four.wallets[1].identity)
     answers = await node.submissions.submit([four.transaction(who).raw, forged.raw])
     assert [answer.code for answer in answers] == [None, "identity.key_not_authorised"]
-    node.driver._seal_timer.cancel()
+    node.driver._batch_timer.cancel()
     commit(node, four.transaction(who))
     monkeypatch.setattr(identity, "key_standing", lambda *_: "identity.session_over")
     (later,) = await node.submissions.submit([four.transaction(who).raw])
@@ -92,7 +92,7 @@ async def test_every_transaction_of_a_flood_is_answered_and_counted(four: ChainH
     answers = await node.submissions.submit([four.transaction(four.wallets[0]).raw, *[b"unread"] * 9])
     assert [answer.code for answer in answers] == [None, *["mempool.full"] * 9]
     assert counted == [("mempool.full", 9)]
-    node.driver._seal_timer.cancel()
+    node.driver._batch_timer.cancel()
 
 
 async def test_a_full_pool_returns_a_retry_delay(four: ChainHarness) -> None:
@@ -107,7 +107,7 @@ async def test_a_full_pool_returns_a_retry_delay(four: ChainHarness) -> None:
 async def test_a_rejected_transaction_does_not_trigger_a_batch(four: ChainHarness) -> None:
     node = HostedNode(four)
     await node.submissions.submit([b"no transaction"])
-    assert node.driver._seal_timer is None
+    assert node.driver._batch_timer is None
 
 
 # --- waiting --------------------------------------------------------------------------------------------------------

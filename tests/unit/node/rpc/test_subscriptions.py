@@ -251,7 +251,7 @@ async def test_a_subscriber_that_never_reads_again_is_cut_off(monkeypatch: pytes
         raw.writer.close()
 
 
-async def test_a_reader_that_keeps_reading_is_never_too_slow() -> None:
+async def test_a_subscriber_that_keeps_reading_is_not_dropped_as_slow() -> None:
     node = FakeNode(endless=True)
     async with opened(node, slow_subscriber_timeout_ms=500) as (running, socket):
         await call(socket, "events.subscribe")

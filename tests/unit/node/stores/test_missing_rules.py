@@ -57,7 +57,7 @@ def rows(config: Config) -> dict[bytes, bytes]:
         store.close()
 
 
-def test_a_program_without_the_rules_does_not_open_the_stores(
+def test_a_program_without_the_networks_contracts_does_not_open_the_stores(
     config: Config, older: Callable[[], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = rows(config)
@@ -68,7 +68,7 @@ def test_a_program_without_the_rules_does_not_open_the_stores(
     assert opened(config) == 0
 
 
-def test_a_program_without_the_rules_can_back_up_but_not_restore(
+def test_a_program_without_the_networks_contracts_can_back_up_but_not_restore(
     config: Config, older: Callable[[], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever is about to install the right version makes a backup first, with the program that is there."""
@@ -81,7 +81,7 @@ def test_a_program_without_the_rules_can_back_up_but_not_restore(
     assert restore(config, io.BytesIO(raw)).head.height == opened(config) == 0
 
 
-def test_a_program_without_the_rules_does_not_create_stores(
+def test_a_program_without_the_networks_contracts_does_not_create_stores(
     config: Config, older: Callable[[], None]
 ) -> None:
     before = rows(config)

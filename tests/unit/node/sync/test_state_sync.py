@@ -284,7 +284,7 @@ async def test_a_lying_peer_is_penalised_and_others_are_asked(world: World, lie:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("lie", list(LIES))
-async def test_one_honest_peer_is_enough(world: World, lie: str) -> None:
+async def test_one_honest_peer_is_enough_to_fetch_a_snapshot(world: World, lie: str) -> None:
     for peer in world.peers[1:]:
         world.treatments[peer] = LIES[lie]
     same(world, await fetched(world))

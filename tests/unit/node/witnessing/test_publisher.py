@@ -234,6 +234,6 @@ def test_old_checkpoints_are_thinned_to_one_a_day_and_those_with_a_timestamp(tmp
     "settings",
     [{"policy_file": "policy"}, {"origin": "a b"}, {"origin": "a", "timestamp_url": "https://tsa.example"}],
 )
-def test_an_incomplete_configuration_is_refused(tmp_path, settings):
+def test_an_incomplete_witness_configuration_is_refused(tmp_path, settings):
     with pytest.raises(Refused, match=r"config\.invalid_value"):
         write_config(tmp_path / "consilium.toml", {"witnesses": settings})

@@ -20,7 +20,7 @@ def test_the_waiting_message_names_the_unreachable_validators() -> None:
     assert said == "waiting for b, c and d: 1 of 4 validators reachable, 3 are needed"
 
 
-def test_peers_have_their_names_where_they_are_known() -> None:
+def test_known_peers_are_logged_by_name() -> None:
     away = {"event": "p2p.dial_failed", "peer": KEY, "address": "a:1", "error": "timeout"}
     assert line(**away, peer_name="St. Anna") == "St. Anna is unreachable: timeout (a:1)"
     assert line(**away) == "node abababababab… is unreachable: timeout (a:1)"

@@ -82,7 +82,7 @@ def test_an_explicit_reload_loads_the_certificate_immediately(
     assert certificate.context is not second
 
 
-def test_a_half_written_file_is_not_taken(tmp_path: Path, renewed: tuple[Path, Path]) -> None:
+def test_a_half_written_certificate_file_is_not_loaded(tmp_path: Path, renewed: tuple[Path, Path]) -> None:
     chain, key = self_signed(tmp_path)
     certificate = Certificate(chain, key)
     first = certificate.context

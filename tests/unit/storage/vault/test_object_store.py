@@ -207,7 +207,7 @@ def test_envelopes_stored_on_disk_before_the_bucket_are_readable_and_erasable(si
 # ---- lists
 
 
-def test_an_empty_page_is_not_the_end_of_a_list() -> None:
+def test_an_empty_page_does_not_end_a_bucket_listing() -> None:
     with world(empty_pages=True, page=1) as at:
         at.bucket.put({f"{number}": b"" for number in range(4)})
         assert list(at.bucket.names()) == ["0", "1", "2", "3"]

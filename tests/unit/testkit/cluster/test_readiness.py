@@ -21,7 +21,7 @@ def status(node, height=1, absent=(), healthy=True):
     return {"node_id": key(node), "height": height, "healthy": healthy, "validators": validators}
 
 
-async def test_the_wait_lasts_until_the_last_link_is_open():
+async def test_wait_connected_returns_only_after_the_last_validator_link_opens():
     missing = [status(0, absent=[2]), status(1), status(2), status(3)]
     whole = [status(node) for node in range(4)]
     read = AsyncMock(side_effect=[missing, missing, whole])
@@ -33,7 +33,7 @@ async def test_stopped_validators_and_observers_are_not_awaited():
     assert await readiness.wait_connected(AsyncMock(side_effect=[group])) == group
 
 
-async def test_the_wait_ends_if_a_link_never_opens():
+async def test_wait_connected_gives_up_if_a_validator_link_never_opens():
     group = [status(0, absent=[1]), status(1, absent=[0])]
     assert await readiness.wait_connected(AsyncMock(return_value=group)) == group
 

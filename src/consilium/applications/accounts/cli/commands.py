@@ -154,20 +154,20 @@ async def transfer(
     note: NoteOption = NO_NOTE,
 ) -> Answer:
     """Pay another institution or a programme. If the connection fails, repeat the command: it pays only once."""
-    receiver = to if programme is None else await parsers.programme(session, to, programme)
-    holder, currency, units = await parsers.payer(session, source, asked, issuer, receiver)
-    part = contract.Part(receiver, units, None)
+    receiver_id = to if programme is None else await parsers.programme(session, to, programme)
+    holder, currency, units = await parsers.payer(session, source, asked, issuer, receiver_id)
+    transfer_part = contract.Part(receiver_id, units, None)
     with formatted_amounts(currency):
         submission = await PaymentService(session, chosen, report).once(
-            ("transfer", holder, receiver, currency.id, units, note.text),
-            lambda keep: client.transfer(session, currency.id, [part], source=holder, keep=keep),
+            ("transfer", holder, receiver_id, currency.id, units, note.text),
+            lambda keep: client.transfer(session, currency.id, [transfer_part], source=holder, keep=keep),
             note=note,
         )
-    await parsers.name_programmes(session, (holder, receiver))
-    json_output = {"from": holder.hex(), "to": receiver.hex(), **output.in_currency(units, currency)}
+    await parsers.name_programmes(session, (holder, receiver_id))
+    json_output = {"from": holder.hex(), "to": receiver_id.hex(), **output.in_currency(units, currency)}
     return Answer(
         {**json_output, "is_again": submission.is_again, **committed(submission.committed)},
-        f"{currency.written(units)} paid to {receiver.hex()}",
+        f"{currency.written(units)} paid to {receiver_id.hex()}",
     )
 
 
@@ -478,9 +478,9 @@ async def balance(session: Session, chosen: Node, who: Who = None) -> Answer:
     owner = await _account_owner(session, chosen, who)
     programmes = await client.programmes(session, owner)
     balances = [
-        programme
-        for holder in (owner, *(account_balance.id for account_balance in programmes))
-        for programme in await client.balance(session, holder)
+        account_balance
+        for holder_id in (owner, *(programme.id for programme in programmes))
+        for account_balance in await client.balance(session, holder_id)
     ]
     await parsers.name_programmes(session, (account_balance.holder for account_balance in balances))
     return output.balances(

@@ -122,30 +122,34 @@ class PaymentService:
                 "An identical earlier command was unconfirmed but did take effect. Nothing new was submitted."
             )
         if note.text:
-            text = "".join(
+            note_text = "".join(
                 character if character.isprintable() else " " for character in note.text[:NOTE_CHARS_MAX]
             )
-            await self._save_note(submission.committed.id, text, note.patient)
+            await self._save_note(submission.committed.id, note_text, note.patient)
         return submission
 
-    async def notes(self, payments: Sequence[bytes]) -> Mapping[bytes, str]:
+    async def notes(self, transaction_ids: Sequence[bytes]) -> Mapping[bytes, str]:
         """Return the stored notes of these payments by transaction id."""
         if self._store is None:
             return read_notes(self._folder / NOTES_FILE)
         from consilium.applications.accounts.database.tables import notes_of
 
-        return await self._store.run(lambda transaction: notes_of(transaction, payments))
+        return await self._store.run(lambda transaction: notes_of(transaction, transaction_ids))
 
-    async def _save_note(self, payment: bytes, note: str, patient: bytes | None) -> None:
+    async def _save_note(self, transaction_id: bytes, note_text: str, patient: bytes | None) -> None:
         if self._store is not None:
             from consilium.applications.accounts.database.tables import put_notes
 
             await self._store.run(
-                lambda transaction: put_notes(transaction, {payment: note}, patient), write=True
+                lambda transaction: put_notes(transaction, {transaction_id: note_text}, patient), write=True
             )
             return
         private_folder(self._folder)
         with exclusive_lock(self._folder):
             path = self._folder / NOTES_FILE
             existing_notes = read_bounded(path, NOTES_BYTES_MAX) if path.exists() else b""
-            write_over(path, existing_notes + f"{payment.hex()} {json.dumps(note)}\n".encode(), SECRET_MODE)
+            write_over(
+                path,
+                existing_notes + f"{transaction_id.hex()} {json.dumps(note_text)}\n".encode(),
+                SECRET_MODE,
+            )

@@ -130,8 +130,8 @@ async def collect(session: Session, chosen: Node, report: Report, thing: Subject
     submission = await PaymentService(session, chosen, report).once(("collect", thing), perform)
     (payout,) = [
         hold_payout
-        for hold in await queries.remaining_by_hold(session, thing)
-        async for hold_payout in queries.payouts(session, hold)
+        for hold_id in await queries.remaining_by_hold(session, thing)
+        async for hold_payout in queries.payouts(session, hold_id)
         if hold_payout.transaction == submission.committed.id
     ]
     json_output = {"to": payout.to.hex(), **output.in_currency(payout.units, payout.currency)}
@@ -182,13 +182,13 @@ async def waive(session: Session, thing: SubjectArgument) -> Answer:
     return Answer(json_output, f"You waived {open_pledge.currency.written(open_pledge.units)}")
 
 
-async def _own_pledge(session: Session, subject: bytes) -> OpenPledge:
+async def _own_pledge(session: Session, subject_id: bytes) -> OpenPledge:
     """Return the pledge for this subject that is addressed to the caller or one of its programmes.
 
     Raises Refused `accounts.not_pledged`, naming any other receivers.
     """
     own_holders = {session.identity, *(programme.id for programme in await queries.programmes(session))}
-    open_pledges = await client.pledged(session, subject)
+    open_pledges = await client.pledged(session, subject_id)
     for open_pledge in open_pledges:
         if open_pledge.to in own_holders:
             return open_pledge
@@ -196,7 +196,7 @@ async def _own_pledge(session: Session, subject: bytes) -> OpenPledge:
         f"{open_pledge.currency.written(open_pledge.units)} for {open_pledge.to.hex()}"
         for open_pledge in open_pledges[:3]
     )
-    raise contract.NOT_PLEDGED(other_receivers or subject.hex())
+    raise contract.NOT_PLEDGED(other_receivers or subject_id.hex())
 
 
 # --- reward programmes ------------------------------------------------------------------------------------------------
@@ -270,11 +270,11 @@ async def grant(
 
     Applications such as rewards do this automatically, in the transaction that records the reward.
     """
-    source = await parsers.programme(session, of, programme)
-    currency = await queries.currency(session, asked.code, issuer=issuer, holder=source)
+    programme_id = await parsers.programme(session, of, programme)
+    currency = await queries.currency(session, asked.code, issuer=issuer, holder=programme_id)
     units = asked.of(currency)
     with formatted_amounts(currency):
-        commit_result = await client.grant(session, earned, source, currency.id, units)
+        commit_result = await client.grant(session, earned, programme_id, currency.id, units)
     json_output = {
         "hold": earned.hold.hex(),
         **output.in_currency(units, currency),

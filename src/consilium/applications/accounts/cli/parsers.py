@@ -102,15 +102,19 @@ TheirProgramme = Annotated[
 
 async def payer(
     session: Session,
-    source: str | None,
+    source_programme: str | None,
     typed_amount: TypedAmount,
     issuer: bytes | None,
     partner: bytes | None = None,
 ) -> tuple[bytes, Currency, int]:
     """Resolve the paying account, the currency and the amount in minor units."""
-    holder = session.identity if source is None else await programme(session, session.identity, source)
-    currency = await queries.currency(session, typed_amount.code, partner, issuer=issuer, holder=holder)
-    return holder, currency, typed_amount.of(currency)
+    holder_id = (
+        session.identity
+        if source_programme is None
+        else await programme(session, session.identity, source_programme)
+    )
+    currency = await queries.currency(session, typed_amount.code, partner, issuer=issuer, holder=holder_id)
+    return holder_id, currency, typed_amount.of(currency)
 
 
 def split_amount(units: int, voucher_amount: str | None, currency: Currency) -> list[int]:
@@ -180,27 +184,29 @@ async def programme(session: Session, owner: bytes, name: str) -> bytes:
 
 async def name_programmes(session: Session, holders: Iterable[bytes]) -> None:
     """Register the names of any programmes among `holders`, so that the output shows names in place of ids."""
-    ids, name_resolver = list(dict.fromkeys(holders)), naming.current()
-    states_by_id = zip(ids, await session.states(contract.PROGRAMMES, ids) if ids else (), strict=True)
-    for id_, programme_state in states_by_id:
+    holder_ids, name_resolver = list(dict.fromkeys(holders)), naming.current()
+    states_by_id = zip(
+        holder_ids, await session.states(contract.PROGRAMMES, holder_ids) if holder_ids else (), strict=True
+    )
+    for holder_id, programme_state in states_by_id:
         if programme_state is not None:
             owner = name_resolver.called(programme_state.owner)
-            name_resolver.know([Known(id_, programme_state.name, voucher=owner, at=owner)])
+            name_resolver.know([Known(holder_id, programme_state.name, voucher=owner, at=owner)])
 
 
-async def active_hold(session: Session, identifier: bytes) -> OpenHold:
+async def active_hold(session: Session, hold_id: bytes) -> OpenHold:
     """Return a hold that still has money.
 
     Raises Refused `accounts.unknown_hold` otherwise. The error describes the hold's last payout, if there was one.
     """
-    open_hold = await queries.hold(session, identifier)
+    open_hold = await queries.hold(session, hold_id)
     if open_hold is None:
-        payouts = [payout async for payout in queries.payouts(session, identifier)]
+        payouts = [payout async for payout in queries.payouts(session, hold_id)]
         raise contract.UNKNOWN_HOLD(
             f"{payouts[-1].currency.written(payouts[-1].units)} went to {payouts[-1].to.hex()}, "
             f"{when(payouts[-1].time_ms)}"
             if payouts
-            else identifier.hex()
+            else hold_id.hex()
         )
     return open_hold
 

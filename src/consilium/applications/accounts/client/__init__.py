@@ -228,13 +228,13 @@ async def take(
     Raises:
         Refused: `accounts.unknown_hold`, `accounts.hold_over`, `accounts.not_yours_to_take`.
     """
-    identifier = held.hold if isinstance(held, Voucher) else held
+    hold_id = held.hold if isinstance(held, Voucher) else held
     if amount is None:
-        hold_state = await session.state(contract.HOLDS, identifier)
+        hold_state = await session.state(contract.HOLDS, hold_id)
         if hold_state is None:
-            raise contract.UNKNOWN_HOLD(identifier.hex())
+            raise contract.UNKNOWN_HOLD(hold_id.hex())
         amount = contract.unpledged_amount(hold_state, await session.tip_ms()) or hold_state.amount
-    body = contract.Take(identifier, amount, proof, None)
+    body = contract.Take(hold_id, amount, proof, None)
     if isinstance(held, Voucher):
         body = carried.sign(
             held.signing,

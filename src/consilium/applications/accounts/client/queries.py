@@ -84,14 +84,18 @@ class HoldPayout:
 async def currencies(session: Session) -> list[Currency]:
     """Return all currencies in the network, oldest first."""
     listing = await session.state(contract.LISTED)
-    ids = [
+    currency_ids = [
         contract.currency_of(listed_currency.issuer, listed_currency.code)
         for listed_currency in (listing.listed if listing else ())
     ]
-    states_by_id = zip(ids, await session.states(contract.CURRENCIES, ids) if ids else (), strict=True)
+    states_by_id = zip(
+        currency_ids,
+        await session.states(contract.CURRENCIES, currency_ids) if currency_ids else (),
+        strict=True,
+    )
     return [
         Currency(
-            id_,
+            currency_id,
             currency_state.code,
             currency_state.digits,
             currency_state.issuer,
@@ -99,7 +103,7 @@ async def currencies(session: Session) -> list[Currency]:
             currency_state.out,
             currency_state.entries,
         )
-        for id_, currency_state in states_by_id
+        for currency_id, currency_state in states_by_id
         if currency_state is not None
     ]
 
@@ -180,39 +184,39 @@ async def holds(session: Session, holder: bytes | None = None) -> list[OpenHold]
 
     `holder` can also be the subject of an awaited attestation.
     """
-    ids = [
+    hold_ids = [
         hold_id
         for hold_id, units in (await remaining_by_hold(session, holder or session.identity)).items()
         if units
     ]
     currencies_by_id = {known_currency.id: known_currency for known_currency in await currencies(session)}
-    states_by_id = zip(ids, await session.states(contract.HOLDS, ids) if ids else (), strict=True)
+    states_by_id = zip(
+        hold_ids, await session.states(contract.HOLDS, hold_ids) if hold_ids else (), strict=True
+    )
     return [
-        OpenHold(id_, currencies_by_id[hold_state.currency], hold_state)
-        for id_, hold_state in states_by_id
+        OpenHold(hold_id, currencies_by_id[hold_state.currency], hold_state)
+        for hold_id, hold_state in states_by_id
         if hold_state is not None
     ]
 
 
-async def remaining_by_hold(session: Session, subject: bytes) -> dict[bytes, int]:
-    """Return the remaining minor units of every hold that has ever involved `subject`, by hold id."""
+async def remaining_by_hold(session: Session, subject_id: bytes) -> dict[bytes, int]:
+    """Return the remaining minor units of every hold that has ever involved `subject_id`, by hold id."""
     units_by_hold: dict[bytes, int] = {}
     async for event_at in events_of(
-        session.rpc, (contract.HELD.name,), subject, await first_position(session.rpc)
+        session.rpc, (contract.HELD.name,), subject_id, await first_position(session.rpc)
     ):
         hold_change = codec.decode(event_at.event.data, contract.HoldChanged, EVENT_BYTES_MAX)
         units_by_hold[hold_change.hold] = hold_change.left
     return units_by_hold
 
 
-async def hold(session: Session, identifier: bytes) -> OpenHold | None:
+async def hold(session: Session, hold_id: bytes) -> OpenHold | None:
     """Return a hold, or None if it does not exist or is empty."""
-    hold_state = await session.state(contract.HOLDS, identifier)
+    hold_state = await session.state(contract.HOLDS, hold_id)
     currencies_by_id = {known_currency.id: known_currency for known_currency in await currencies(session)}
     return (
-        None
-        if hold_state is None
-        else OpenHold(identifier, currencies_by_id[hold_state.currency], hold_state)
+        None if hold_state is None else OpenHold(hold_id, currencies_by_id[hold_state.currency], hold_state)
     )
 
 
@@ -243,10 +247,10 @@ async def pledged(session: Session, subject: bytes) -> list[OpenPledge]:
     return pledges
 
 
-async def payouts(session: Session, identifier: bytes) -> AsyncIterator[HoldPayout]:
+async def payouts(session: Session, hold_id: bytes) -> AsyncIterator[HoldPayout]:
     """Yield the payouts and refunds of a hold in order."""
     currencies_by_id = {known_currency.id: known_currency for known_currency in await currencies(session)}
-    async for event_at, booking in entries(session, identifier):
+    async for event_at, booking in entries(session, hold_id):
         units = change(booking, currencies_by_id[booking.currency])
         if units > 0:
             yield HoldPayout(
@@ -262,16 +266,16 @@ async def payouts(session: Session, identifier: bytes) -> AsyncIterator[HoldPayo
 
 
 async def entries(
-    session: Session, subject: bytes, after: Cursor | None = None
+    session: Session, subject_id: bytes, after: Cursor | None = None
 ) -> AsyncIterator[tuple[EventAt, Booked]]:
     """Yield the entries that involve a holder or a hold, from `after` or else from the node's first event."""
     after = after or await first_position(session.rpc)
-    async for event_at in events_of(session.rpc, (contract.BOOKED.name,), subject, after):
+    async for event_at in events_of(session.rpc, (contract.BOOKED.name,), subject_id, after):
         yield event_at, codec.decode(event_at.event.data, Booked, EVENT_BYTES_MAX)
 
 
-async def cursor_at(session: Session, subject: bytes, time_ms: int) -> Cursor:
-    """Return a cursor from which reading finds every event of `subject` at or after `time_ms`.
+async def cursor_at(session: Session, subject_id: bytes, time_ms: int) -> Cursor:
+    """Return a cursor from which reading finds every event of `subject_id` at or after `time_ms`.
 
     A few earlier events may also follow the cursor. This is a binary search over block heights that fetches one event
     for each step.
@@ -282,7 +286,7 @@ async def cursor_at(session: Session, subject: bytes, time_ms: int) -> Cursor:
     lowest, highest = max(first_cursor.height, 0), int((await session.rpc.status())["height"]) + 1
     while lowest < highest:
         middle = (lowest + highest) // 2
-        events = await session.rpc.events(Cursor(middle, -1), 1, None, subject)
+        events = await session.rpc.events(Cursor(middle, -1), 1, None, subject_id)
         if events and events[0].event.time_ms < time_ms:
             lowest = events[0].cursor.height + 1
         else:

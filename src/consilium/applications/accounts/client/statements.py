@@ -110,10 +110,12 @@ async def statement(
     return Statement(currency, holder_id, opening, closing, tuple(period_entries), tuple(faults[:FAULTS_MAX]))
 
 
-def to_csv(account_statement: Statement, name: Callable[[bytes], str], note: Callable[[bytes], str]) -> bytes:
+def to_csv(
+    account_statement: Statement, name_of: Callable[[bytes], str], note_of: Callable[[bytes], str]
+) -> bytes:
     """Return the statement as CSV (RFC 4180, UTF-8), oldest entry first.
 
-    `name` maps an id to a display name and `note` maps a transaction to its note. Both return "" if there is none.
+    `name_of` maps an id to a display name and `note_of` maps a transaction to its note. Both return "" if there is none.
     """
     digits = account_statement.currency.digits
     rows = (
@@ -124,11 +126,11 @@ def to_csv(account_statement: Statement, name: Callable[[bytes], str], note: Cal
             money.written(entry.change, digits),
             money.written(entry.balance, digits),
             account_statement.currency.code,
-            name(entry.other) if entry.other else VOUCHERS,
+            name_of(entry.other) if entry.other else VOUCHERS,
             entry.other.hex() if entry.other else "",
             entry.hold.hex() if entry.hold else "",
             entry.payment.hex() if entry.payment else "",
-            note(entry.transaction),
+            note_of(entry.transaction),
             entry.transaction.hex(),
         )
         for entry in account_statement.entries

@@ -494,8 +494,8 @@ def unpledged_amount(hold_state: Held, time_ms: int) -> int:
 
 def _open(body: Open, context: OperationContext) -> None:
     identity.require_role(context.state, context.sender, identity.ISSUER)
-    currency = currency_of(context.sender, body.code)
-    currency_state = CURRENCIES.get(context.state, currency)
+    currency_id = currency_of(context.sender, body.code)
+    currency_state = CURRENCIES.get(context.state, currency_id)
     if currency_state is None:
         _add_to_index(Listed(context.sender, body.code), context)
         currency_state = Issued(context.sender, body.code, body.digits, 0, 0, 0)
@@ -503,15 +503,15 @@ def _open(body: Open, context: OperationContext) -> None:
         raise UNKNOWN_CURRENCY(f"{body.code} has {currency_state.digits} decimal places, which cannot change")
     if currency_state.out > body.limit:
         raise LIMIT_REACHED(f"{currency_state.out} in circulation")
-    CURRENCIES.put(context.state, msgspec.structs.replace(currency_state, limit=body.limit), currency)
+    CURRENCIES.put(context.state, msgspec.structs.replace(currency_state, limit=body.limit), currency_id)
 
 
 def _start(body: Start, context: OperationContext) -> None:
     _require_institution(context.sender, context)
-    programme = programme_of(context.sender, body.name)
-    if BOUND.get(context.state, programme) is not None:
+    programme_id = programme_of(context.sender, body.name)
+    if BOUND.get(context.state, programme_id) is not None:
         raise PROMISED("the programme is restricted to earned vouchers")
-    _store_programme(context, programme, body.name, body.until_ms)
+    _store_programme(context, programme_id, body.name, body.until_ms)
 
 
 def _transfer(body: Transfer, context: OperationContext) -> None:
@@ -519,7 +519,7 @@ def _transfer(body: Transfer, context: OperationContext) -> None:
     for part in body.parts:
         context.charge(PART_WEIGHT)
         if only_receiver is not None and part.to != only_receiver:
-            raise PROGRAMME_OVER("its balance can only be returned to its institution")
+            raise PROGRAMME_OVER("an ended programme's balance can only be returned to its institution")
         _require_receiver(part.to, context)
         debit = Change(body.source, -part.amount, part.to, part.proof)
         credit = Change(part.to, part.amount, body.source, part.proof)
@@ -529,7 +529,7 @@ def _transfer(body: Transfer, context: OperationContext) -> None:
 
 def _hold(body: Hold, context: OperationContext) -> None:
     if _require_holder(body.source, context) is not None:
-        raise PROGRAMME_OVER("its balance can only be returned to its institution")
+        raise PROGRAMME_OVER("an ended programme's balance can only be returned to its institution")
     if HOLDS.get(context.state, body.hold) is not None:
         raise HOLD_TAKEN(body.hold.hex())
     matches_rule = (body.to is None, body.key is None, body.fact is None) == _OMITTED_FIELDS[body.rule]
@@ -552,7 +552,7 @@ def _hold(body: Hold, context: OperationContext) -> None:
 def _take(body: Take, context: OperationContext) -> None:
     hold_state = _load_hold(body.hold, context)
     if context.time_ms >= hold_state.until_ms:
-        raise HOLD_OVER(f"it ended at {hold_state.until_ms} ms")
+        raise HOLD_OVER(f"the hold expired at {hold_state.until_ms} ms")
     available_amount = unpledged_amount(hold_state, context.time_ms)
     if body.amount > available_amount:
         pledged_note = (
@@ -640,10 +640,10 @@ def _waive(body: Waive, context: OperationContext) -> None:
 
 def _bind(body: Bind, context: OperationContext) -> None:
     _require_institution(context.sender, context)
-    programme = programme_of(context.sender, body.name)
+    programme_id = programme_of(context.sender, body.name)
     existing_programme, restriction = (
-        PROGRAMMES.get(context.state, programme),
-        BOUND.get(context.state, programme),
+        PROGRAMMES.get(context.state, programme_id),
+        BOUND.get(context.state, programme_id),
     )
     old_acceptors: list[bytes] = [] if restriction is None else restriction.places
     if existing_programme is not None:
@@ -659,8 +659,8 @@ def _bind(body: Bind, context: OperationContext) -> None:
         context.charge(PLACE_WEIGHT)
         if institution not in old_acceptors:
             _require_institution(institution, context)
-    _store_programme(context, programme, body.name, body.until_ms)
-    BOUND.put(context.state, Bound(body.fact, body.places, body.lifetime_ms), programme)
+    _store_programme(context, programme_id, body.name, body.until_ms)
+    BOUND.put(context.state, Bound(body.fact, body.places, body.lifetime_ms), programme_id)
 
 
 def _grant(body: Grant, context: OperationContext) -> None:
@@ -669,7 +669,7 @@ def _grant(body: Grant, context: OperationContext) -> None:
     if programme is None or restriction is None:
         raise NOT_THE_HOLDER("the programme does not issue earned vouchers")
     if context.time_ms >= programme.until_ms:
-        raise PROGRAMME_OVER(f"it ended at {programme.until_ms} ms")
+        raise PROGRAMME_OVER(f"the programme ended at {programme.until_ms} ms")
     unsigned_body = msgspec.structs.replace(body, act=None)
     carried.require(body.act, "accounts.grant", unsigned_body, body.key, context, once=False)
     reward_subject = grant(body.programme, body.currency, body.voucher, body.key, body.amount)
@@ -716,15 +716,17 @@ def _add_to_index(new_currency: Listed, context: OperationContext) -> None:
     LISTED.put(context.state, Currencies([*currencies, new_currency]))
 
 
-def _store_programme(context: OperationContext, programme: bytes, name: str, until_ms: int) -> None:
+def _store_programme(context: OperationContext, programme_id: bytes, name: str, until_ms: int) -> None:
     """Create a programme that the sender owns, or change its end time."""
     if not context.time_ms < until_ms <= context.time_ms + LIFETIME_MS_MAX:
         raise PROGRAMME_OVER(f"at {until_ms} ms")
-    OWN.add(context, programme, until_ms + LISTED_MS, context.sender)
-    PROGRAMMES.put(context.state, Programme(context.sender, name, until_ms), programme)
+    OWN.add(context, programme_id, until_ms + LISTED_MS, context.sender)
+    PROGRAMMES.put(context.state, Programme(context.sender, name, until_ms), programme_id)
 
 
-def _attest_pledge(context: OperationContext, currency: bytes, reservation: Pledged, maker: bytes) -> None:
+def _attest_pledge(
+    context: OperationContext, currency_id: bytes, reservation: Pledged, attester_id: bytes
+) -> None:
     """Record an attestation that the money is reserved, so that other applications can rely on it.
 
     Does nothing unless the receiver is also the maker of the attestation that unlocks the money.
@@ -732,25 +734,25 @@ def _attest_pledge(context: OperationContext, currency: bytes, reservation: Pled
     if reservation.fact.maker == _owner(reservation.to, context):
         PLEDGED.make(
             context,
-            _pledge_subject(currency, reservation),
+            _pledge_subject(currency_id, reservation),
             reservation.until_ms,
             PLEDGED_ALREADY,
-            maker=maker,
+            maker=attester_id,
         )
 
 
 def _withdraw_attestation(
-    context: OperationContext, currency: bytes, reservation: Pledged, maker: bytes
+    context: OperationContext, currency_id: bytes, reservation: Pledged, attester_id: bytes
 ) -> None:
     """Withdraw the unused attestation that the money is reserved, because the receiver has given the money back."""
-    subject = _pledge_subject(currency, reservation)
-    if PLEDGED.stands(context.state, context.time_ms, maker, subject):
-        PLEDGED.use_up(context, maker, subject, NOT_PLEDGED)
+    subject = _pledge_subject(currency_id, reservation)
+    if PLEDGED.stands(context.state, context.time_ms, attester_id, subject):
+        PLEDGED.use_up(context, attester_id, subject, NOT_PLEDGED)
 
 
-def _pledge_subject(currency: bytes, reservation: Pledged) -> bytes:
+def _pledge_subject(currency_id: bytes, reservation: Pledged) -> bytes:
     return pledge(
-        currency,
+        currency_id,
         reservation.to,
         reservation.amount,
         reservation.fact.name,
@@ -759,9 +761,9 @@ def _pledge_subject(currency: bytes, reservation: Pledged) -> bytes:
     )
 
 
-def _remove_pledge(hold: bytes, subject: bytes, context: OperationContext) -> tuple[Pledged, Held]:
+def _remove_pledge(hold_id: bytes, subject: bytes, context: OperationContext) -> tuple[Pledged, Held]:
     """Return the sender's active pledge for `subject`, and the voucher without that pledge."""
-    voucher = _load_hold(hold, context)
+    voucher = _load_hold(hold_id, context)
     pledges = active_pledges(voucher, context.time_ms)
     matching_pledge = next(
         (active_pledge for active_pledge in pledges if active_pledge.fact.subject == subject), None
@@ -808,32 +810,32 @@ def _consume_attestation(fact: Awaited, context: OperationContext) -> None:
 
 def _pay_from_hold(
     context: OperationContext,
-    hold: bytes,
+    hold_id: bytes,
     hold_state: Held,
     change: Change,
     ended_pledge: Pledged | None = None,
 ) -> None:
     """Move money from a hold to an account, and delete the hold if it is then empty."""
-    _apply_changes(context, hold_state.currency, (change,), hold, -change.amount)
+    _apply_changes(context, hold_state.currency, (change,), hold_id, -change.amount)
     _store_hold(
         context,
-        hold,
+        hold_id,
         msgspec.structs.replace(hold_state, amount=hold_state.amount - change.amount),
         ended_pledge,
     )
 
 
 def _store_hold(
-    context: OperationContext, hold: bytes, hold_state: Held, changed_pledge: Pledged | None = None
+    context: OperationContext, hold_id: bytes, hold_state: Held, changed_pledge: Pledged | None = None
 ) -> None:
     """Store or delete a hold, and emit an event that is indexed by its parties and the awaited subject.
 
     `changed_pledge` is the pledge that has just started or ended, if any.
     """
     if hold_state.amount:
-        HOLDS.put(context.state, hold_state, hold)
+        HOLDS.put(context.state, hold_state, hold_id)
     else:
-        context.state.delete(HOLDS.key(hold))
+        context.state.delete(HOLDS.key(hold_id))
     receiver, fact = (
         (hold_state.to, hold_state.fact)
         if changed_pledge is None
@@ -841,30 +843,30 @@ def _store_hold(
     )
     subject = None if fact is None else fact.subject
     topics = dict.fromkeys(
-        topic for topic in (hold_state.source, receiver, subject, hold) if topic is not None
+        topic for topic in (hold_state.source, receiver, subject, hold_id) if topic is not None
     )
-    HELD.emit(context, list(topics), HoldChanged(hold, hold_state.amount))
+    HELD.emit(context, list(topics), HoldChanged(hold_id, hold_state.amount))
 
 
 def _apply_changes(
     context: OperationContext,
-    currency: bytes,
+    currency_id: bytes,
     changes: tuple[Change, ...],
-    hold: bytes | None = None,
+    hold_id: bytes | None = None,
     hold_delta: int = 0,
 ) -> None:
     """Apply changes to accounts. Together with the change in held money, they must add up to zero."""
     if sum(change.amount for change in changes) + hold_delta:
         raise ValueError("the changes do not add up to zero")
     for change in changes:
-        currency_state = CURRENCIES.get(context.state, currency)
+        currency_state = CURRENCIES.get(context.state, currency_id)
         if currency_state is None:
-            raise UNKNOWN_CURRENCY(currency.hex())
+            raise UNKNOWN_CURRENCY(currency_id.hex())
         if change.holder == currency_state.issuer:
             entry_number, old_balance = currency_state.entries, currency_state.out
-            new_balance = _change_circulation(context, currency, currency_state, -change.amount)
+            new_balance = _change_circulation(context, currency_id, currency_state, -change.amount)
         else:
-            account = ACCOUNTS.get(context.state, currency, change.holder) or Account(0, 0)
+            account = ACCOUNTS.get(context.state, currency_id, change.holder) or Account(0, 0)
             entry_number, old_balance, new_balance = (
                 account.entries,
                 account.balance,
@@ -872,24 +874,24 @@ def _apply_changes(
             )
             if new_balance < 0:
                 raise NOT_ENOUGH(f"the balance is {old_balance} minor units")
-            ACCOUNTS.put(context.state, Account(new_balance, entry_number + 1), currency, change.holder)
+            ACCOUNTS.put(context.state, Account(new_balance, entry_number + 1), currency_id, change.holder)
         event = Booked(
-            currency,
+            currency_id,
             change.holder,
             entry_number,
             old_balance,
             new_balance,
             change.other,
-            hold,
+            hold_id,
             change.back,
             change.proof,
         )
-        topics = dict.fromkeys(topic for topic in (change.holder, change.other, hold) if topic is not None)
+        topics = dict.fromkeys(topic for topic in (change.holder, change.other, hold_id) if topic is not None)
         BOOKED.emit(context, list(topics), event)
 
 
 def _change_circulation(
-    context: OperationContext, currency: bytes, currency_state: Issued, amount: int
+    context: OperationContext, currency_id: bytes, currency_state: Issued, amount: int
 ) -> int:
     """Change the amount in circulation by `amount`, and return the new total."""
     in_circulation = currency_state.out + amount
@@ -902,50 +904,50 @@ def _change_circulation(
     CURRENCIES.put(
         context.state,
         msgspec.structs.replace(currency_state, out=in_circulation, entries=currency_state.entries + 1),
-        currency,
+        currency_id,
     )
     return in_circulation
 
 
 def _attest_payment(
-    context: OperationContext, currency: bytes, receiver: bytes, amount: int, reference: bytes | None
+    context: OperationContext, currency_id: bytes, receiver: bytes, amount: int, reference: bytes | None
 ) -> None:
     """Make a single-use attestation of the payment for other applications, if the payment has a reference."""
     if reference is not None:
-        subject = payment(currency, receiver, amount, reference)
+        subject = payment(currency_id, receiver, amount, reference)
         PAID.make(context, subject, context.time_ms + PAID_MS, PROVED_ALREADY)
 
 
-def _load_hold(hold: bytes, context: OperationContext) -> Held:
-    hold_state = HOLDS.get(context.state, hold)
+def _load_hold(hold_id: bytes, context: OperationContext) -> Held:
+    hold_state = HOLDS.get(context.state, hold_id)
     if hold_state is None:
-        raise UNKNOWN_HOLD(hold.hex())
+        raise UNKNOWN_HOLD(hold_id.hex())
     return hold_state
 
 
-def _owner(holder: bytes, context: OperationContext) -> bytes:
+def _owner(holder_id: bytes, context: OperationContext) -> bytes:
     """Return the institution that owns a programme, or the holder itself if it is not a programme."""
-    programme = PROGRAMMES.get(context.state, holder)
-    return holder if programme is None else programme.owner
+    programme = PROGRAMMES.get(context.state, holder_id)
+    return holder_id if programme is None else programme.owner
 
 
-def _is_owner(holder: bytes, context: OperationContext) -> bool:
-    return context.sender == _owner(holder, context)
+def _is_owner(holder_id: bytes, context: OperationContext) -> bool:
+    return context.sender == _owner(holder_id, context)
 
 
-def _require_holder(holder: bytes, context: OperationContext) -> bytes | None:
-    """Check that the sender may pay from the account of `holder`.
+def _require_holder(holder_id: bytes, context: OperationContext) -> bytes | None:
+    """Check that the sender may pay from the account of `holder_id`.
 
     If the holder is an ended programme, return its institution, which is the only permitted receiver. Otherwise return
     None.
     """
-    if not _is_owner(holder, context):
-        raise NOT_THE_HOLDER(holder.hex())
+    if not _is_owner(holder_id, context):
+        raise NOT_THE_HOLDER(holder_id.hex())
     _require_institution(context.sender, context)
-    programme = PROGRAMMES.get(context.state, holder)
+    programme = PROGRAMMES.get(context.state, holder_id)
     if programme is not None and context.time_ms >= programme.until_ms:
         return programme.owner
-    if programme is not None and BOUND.get(context.state, holder) is not None:
+    if programme is not None and BOUND.get(context.state, holder_id) is not None:
         raise PROGRAMME_BOUND(f"until {programme.until_ms} ms")
     return None
 

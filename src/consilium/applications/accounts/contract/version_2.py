@@ -37,7 +37,7 @@ def _draw(body: DrawHold, context: OperationContext) -> None:
     if not contract._is_owner(hold_state.to, context):
         raise contract.NOT_YOURS_TO_TAKE("only the receiver can draw on it")
     if context.time_ms >= hold_state.until_ms:
-        raise contract.HOLD_OVER(f"it ended at {hold_state.until_ms} ms")
+        raise contract.HOLD_OVER(f"the hold expired at {hold_state.until_ms} ms")
     if body.left >= hold_state.amount:
         raise contract.MORE_THAN_HELD(f"{hold_state.amount} minor units are left")
     contract._require_receiver(hold_state.to, context)

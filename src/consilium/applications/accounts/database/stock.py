@@ -40,9 +40,9 @@ def put(
     transaction.upsert(STOCK, rows)
 
 
-def reserved(transaction: DatabaseTransaction, hold: bytes) -> list[Stocked]:
+def reserved(transaction: DatabaseTransaction, hold_id: bytes) -> list[Stocked]:
     """Return the vouchers that are reserved for a hold."""
-    return _select_vouchers(transaction, STOCK.c.exchange == _exchange_key(transaction, hold))
+    return _select_vouchers(transaction, STOCK.c.exchange == _exchange_key(transaction, hold_id))
 
 
 def available(transaction: DatabaseTransaction) -> list[Stocked]:
@@ -61,5 +61,5 @@ def _select_vouchers(transaction: DatabaseTransaction, condition: sa.ColumnEleme
     ]
 
 
-def _exchange_key(transaction: DatabaseTransaction, hold: bytes | None) -> bytes | None:
-    return None if hold is None else transaction.database.lookup("accounts.exchange", hold)
+def _exchange_key(transaction: DatabaseTransaction, hold_id: bytes | None) -> bytes | None:
+    return None if hold_id is None else transaction.database.lookup("accounts.exchange", hold_id)

@@ -29,17 +29,18 @@ def put_notes(
     transaction.upsert(NOTES, rows)
 
 
-def notes_of(transaction: DatabaseTransaction, payments: Sequence[bytes]) -> dict[bytes, str]:
+def notes_of(transaction: DatabaseTransaction, payment_ids: Sequence[bytes]) -> dict[bytes, str]:
     """Return the notes for the given payments, by transaction id. Payments without a note are omitted."""
     notes_by_payment = {}
-    for start in range(0, len(payments), NOTES_PER_QUERY):
+    for start in range(0, len(payment_ids), NOTES_PER_QUERY):
         payments_by_key = {
-            _key(transaction, payment): payment for payment in payments[start : start + NOTES_PER_QUERY]
+            _key(transaction, payment_id): payment_id
+            for payment_id in payment_ids[start : start + NOTES_PER_QUERY]
         }
         for row in transaction.execute(NOTES.select().where(NOTES.c.key.in_(list(payments_by_key)))):
             notes_by_payment[payments_by_key[row.key]] = transaction.unpack(row.note, str)
     return notes_by_payment
 
 
-def _key(transaction: DatabaseTransaction, payment: bytes) -> bytes:
-    return transaction.database.lookup("accounts.note", payment)
+def _key(transaction: DatabaseTransaction, payment_id: bytes) -> bytes:
+    return transaction.database.lookup("accounts.note", payment_id)

@@ -298,7 +298,7 @@ def test_a_hold_is_listed_and_can_be_paid_out_or_refunded() -> None:
     assert here.run(app, "release", "--over") == []
 
 
-def test_release_over_refunds_expired_holds() -> None:
+def test_release_with_the_over_option_refunds_expired_holds() -> None:
     async def over(care: MemoryNetwork) -> None:
         await given(care)
         await care.pass_time(A_WHILE_MS + 60_000)

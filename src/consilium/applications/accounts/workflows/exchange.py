@@ -47,7 +47,7 @@ async def add_stock(
     return (await client.give(session, currency, amounts, until_ms, vouchers=new_vouchers, keep=keep))[1]
 
 
-async def exchange(session: Session, store: LazyStore, old: Voucher) -> list[Stocked]:
+async def exchange(session: Session, store: LazyStore, old_voucher: Voucher) -> list[Stocked]:
     """Redeem a voucher for the institution, and return random replacement vouchers that expire no earlier.
 
     A remainder below the smallest value in stock stays on the old voucher. This is idempotent: another call with the
@@ -56,22 +56,23 @@ async def exchange(session: Session, store: LazyStore, old: Voucher) -> list[Sto
     Raises:
         Refused: `accounts.no_stock`, `database.*`, and as `client.take`.
     """
-    replacements = await store.run(lambda transaction: stock.reserved(transaction, old.hold))
-    replacements = replacements or await _reserve(session, store, old)
+    replacements = await store.run(lambda transaction: stock.reserved(transaction, old_voucher.hold))
+    replacements = replacements or await _reserve(session, store, old_voucher)
     reference = replacements[0].reference
-    if await _is_paid(session, old, reference):
+    if await _is_paid(session, old_voucher, reference):
         return replacements
     try:
         await client.take(
-            session, old, sum(replacement.amount for replacement in replacements), proof=reference
+            session, old_voucher, sum(replacement.amount for replacement in replacements), proof=reference
         )
     except Refused as refusal:
         if not refusal.code.startswith("accounts."):
             raise  # The payment may still commit, so the reservation stays for a retry.
-        if not await _is_paid(session, old, reference):
+        if not await _is_paid(session, old_voucher, reference):
             released_vouchers = [replacement._replace(reference=None) for replacement in replacements]
             await store.run(
-                lambda transaction: _release(transaction, old, reference, released_vouchers), write=True
+                lambda transaction: _release(transaction, old_voucher, reference, released_vouchers),
+                write=True,
             )
             raise
     return replacements

@@ -53,13 +53,13 @@ def whole_number(name: str, text: str, refusal: Refusal) -> int:
 
 
 async def parse_terms(
-    session: Session, template: Template, term_texts: Mapping[str, str], code: str | None
+    session: Session, template: Template, term_texts: Mapping[str, str], currency_code: str | None
 ) -> tuple[dict[str, int], bytes | None]:
     """Parse a proposal's terms from text, and return them with the id of the currency.
 
-    Payment amounts, such as `5000.00`, are converted to minor units of the currency `code`.
+    Payment amounts, such as `5000.00`, are converted to minor units of the currency `currency_code`.
     """
-    currency = await hooks.CURRENCY_OF_PRICE.provider()(session, code) if template.payments else None
+    currency = await hooks.CURRENCY_OF_PRICE.provider()(session, currency_code) if template.payments else None
     amount_names = [payment.amount for payment in template.payments]
     terms = {
         name: money.minor_units(text, currency.digits)

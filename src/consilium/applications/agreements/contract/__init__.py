@@ -69,7 +69,7 @@ class Escrow(NamedTuple):
         return self.subject if self.fact == REACHED else drawdown(self.subject, self.amount - self.earned)
 
 
-def escrows(identifier: bytes, template: Template, agreement: Agreement) -> list[Escrow]:
+def escrows(agreement_id: bytes, template: Template, agreement: Agreement) -> list[Escrow]:
     """Return an agreement's escrows, in the order of the template's payments."""
     parties = dict(zip(template.roles, agreement.parties, strict=True))
     return [
@@ -80,7 +80,7 @@ def escrows(identifier: bytes, template: Template, agreement: Agreement) -> list
             amount=machine.escrow_amount(template, payment, agreement.values),
             earned=earned,
             fact=INSTALMENT if payment.per else REACHED,
-            subject=bytes(_PAYMENT.digest(identifier, payment.name.encode())[:ID_BYTES]),
+            subject=bytes(_PAYMENT.digest(agreement_id, payment.name.encode())[:ID_BYTES]),
             until_ms=agreement.end_ms + COLLECTION_MS,
         )
         for payment, earned in zip(template.payments, agreement.earned, strict=True)
@@ -194,9 +194,9 @@ def _load_template(digest: bytes, context: OperationContext) -> Template:
     return decode(documents.content_of(context, digest))
 
 
-def _load(identifier: bytes, context: OperationContext) -> tuple[Template, Agreement]:
+def _load(agreement_id: bytes, context: OperationContext) -> tuple[Template, Agreement]:
     """Load an agreement and its template, and check that the numbers of parties, values and payments match."""
-    agreement = stored_agreement(context.state, identifier)
+    agreement = stored_agreement(context.state, agreement_id)
     template = _load_template(agreement.template, context)
     lengths = (len(agreement.parties), len(agreement.values), len(agreement.earned))
     if lengths != (len(template.roles), len(template.variables), len(template.payments)):
@@ -204,15 +204,15 @@ def _load(identifier: bytes, context: OperationContext) -> tuple[Template, Agree
     return template, agreement
 
 
-def _load_as_party(identifier: bytes, context: OperationContext) -> tuple[Template, Agreement]:
-    template, agreement = _load(identifier, context)
+def _load_as_party(agreement_id: bytes, context: OperationContext) -> tuple[Template, Agreement]:
+    template, agreement = _load(agreement_id, context)
     if context.sender not in agreement.parties:
         raise model.NOT_A_PARTY(context.sender.hex())
     return template, agreement
 
 
-def _load_proposal(identifier: bytes, context: OperationContext) -> tuple[Template, Agreement]:
-    template, agreement = _load_as_party(identifier, context)
+def _load_proposal(agreement_id: bytes, context: OperationContext) -> tuple[Template, Agreement]:
+    template, agreement = _load_as_party(agreement_id, context)
     if agreement.status != "proposed":
         raise model.WRONG_STATE(f"the agreement is {agreement.status}")
     return template, agreement
@@ -234,17 +234,17 @@ def _load_amended(
 
 def _store(
     context: OperationContext,
-    identifier: bytes,
+    agreement_id: bytes,
     template: Template,
     old_agreement: Agreement,
     new_agreement: Agreement,
     action: model.Action,
-    transition: int | None = None,
+    transition_index: int | None = None,
 ) -> None:
     """Store an agreement, attest any new earnings so that the payees can collect them, and emit the change event."""
     for old_escrow, new_escrow in zip(
-        escrows(identifier, template, old_agreement),
-        escrows(identifier, template, new_agreement),
+        escrows(agreement_id, template, old_agreement),
+        escrows(agreement_id, template, new_agreement),
         strict=True,
     ):
         if new_escrow.earned > old_escrow.earned:
@@ -255,11 +255,11 @@ def _store(
             new_escrow.fact.make(
                 context, new_escrow.release, new_escrow.until_ms, model.WRONG_STATE, maker=new_escrow.payee
             )
-    AGREEMENTS.put(context.state, new_agreement, identifier)
+    AGREEMENTS.put(context.state, new_agreement, agreement_id)
     event = model.AgreementChanged(
-        identifier, context.sender, action, transition, new_agreement.status, new_agreement.state
+        agreement_id, context.sender, action, transition_index, new_agreement.status, new_agreement.state
     )
-    CHANGED.emit(context, [identifier, *new_agreement.parties], event)
+    CHANGED.emit(context, [agreement_id, *new_agreement.parties], event)
 
 
 CONTRACT: Final = Contract(

@@ -153,12 +153,14 @@ def _new_values(
     return list(values_by_name.values())
 
 
-def _enter(template: Template, agreement: Agreement, state: str, time_ms: int) -> Agreement:
+def _enter(template: Template, agreement: Agreement, state_name: str, time_ms: int) -> Agreement:
     """Enter a state. The earned totals never decrease, and entering a state again does not repeat a payment."""
-    earned = list(agreement.earned)
+    earned_amounts = list(agreement.earned)
     for payment_index, payment in enumerate(template.payments):
-        if state in payment.states:
-            earned[payment_index] = max(earned[payment_index], payable(template, payment, agreement.values))
-    state_index = template.state_index(state)
+        if state_name in payment.states:
+            earned_amounts[payment_index] = max(
+                earned_amounts[payment_index], payable(template, payment, agreement.values)
+            )
+    state_index = template.state_index(state_name)
     status: model.Status = "ended" if template.states[state_index].final else "active"
-    return replace(agreement, status=status, state=state_index, entered_ms=time_ms, earned=earned)
+    return replace(agreement, status=status, state=state_index, entered_ms=time_ms, earned=earned_amounts)

@@ -40,13 +40,13 @@ ROLES: Final = (
 async def seed(demo: DemoNetwork) -> None:
     """Seed the demo: the insurer opens a currency, the parties sign a bonus, and the insurer proposes per-visit pay."""
     insurer, hospital = demo.session(DemoSite.INSURER), demo.session(DemoSite.HOSPITAL)
-    currency = (await hooks.ISSUE.provider()(insurer, CODE, 100 * BONUS)).id
+    currency_id = (await hooks.ISSUE.provider()(insurer, CODE, 100 * BONUS)).id
     await signed_bonus(
-        {"hospital": hospital, "auditor": demo.session(DemoSite.UNIVERSITY), "insurer": insurer}, currency
+        {"hospital": hospital, "auditor": demo.session(DemoSite.UNIVERSITY), "insurer": insurer}, currency_id
     )
     template, end_ms = client.read_template("monthly-visits"), insurer.clock_ms + 365 * DAY_MS
     parties = {"insurer": insurer.identity, "clinic": hospital.identity}
     proposal_id, _ = await client.propose(
-        insurer, template, parties, end_ms, terms={"price": 40_00}, currency=currency
+        insurer, template, parties, end_ms, terms={"price": 40_00}, currency=currency_id
     )
     await client.sign(insurer, proposal_id)

@@ -65,32 +65,34 @@ def read(template: str) -> Source:
     return parse(Path(template), read_given(path_of(template), FILE_BYTES_MAX))
 
 
-def parse(name: Path, raw: bytes) -> Source:
+def parse(file_path: Path, raw: bytes) -> Source:
     """Parse a template's TOML. Raises Refused `agreements.bad_template`."""
     require_evaluator()
     raw = as_utf8(raw).replace(b"\r\n", b"\n")
     if len(raw) > TEMPLATE_BYTES_MAX:
-        line = raw.count(b"\n", 0, TEMPLATE_BYTES_MAX) + 1
-        raise BAD_TEMPLATE(f"{name}: line {line}: the template exceeds {TEMPLATE_BYTES_MAX} bytes here")
-    file, template = decode_toml(name, raw, Template, BAD_TEMPLATE)
+        line_number = raw.count(b"\n", 0, TEMPLATE_BYTES_MAX) + 1
+        raise BAD_TEMPLATE(
+            f"{file_path}: line {line_number}: the template exceeds {TEMPLATE_BYTES_MAX} bytes here"
+        )
+    file, template = decode_toml(file_path, raw, Template, BAD_TEMPLATE)
     if (size := len(msgspec.json.encode(template))) > TEMPLATE_BYTES_MAX:  # Escapes can make the JSON longer.
         reason = f"the template has {size} bytes as JSON, which exceeds {TEMPLATE_BYTES_MAX} bytes"
-        raise BAD_TEMPLATE(f"{name}: line {len(raw.splitlines())}: {reason}")
+        raise BAD_TEMPLATE(f"{file_path}: line {len(raw.splitlines())}: {reason}")
     return Source(file, template)
 
 
-def decode_toml(name: Path, raw: bytes, kind: type[_T], refusal: Refusal) -> tuple[TomlFile, _T]:
-    """Decode UTF-8 TOML as `kind`. Raises `refusal` with the line of the error."""
+def decode_toml(file_path: Path, raw: bytes, target_type: type[_T], refusal: Refusal) -> tuple[TomlFile, _T]:
+    """Decode UTF-8 TOML as `target_type`. Raises `refusal` with the line of the error."""
     try:
         text = raw.decode()
-        file = TomlFile(name, text, tomllib.loads(text))
+        file = TomlFile(file_path, text, tomllib.loads(text))
     except UnicodeDecodeError as error:
-        line = raw.count(b"\n", 0, error.start) + 1
-        raise refusal(f"{name}: line {line}: the text is not UTF-8") from None
+        line_number = raw.count(b"\n", 0, error.start) + 1
+        raise refusal(f"{file_path}: line {line_number}: the text is not UTF-8") from None
     except (ValueError, RecursionError) as error:
-        raise refusal(f"{name}: {error}") from None
+        raise refusal(f"{file_path}: {error}") from None
     try:
-        return file, msgspec.convert(file.document, kind)
+        return file, msgspec.convert(file.document, target_type)
     except msgspec.ValidationError as error:
         reason, _, path = str(error).partition(" - at `$.")
         key = f"{path.rstrip('`')}.{reason.partition('unknown field `')[2].rstrip('`')}".strip(".")

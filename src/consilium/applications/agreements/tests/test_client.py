@@ -107,7 +107,7 @@ async def test_an_amendment_warns_about_units_that_would_never_be_paid():
         assert await warnings(await offer(replaces=first)) == ""
 
 
-async def test_a_payment_that_is_not_collected_in_time_goes_back():
+async def test_a_payment_that_is_not_collected_in_time_returns_to_the_payer():
     async with bank() as here:
         agreement = await sign_all(here, await propose(here))
         await client.move(here.west, agreement, *REPORT)

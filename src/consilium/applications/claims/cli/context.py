@@ -68,9 +68,9 @@ class ClaimsContext:
         """Today's date in the local time zone."""
         return today(self.session)
 
-    async def load_statuses(self, ids: Sequence[bytes]) -> list[ClaimStatus]:
+    async def load_statuses(self, claim_ids: Sequence[bytes]) -> list[ClaimStatus]:
         """Return the claims with these ids from the local database, each with its ledger state."""
-        claims = [claim for identifier in ids if (claim := await self.book.claim(identifier)) is not None]
+        claims = [claim for claim_id in claim_ids if (claim := await self.book.claim(claim_id)) is not None]
         states = await client.look(self.session, [claim.id for claim in claims])
         return [ClaimStatus(*pair) for pair in zip(claims, states, strict=True)]
 
@@ -170,8 +170,9 @@ def batching(session: Session) -> Together:
 
 
 def file_or_name(text: str) -> Path | str:
-    """Return an argument as a path if it names a file, and otherwise as a claim's name. Raises Refused
-    `cli.unreadable`.
+    """Return an argument as a path if it names a file, and otherwise as a claim's number or id.
+
+    Raises Refused `cli.unreadable`.
     """
     path = named_file(text)
     if path is not None:
@@ -184,41 +185,42 @@ def file_or_name(text: str) -> Path | str:
 # --- cards ----------------------------------------------------------------------------------------------------------
 
 
-def provider_card_code(text: str) -> bytes:
+def provider_card_code(code_or_path: str) -> bytes:
     """Return the 16-byte provider-facing part of a member card, from a code, a link or a file.
 
     Given the patient's private code, it returns only that part. Raises Refused `claims.bad_code`.
     """
     return _single_code(
-        {Card(b"", code).look if cards.is_private_code(code) else code for code in _read_codes(text)}, text
+        {Card(b"", code).look if cards.is_private_code(code) else code for code in _read_codes(code_or_path)},
+        code_or_path,
     )
 
 
-def card_secret(text: str) -> bytes:
+def card_secret(code_or_path: str) -> bytes:
     """Return a member card's 16-byte secret from the patient's private code, link or file.
 
     Raises Refused `claims.bad_code`.
     """
-    codes = _read_codes(text)
+    codes = _read_codes(code_or_path)
     secrets = {code for code in codes if cards.is_private_code(code)}
     if codes and not secrets:
         raise BAD_CODE("this is the code for providers: use the patient's private code")
-    return _single_code(secrets, text)
+    return _single_code(secrets, code_or_path)
 
 
-def prompt_for_card(card: str | None) -> str:
+def prompt_for_card(card_code: str | None) -> str:
     """Return the card code, prompting for it if it is missing. Other local users can see command-line arguments."""
-    return card if card is not None else str(typer.prompt("Member card code", err=True))
+    return card_code if card_code is not None else str(typer.prompt("Member card code", err=True))
 
 
-def _read_codes(text: str) -> list[bytes]:
-    path = named_file(text)
-    return [cards.read(text)] if path is None else codes_in(path, cards.read)
+def _read_codes(code_or_path: str) -> list[bytes]:
+    path = named_file(code_or_path)
+    return [cards.read(code_or_path)] if path is None else codes_in(path, cards.read)
 
 
-def _single_code(codes: set[bytes], text: str) -> bytes:
+def _single_code(codes: set[bytes], code_or_path: str) -> bytes:
     if len(codes) != 1:
         raise BAD_CODE(
-            f"{text}: expected one member card but found {len(codes) or 'none'}; type the code of the card to use"
+            f"{code_or_path}: expected one member card but found {len(codes) or 'none'}; type the code of the card to use"
         )
     return next(iter(codes))

@@ -85,13 +85,15 @@ def person_in(cover: Cover) -> bytes | None:
     return bytes.fromhex(person_ids[0]) if person_ids and _ID.fullmatch(person_ids[0]) else None
 
 
-def coverage(payer: bytes, person: bytes, name: str, first_day: date | None, last_day: date | None) -> Cover:
+def coverage(
+    payer: bytes, patient_id: bytes, patient_name: str, first_day: date | None, last_day: date | None
+) -> Cover:
     """Build the Coverage for a patient. Its identifier is derived from the payer and the patient."""
     resource = {
         "resourceType": "Coverage",
-        "identifier": [{"system": COVERAGE, "value": _derive_number((payer, person))}],
+        "identifier": [{"system": COVERAGE, "value": _derive_number((payer, patient_id))}],
         "status": "active",
-        "beneficiary": {"identifier": {"system": PERSON, "value": person.hex()}, "display": name},
+        "beneficiary": {"identifier": {"system": PERSON, "value": patient_id.hex()}, "display": patient_name},
         "payor": [institution_reference(payer)],
         "period": write.period(first_day, last_day),
     }

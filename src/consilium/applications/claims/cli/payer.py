@@ -112,12 +112,12 @@ async def plan(
     )
 
 
-async def publish_plan(session: Session, raw: bytes, name: str, version: int) -> bytes:
+async def publish_plan(session: Session, plan_json: bytes, plan_name: str, version: int) -> bytes:
     """Publish a plan unless it is already published, and return its digest."""
-    digest = document_digest(session.identity, name, version, JSON, raw)
-    published_versions = await documents.find(session.rpc, session.identity, name)
+    digest = document_digest(session.identity, plan_name, version, JSON, plan_json)
+    published_versions = await documents.find(session.rpc, session.identity, plan_name)
     if digest not in [document.digest for document in published_versions]:
-        await documents.publish(session, raw, name, version, JSON)
+        await documents.publish(session, plan_json, plan_name, version, JSON)
     return digest
 
 
@@ -132,20 +132,21 @@ def _read_plan_file(path_or_example: str) -> bytes:
     return read_given(Path(path_or_example), DOCUMENT_BYTES_MAX)
 
 
-async def resolve_plan(session: Session, text: str) -> bytes:
+async def resolve_plan(session: Session, name_or_digest: str) -> bytes:
     """Resolve a plan's name or digest to its digest. Raises Refused `claims.no_plan`."""
-    if len(text) == 2 * DIGEST_BYTES:
-        return hexadecimal(text, DIGEST_BYTES, "a document's digest")
+    if len(name_or_digest) == 2 * DIGEST_BYTES:
+        return hexadecimal(name_or_digest, DIGEST_BYTES, "a document's digest")
     own_documents = await documents.find(session.rpc, session.identity)
     matching_documents = [
         document
         for document in own_documents
-        if text in (document.about.name, document.digest.hex()) and document.about.withdrawn_ms is None
+        if name_or_digest in (document.about.name, document.digest.hex())
+        and document.about.withdrawn_ms is None
     ]
     if not matching_documents:
         plan_names = ", ".join(document.about.name for document in own_documents)
         raise NO_PLAN(
-            f"you have not published a plan called {text[:80]!r}; your plans are: {plan_names or 'none'}"
+            f"you have not published a plan called {name_or_digest[:80]!r}; your plans are: {plan_names or 'none'}"
         )
     return matching_documents[0].digest
 
@@ -256,7 +257,7 @@ async def cover(
 
 
 async def issue_card(
-    claims_context: ClaimsContext, coverage: Cover, patient: bytes | None, plan: bytes | None
+    claims_context: ClaimsContext, coverage: Cover, patient: bytes | None, plan_digest: bytes | None
 ) -> IssuedCard:
     """Create or update one coverage, keeping values that are not given.
 
@@ -270,25 +271,25 @@ async def issue_card(
         ),
         None,
     )
-    stored_person = None if stored_cover is None else stored_cover.text.person
-    person = patient or parsers.person_in(coverage) or stored_person
-    if person is None:
+    stored_patient_id = None if stored_cover is None else stored_cover.text.person
+    patient_id = patient or parsers.person_in(coverage) or stored_patient_id
+    if patient_id is None:
         raise Refused("cli.bad_value", "the coverage does not identify its patient: give --patient")
     if patient not in (
         None,
-        stored_person,
+        stored_patient_id,
     ):  # a mistyped id would cover a person whom no other payer knows
-        await claims_context.session.identity_of(person)
+        await claims_context.session.identity_of(patient_id)
     card = await claims_context.paying.cover(
-        coverage, person, plan or (None if stored_cover is None else stored_cover.text.plan)
+        coverage, patient_id, plan_digest or (None if stored_cover is None else stored_cover.text.plan)
     )
-    return IssuedCard(card, coverage, person, naming.current().called(claims_context.session.identity))
+    return IssuedCard(card, coverage, patient_id, naming.current().called(claims_context.session.identity))
 
 
 async def _cover_from_options(
     claims_context: ClaimsContext,
     patient: bytes | None,
-    name: str | None,
+    patient_name: str | None,
     first_day: date | None,
     last_day: date | None,
 ) -> Cover:
@@ -296,13 +297,14 @@ async def _cover_from_options(
     if patient is None:
         raise Refused("cli.bad_value", "give a file, or at least --patient")
     payer = claims_context.session.identity
-    names = parsers.coverage(payer, patient, "", None, None).names
-    stored_cover = next(iter(await claims_context.book.covers(names)), None)
+    coverage_identifiers = parsers.coverage(payer, patient, "", None, None).names
+    stored_cover = next(iter(await claims_context.book.covers(coverage_identifiers)), None)
     old_coverage = None if stored_cover is None else stored_cover.text.cover
     return parsers.coverage(
         payer,
         patient,
-        name or (naming.current().called(patient) if old_coverage is None else patient_of(old_coverage)),
+        patient_name
+        or (naming.current().called(patient) if old_coverage is None else patient_of(old_coverage)),
         first_day or (claims_context.today if old_coverage is None else old_coverage.first_day),
         last_day or (None if old_coverage is None else old_coverage.last_day),
     )
@@ -396,11 +398,11 @@ async def answer(
         return batches.answer(outcomes, "claims")
 
 
-def _check_reason(text: str | None, *, is_allowed: bool) -> str:
+def _check_reason(reason: str | None, *, is_allowed: bool) -> str:
     """Check a reviewer's reason. Raises Refused `cli.bad_value`."""
-    if text is not None and not is_allowed:
+    if reason is not None and not is_allowed:
         raise Refused("cli.bad_value", "--reason approves the claims that you name: omit --all and --deny")
-    return "" if text is None else review_reason(text)
+    return "" if reason is None else review_reason(reason)
 
 
 def parse_response(resource: Resource) -> tuple[Reply, Resource]:
@@ -542,11 +544,13 @@ async def _pay_due(
     return _payment_outcome(provider.hex(), payments, is_off_ledger=account is None)
 
 
-async def ledger_account(session: Session, code: str, provider: bytes) -> Account:
+async def ledger_account(session: Session, currency_code: str, provider: bytes) -> Account:
     """Return the caller's ledger account through the `currency` and `payments` hooks, whose errors propagate."""
-    currency = await hooks.CURRENCY.provider()(session, code, provider)
-    if currency.digits != money.digits_of(code):
-        raise Refused("money.bad_currency", f"{code} has {currency.digits} decimal places on the ledger")
+    currency = await hooks.CURRENCY.provider()(session, currency_code, provider)
+    if currency.digits != money.digits_of(currency_code):
+        raise Refused(
+            "money.bad_currency", f"{currency_code} has {currency.digits} decimal places on the ledger"
+        )
     transfer = hooks.PAYMENTS.provider()
 
     async def move(batch_session: Session, transfers: Sequence[tuple[bytes, int, bytes]]) -> None:

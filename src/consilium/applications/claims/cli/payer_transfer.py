@@ -108,9 +108,9 @@ async def take_over(
         history = await payer_transfer.take(
             session, claims_context.book, read_given(file, payer_transfer.HISTORY_BYTES_MAX), cover
         )
-    count = len(read_bundle(history.bundle))
-    json_output = {"from": history.payer.hex(), "claims": count}
-    return Answer(json_output, f"Imported {count} claims and authorisations from {history.payer.hex()}")
+    claim_count = len(read_bundle(history.bundle))
+    json_output = {"from": history.payer.hex(), "claims": claim_count}
+    return Answer(json_output, f"Imported {claim_count} claims and authorisations from {history.payer.hex()}")
 
 
 @app.command(

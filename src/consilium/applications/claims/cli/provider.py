@@ -129,9 +129,11 @@ async def card(
 async def _register_card(
     claims_context: ClaimsContext, card_code: bytes, coverage_names: Names = ()
 ) -> KnownCover:
-    known_cover = await claims_context.book.cover(card_code)
+    registered_cover = await claims_context.book.cover(card_code)
     public_card = (
-        await client.payer_of(claims_context.session, card_code) if known_cover is None else known_cover.view
+        await client.payer_of(claims_context.session, card_code)
+        if registered_cover is None
+        else registered_cover.view
     )
     return await claims_context.billing.register_card(public_card, coverage_names)
 
@@ -227,8 +229,10 @@ async def _find_cover(claims_context: ClaimsContext, bill: Bill) -> KnownCover |
     )
 
 
-async def _register_typed_card(claims_context: ClaimsContext, card: str | None) -> KnownCover:
-    return await _register_card(claims_context, context.provider_card_code(context.prompt_for_card(card)))
+async def _register_typed_card(claims_context: ClaimsContext, typed_card: str | None) -> KnownCover:
+    return await _register_card(
+        claims_context, context.provider_card_code(context.prompt_for_card(typed_card))
+    )
 
 
 # --- claims ---------------------------------------------------------------------------------------------------------

@@ -170,17 +170,17 @@ async def remittance(
 async def find_payment(claims_context: ClaimsContext, reference: str) -> KnownPayment:
     """Look up a payment by number, or else by id prefix. Raises Refused `claims.unknown_payment`."""
     id_prefix = reference.strip().rstrip("\N{HORIZONTAL ELLIPSIS}").lower()
-    candidates = await claims_context.book.payments_like(reference, id_prefix)
-    matches = [
+    candidate_payments = await claims_context.book.payments_like(reference, id_prefix)
+    matching_payments = [
         payment
-        for payment in candidates
+        for payment in candidate_payments
         if reference in [name.rpartition("|")[2] for name in payment.text.remittance.names]
-    ] or [payment for payment in candidates if payment.id.hex().startswith(id_prefix)]
-    if len(matches) != 1:
+    ] or [payment for payment in candidate_payments if payment.id.hex().startswith(id_prefix)]
+    if len(matching_payments) != 1:
         raise UNKNOWN_PAYMENT(
-            f"{reference!r}: expected one payment with this number or id but found {len(matches) or 'none'}"
+            f"{reference!r}: expected one payment with this number or id but found {len(matching_payments) or 'none'}"
         )
-    return matches[0]
+    return matching_payments[0]
 
 
 @app.command("clear", epilog=example("consilium claims clear --node demo/node-0"))

@@ -88,7 +88,7 @@ def claim_json(status: ClaimStatus, time_ms: int) -> Json:
 
 
 def list_answer(
-    statuses: Sequence[ClaimStatus], institution: bytes, time_ms: int, unread: Mapping[bytes, Refused]
+    statuses: Sequence[ClaimStatus], institution: bytes, time_ms: int, read_errors: Mapping[bytes, Refused]
 ) -> Answer:
     """Format an institution's claims, overdue ones first, followed by any that could not be read."""
     sorted_statuses = sorted(statuses, key=lambda status: not status.is_overdue(time_ms))
@@ -105,14 +105,15 @@ def list_answer(
     overdue_count = sum(status.is_overdue(time_ms) for status in statuses)
     title = plural(len(rows), "claim") + (f", {overdue_count} overdue" if overdue_count else "")
     renderables: list[RenderableType] = [_table(title, rows) if rows else WrappedSentence("No claims.")]
-    if unread:
+    if read_errors:
         unread_rows = [
-            (object_id.hex(), f"{refusal.code}: {refusal.words}") for object_id, refusal in unread.items()
+            (object_id.hex(), f"{refusal.code}: {refusal.words}")
+            for object_id, refusal in read_errors.items()
         ]
         renderables.append(table("Could not be read (retried on each run)", ("what", "why"), unread_rows))
     unread_json = [
         {"id": object_id.hex(), "code": refusal.code, "detail": refusal.detail}
-        for object_id, refusal in unread.items()
+        for object_id, refusal in read_errors.items()
     ]
     return Answer(
         {"claims": [claim_json(status, time_ms) for status in sorted_statuses], "unread": unread_json},
@@ -147,7 +148,7 @@ def summary(status: ClaimStatus, time_ms: int) -> str:
 def claim_answer(
     status: ClaimStatus,
     time_ms: int,
-    appeal: str | None,
+    appeal_reason: str | None,
     plan_reply: Reply | None,
     similar_claims: Sequence[KnownClaim] = (),
 ) -> Answer:
@@ -162,7 +163,7 @@ def claim_answer(
     claim_fields = claim_json(status, time_ms) | {
         "lines": lines,
         "reasons": [explanations.explained(reason) for reason in (reply.reasons if reply else ())],
-        "appeal": appeal,
+        "appeal": appeal_reason,
         "by_plan": None if plan_reply is None else _plan_summary(plan_reply),
         "fault": _inconsistency(claim),
         "similar": [called(similar_claim) for similar_claim in similar_claims],
@@ -433,5 +434,5 @@ def _patient_pays(claim: KnownClaim) -> int | None:
     return sum(stated_shares) if len(stated_shares) == len(line_shares) else None
 
 
-def _format_amount(units: int | None, currency: str) -> str | None:
-    return None if units is None else money.written(units, money.digits_of(currency))
+def _format_amount(minor_units: int | None, currency: str) -> str | None:
+    return None if minor_units is None else money.written(minor_units, money.digits_of(currency))

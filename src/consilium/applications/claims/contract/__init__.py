@@ -443,11 +443,11 @@ _ENDED: Final = ("replaced", "resent", "voided")
 # --- queries for other modules ----------------------------------------------------------------------------------------
 
 
-def confirmed_by(key: bytes) -> bytes:
+def confirmed_by(signing_key: bytes) -> bytes:
     """Return the 16-byte subject of the attestation that a service confirmation creates, derived from its signing
     key.
     """
-    return bytes(_CONFIRMED.digest(key)[:ID_BYTES])
+    return bytes(_CONFIRMED.digest(signing_key)[:ID_BYTES])
 
 
 def evidence_of(evidence: Evidence) -> bytes:
@@ -460,9 +460,9 @@ def settled_digest(claim: Claim) -> Digest:
     return _SETTLED.digest(codec.encode(claim))
 
 
-def claim_of(point: bytes | None, name: bytes) -> bytes:
+def claim_of(provider_public_key: bytes | None, claim_name: bytes) -> bytes:
     """Derive a claim's 16-byte id from the provider's public point and the claim's name."""
-    return bytes(_CLAIM.digest(point or b"", name)[:ID_BYTES])
+    return bytes(_CLAIM.digest(provider_public_key or b"", claim_name)[:ID_BYTES])
 
 
 def units_left(claim: Claim) -> list[int]:
@@ -519,9 +519,9 @@ def _submit(body: Submit, context: OperationContext) -> None:
     corrected_claim = None if body.corrects is None else _correct(body.corrects, context)
     for nullifier in dict.fromkeys(body.lines):
         _record_nullifier(nullifier, body, context)
-    evidence = None if corrected_claim is None else corrected_claim.evidence
+    evidence_hash = None if corrected_claim is None else corrected_claim.evidence
     if body.evidence is not None:
-        evidence = _use_evidence(body.evidence, context)
+        evidence_hash = _use_evidence(body.evidence, context)
     claim = Claim(
         provider=context.sender,
         payer=body.payer,
@@ -539,7 +539,7 @@ def _submit(body: Submit, context: OperationContext) -> None:
         uses=body.uses,
         granted=[],
         used=[],
-        evidence=evidence,
+        evidence=evidence_hash,
         until_ms=0,
     )
     _take_units(claim, context)
@@ -591,8 +591,8 @@ def _appeal(body: Appeal, context: OperationContext) -> None:
         billed = LINES.get(context.state, context.sender, nullifier)
         if billed is None or body.claim not in billed.claims:
             raise BILLED("another claim for one of its services was submitted after this claim was denied")
-        later_claims = billed.claims[billed.claims.index(body.claim) + 1 :]
-        if any(_is_still_active(later_claim, context) for later_claim in later_claims):
+        later_claim_ids = billed.claims[billed.claims.index(body.claim) + 1 :]
+        if any(_is_still_active(later_claim_id, context) for later_claim_id in later_claim_ids):
             raise LATER_STANDS()
     if not is_active(claim):
         _take_units(claim, context)
@@ -627,16 +627,16 @@ def _pay(body: Pay, context: OperationContext) -> None:
 
 def _clear(body: Clear, context: OperationContext) -> None:
     has_cleared = False
-    for identifier in body.claims:
+    for object_id in body.claims:
         context.charge(LINE_WEIGHT)
-        claim = CLAIMS.get(context.state, identifier)
-        payment_record = PAYMENTS.get(context.state, identifier)
+        claim = CLAIMS.get(context.state, object_id)
+        payment_record = PAYMENTS.get(context.state, object_id)
         if claim is not None and context.time_ms >= claim.until_ms and is_over(claim):
-            SETTLED.put(context.state, Settled(claim.payer, claim.state, settled_digest(claim)), identifier)
-            context.state.delete(CLAIMS.key(identifier))
+            SETTLED.put(context.state, Settled(claim.payer, claim.state, settled_digest(claim)), object_id)
+            context.state.delete(CLAIMS.key(object_id))
             has_cleared = True
         elif payment_record is not None and context.time_ms >= payment_record.until_ms:
-            context.state.delete(PAYMENTS.key(identifier))
+            context.state.delete(PAYMENTS.key(object_id))
             has_cleared = True
     if not has_cleared:
         raise NOTHING_TO_CLEAR()
@@ -659,7 +659,7 @@ def _correct(corrects: Corrects, context: OperationContext) -> Claim:
 
 
 def _close_claim(
-    identifier: bytes, claim: Claim, state: Literal["replaced", "resent", "voided"], context: OperationContext
+    claim_id: bytes, claim: Claim, state: Literal["replaced", "resent", "voided"], context: OperationContext
 ) -> None:
     if claim.state in _ENDED:
         raise REPLACED(claim.state)
@@ -668,48 +668,50 @@ def _close_claim(
     if state == "voided" and claim.evidence is not None:
         FREED.make(context, claim.evidence, context.time_ms + CONFIRMED_MS, UNCONFIRMED)
     is_owed = claim.owed or claim.state == "paid"
-    _store_claim(
-        identifier, msgspec.structs.replace(claim, state=state, owed=is_owed, appealed=None), context
-    )
+    _store_claim(claim_id, msgspec.structs.replace(claim, state=state, owed=is_owed, appealed=None), context)
 
 
 def _record_nullifier(nullifier: bytes, body: Submit, context: OperationContext) -> None:
     """Add the claim to the list for one nullifier, rejecting duplicate billing and a wrong order of payers."""
     context.charge(LINE_WEIGHT)
     billed = LINES.get(context.state, context.sender, nullifier)
-    billed_claims = [] if billed is None else billed.claims
+    billed_claim_ids = [] if billed is None else billed.claims
     corrected_id = None if body.corrects is None else body.corrects.claim
-    active_claims = [
+    active_claim_ids = [
         claim_id
-        for claim_id in billed_claims
+        for claim_id in billed_claim_ids
         if claim_id == corrected_id or _is_still_active(claim_id, context)
     ]
-    position = active_claims.index(corrected_id) if corrected_id in active_claims else len(active_claims)
+    position = (
+        active_claim_ids.index(corrected_id) if corrected_id in active_claim_ids else len(active_claim_ids)
+    )
     if any(
-        _payer_of(claim_id, context) == body.payer for claim_id in active_claims if claim_id != corrected_id
+        _payer_of(claim_id, context) == body.payer
+        for claim_id in active_claim_ids
+        if claim_id != corrected_id
     ):
         raise BILLED()
-    if position and active_claims[position - 1] != body.after:
+    if position and active_claim_ids[position - 1] != body.after:
         raise BILLED_TO_ANOTHER()
-    if active_claims[position + 1 :]:
+    if active_claim_ids[position + 1 :]:
         raise LATER_STANDS()
-    updated_claims = [*active_claims[:position], body.claim]
-    if len(updated_claims) > PAYERS_MAX:
+    updated_claim_ids = [*active_claim_ids[:position], body.claim]
+    if len(updated_claim_ids) > PAYERS_MAX:
         raise TOO_MANY_PAYERS()
-    LINES.put(context.state, Billed(updated_claims), context.sender, nullifier)
+    LINES.put(context.state, Billed(updated_claim_ids), context.sender, nullifier)
 
 
-def _is_still_active(identifier: bytes, context: OperationContext) -> bool:
+def _is_still_active(claim_id: bytes, context: OperationContext) -> bool:
     context.charge(LINE_WEIGHT // 2)
-    claim = CLAIMS.get(context.state, identifier)
+    claim = CLAIMS.get(context.state, claim_id)
     if claim is not None:
         return is_active(claim)
-    settled = SETTLED.get(context.state, identifier)
+    settled = SETTLED.get(context.state, claim_id)
     return settled is not None and settled.state in _ACTIVE_STATES
 
 
-def _payer_of(identifier: bytes, context: OperationContext) -> bytes | None:
-    claim_record = CLAIMS.get(context.state, identifier) or SETTLED.get(context.state, identifier)
+def _payer_of(claim_id: bytes, context: OperationContext) -> bytes | None:
+    claim_record = CLAIMS.get(context.state, claim_id) or SETTLED.get(context.state, claim_id)
     return None if claim_record is None else claim_record.payer
 
 
@@ -725,11 +727,11 @@ def _use_evidence(evidence: Evidence, context: OperationContext) -> bytes:
     return evidence_hash
 
 
-def _require_answered(identifier: bytes, context: OperationContext) -> None:
+def _require_answered(claim_id: bytes, context: OperationContext) -> None:
     """Check that the previous payer has adjudicated this claim. A cleared claim counts as adjudicated."""
-    if SETTLED.get(context.state, identifier) is not None:
+    if SETTLED.get(context.state, claim_id) is not None:
         return
-    earlier_claim = _load_own_claim(identifier, context)
+    earlier_claim = _load_own_claim(claim_id, context)
     if earlier_claim.state in _ENDED:
         raise REPLACED(earlier_claim.state)
     if earlier_claim.reply is None or earlier_claim.state == "pended" or earlier_claim.appealed is not None:
@@ -742,7 +744,7 @@ def _mark_paid(claim: Claim) -> Claim:
     if claim.use != "claim" or claim.state != "granted":
         raise NOT_GRANTED(claim.state)
     if claim.owed:
-        raise PAID_BEFORE("the earlier payment for it must be recouped first")
+        raise PAID_BEFORE("the earlier payment for this claim must be recouped first")
     return msgspec.structs.replace(claim, state="paid")
 
 
@@ -789,24 +791,24 @@ def _adjust_units(usage: Used, units: int, authorisation: Claim, context: Operat
 
 
 def _store_claim(
-    identifier: bytes, claim: Claim, context: OperationContext, *, payment_id: bytes | None = None
+    claim_id: bytes, claim: Claim, context: OperationContext, *, payment_id: bytes | None = None
 ) -> None:
     """Store a changed claim, extend its retention period and emit `claims.changed`."""
     stored_claim = msgspec.structs.replace(claim, until_ms=context.time_ms + KEPT_MS)
-    CLAIMS.put(context.state, stored_claim, identifier)
-    event = Changed(identifier, claim.use, claim.state, claim.appealed is not None, payment_id)
+    CLAIMS.put(context.state, stored_claim, claim_id)
+    event = Changed(claim_id, claim.use, claim.state, claim.appealed is not None, payment_id)
     CHANGED.emit(context, list(dict.fromkeys((claim.provider, claim.payer))), event)
 
 
-def _load_claim(identifier: bytes, context: OperationContext) -> Claim:
-    claim = CLAIMS.get(context.state, identifier)
+def _load_claim(claim_id: bytes, context: OperationContext) -> Claim:
+    claim = CLAIMS.get(context.state, claim_id)
     if claim is None:
-        raise UNKNOWN(identifier.hex())
+        raise UNKNOWN(claim_id.hex())
     return claim
 
 
-def _load_own_claim(identifier: bytes, context: OperationContext) -> Claim:
-    claim = _load_claim(identifier, context)
+def _load_own_claim(claim_id: bytes, context: OperationContext) -> Claim:
+    claim = _load_claim(claim_id, context)
     if claim.provider != context.sender:
         raise NOT_THE_PROVIDER(claim.provider.hex())
     return claim

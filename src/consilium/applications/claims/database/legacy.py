@@ -18,50 +18,59 @@ FILE_VERSION: Final = 1
 
 
 def paths(config: Config) -> Iterator[Path]:
-    """Yield the file's path in a node's folder."""
+    """Yield the path of an earlier release's `claims.sqlite` in a node's folder."""
     yield config.folder / BOOK_FILE
 
 
 def load(transaction: DatabaseTransaction, path: Path) -> None:
-    """Import every row of the file. Raises Refused `claims.anothers_book` if the store has another owner."""
+    """Import every row of an earlier release's `claims.sqlite`.
+
+    Raises Refused `claims.anothers_book` if the store belongs to another institution.
+    """
     tables = ClaimsTables(transaction)
-    with read_sqlite(path, FILE_VERSION) as file:
-        if file.execute("SELECT 1 FROM sqlite_master").fetchone() is None:
+    with read_sqlite(path, FILE_VERSION) as connection:
+        if connection.execute("SELECT 1 FROM sqlite_master").fetchone() is None:
             return  # A command was interrupted before it created the tables.
-        for (owner,) in file.execute("SELECT who FROM owner"):
+        for (owner,) in connection.execute("SELECT who FROM owner"):
             tables.require_owner(owner)
-        _load_documents(tables, file)
-        _load_progress(tables, file)
+        _load_documents(tables, connection)
+        _load_progress(tables, connection)
 
 
-def _load_documents(tables: ClaimsTables, file: sqlite3.Connection) -> None:
-    for row in file.execute("SELECT * FROM covers"):
+def _load_documents(tables: ClaimsTables, connection: sqlite3.Connection) -> None:
+    for row in connection.execute("SELECT * FROM covers"):
         tables.keep_cover(cover_of(*row))
-    for *fields, reply, is_committed in file.execute("SELECT * FROM claims ORDER BY rowid"):
-        tables.keep_claim(claim_of(fields, reply), is_committed=bool(is_committed))
-    for payment, payer, provider, text, is_committed in file.execute("SELECT * FROM payments ORDER BY rowid"):
-        parts = file.execute("SELECT claim FROM parts WHERE payment = ? ORDER BY place", (payment,))
+    for *fields, encoded_reply, is_committed in connection.execute("SELECT * FROM claims ORDER BY rowid"):
+        tables.keep_claim(claim_of(fields, encoded_reply), is_committed=bool(is_committed))
+    for payment_id, payer, provider, encoded_remittance, is_committed in connection.execute(
+        "SELECT * FROM payments ORDER BY rowid"
+    ):
+        parts = connection.execute("SELECT claim FROM parts WHERE payment = ? ORDER BY place", (payment_id,))
         known_payment = KnownPayment(
-            payment, payer, provider, decoded(text, PaymentText), tuple(row[0] for row in parts)
+            payment_id,
+            payer,
+            provider,
+            decoded(encoded_remittance, PaymentText),
+            tuple(row[0] for row in parts),
         )
         tables.keep_payment(known_payment, is_committed=bool(is_committed))
-    for claim, payment, line_index, amount in file.execute("SELECT * FROM parts"):
-        tables.keep_part(payment, line_index, claim, amount)
-    for row in file.execute("SELECT * FROM moved"):
+    for claim_id, payment_id, line_index, amount in connection.execute("SELECT * FROM parts"):
+        tables.keep_part(payment_id, line_index, claim_id, amount)
+    for row in connection.execute("SELECT * FROM moved"):
         tables.save_history(ImportedHistory._make(row))
     # These include local identifiers and the names of replaced versions, which no stored document has.
-    for kind, name, object_id in file.execute("SELECT * FROM names"):
+    for kind, name, object_id in connection.execute("SELECT * FROM names"):
         tables.add_name(kind, name, object_id)
 
 
-def _load_progress(tables: ClaimsTables, file: sqlite3.Connection) -> None:
-    for claim, state, appealed, owed, reply in file.execute("SELECT * FROM stages"):
-        tables.keep_stage(claim, state, is_pending=bool(appealed or owed), reply=reply)
-    for object_id, code, detail in file.execute("SELECT * FROM unread ORDER BY rowid"):
+def _load_progress(tables: ClaimsTables, connection: sqlite3.Connection) -> None:
+    for claim_id, state, appealed, owed, reply_digest in connection.execute("SELECT * FROM stages"):
+        tables.keep_stage(claim_id, state, is_pending=bool(appealed or owed), reply_digest=reply_digest)
+    for object_id, code, detail in connection.execute("SELECT * FROM unread ORDER BY rowid"):
         tables.save_read_error(object_id, code, detail)
-    for object_id, outbox_entry in file.execute("SELECT * FROM waiting ORDER BY rowid"):
+    for object_id, outbox_entry in connection.execute("SELECT * FROM waiting ORDER BY rowid"):
         tables.save_outbox_entry(object_id, decoded(outbox_entry, Unfinished))
-    row = file.execute("SELECT cursor FROM seen").fetchone()
+    row = connection.execute("SELECT cursor FROM seen").fetchone()
     # If the store is already in use, neither cursor is right for all claims, so all events are read again.
     is_first = tables.setting("cursor") is None
     tables.set("cursor", row["cursor"].encode() if row and is_first else None)

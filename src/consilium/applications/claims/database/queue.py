@@ -57,9 +57,9 @@ class QueueTables:
         ]
         self._transaction.upsert(QUEUE, rows)
 
-    def get(self, control: str) -> QueuedClaim | None:
+    def get(self, control_number: str) -> QueuedClaim | None:
         """Return the queued claim with this control number, or None."""
-        return next(iter(self._select_claims(_BY_KEY, control.encode())), None)
+        return next(iter(self._select_claims(_BY_KEY, control_number.encode())), None)
 
     def on_cover(self, card_code: bytes) -> list[QueuedClaim]:
         """Return the queued claims on a coverage, oldest first."""
@@ -97,9 +97,9 @@ class QueueTables:
             if rejected_claim.number == claim.number:
                 self.remove(rejected_claim.control)
 
-    def remove(self, control: str) -> None:
+    def remove(self, control_number: str) -> None:
         """Delete a claim from the queue."""
-        self._transaction.execute(_DELETE, {"wanted": self._key(control.encode())})
+        self._transaction.execute(_DELETE, {"wanted": self._key(control_number.encode())})
 
     def stamp(self, subject: bytes, time_ms: int, count: int = 1) -> tuple[int, int]:
         """Reserve `count` X12 control numbers for a subject, and return the first number and the interchange time.
@@ -110,9 +110,13 @@ class QueueTables:
         execute(INTERCHANGES.delete().where(INTERCHANGES.c.time_ms < time_ms - KEPT_MS))
         if row := execute(INTERCHANGES.select().where(INTERCHANGES.c.key == key)).first():
             return row.control_number, row.time_ms
-        number = (self._transaction.next_number("claims.x12", count) - 1) % (CONTROL_NUMBER_MAX - count) + 1
-        self._transaction.insert(INTERCHANGES, {"key": key, "control_number": number, "time_ms": time_ms})
-        return number, time_ms
+        control_number = (self._transaction.next_number("claims.x12", count) - 1) % (
+            CONTROL_NUMBER_MAX - count
+        ) + 1
+        self._transaction.insert(
+            INTERCHANGES, {"key": key, "control_number": control_number, "time_ms": time_ms}
+        )
+        return control_number, time_ms
 
     def _select_claims(self, query: sa.Executable, identifier: bytes) -> list[QueuedClaim]:
         rows = self._transaction.execute(query, {"wanted": self._key(identifier)}).all()

@@ -139,9 +139,9 @@ class ClaimsDatabase:
         """Return the coverage with this provider-facing card code, or None."""
         return await self._read(lambda tables: tables.cover(card_code))
 
-    async def hinted_cover(self, hint: bytes) -> KnownCover | None:
-        """Return the coverage that a claim's decrypted prefix (its hint) identifies, or None."""
-        return await self._read(lambda tables: tables.hinted_cover(hint))
+    async def hinted_cover(self, coverage_reference: bytes) -> KnownCover | None:
+        """Return the coverage that the reference in a claim's decrypted header identifies, or None."""
+        return await self._read(lambda tables: tables.hinted_cover(coverage_reference))
 
     async def covers(self, names: Names) -> list[KnownCover]:
         """Return the coverages that have one of these identifiers, except those whose member card was replaced."""
@@ -170,9 +170,9 @@ class ClaimsDatabase:
 
         await self._write(write)
 
-    async def claim(self, claim: bytes) -> KnownClaim | None:
+    async def claim(self, claim_id: bytes) -> KnownClaim | None:
         """Return the claim with this ledger id, or None."""
-        return await self._read(lambda tables: tables.claim(claim))
+        return await self._read(lambda tables: tables.claim(claim_id))
 
     async def claims(self, names: Names, kind: Kind = "claim") -> list[KnownClaim]:
         """Return the claims that are indexed under one of these names of the given kind."""
@@ -235,15 +235,15 @@ class ClaimsDatabase:
         """
 
         def write(tables: ClaimsTables) -> None:
-            for claim, state in states.items():
+            for claim_id, state in states.items():
                 if state is None:
-                    tables.keep_stage(claim, "over", is_pending=False, reply=None)
+                    tables.keep_stage(claim_id, "over", is_pending=False, reply_digest=None)
                 else:
                     is_pending = state.appealed is not None or bool(state.owed)
-                    tables.keep_stage(claim, state.state, is_pending=is_pending, reply=state.reply)
-            for payment, claims in payments.items():
-                for line_index, claim in enumerate(claims):
-                    tables.keep_part(payment, line_index, claim, 0)
+                    tables.keep_stage(claim_id, state.state, is_pending=is_pending, reply_digest=state.reply)
+            for payment_id, claim_ids in payments.items():
+                for line_index, claim_id in enumerate(claim_ids):
+                    tables.keep_part(payment_id, line_index, claim_id, 0)
             for object_id in recovered_ids:
                 tables.mark_read(object_id)
             for object_id, error in read_errors.items():
@@ -252,9 +252,9 @@ class ClaimsDatabase:
 
         await self._write(write)
 
-    async def reply_seen(self, claim: bytes) -> bytes | None:
+    async def reply_seen(self, claim_id: bytes) -> bytes | None:
         """Return the digest of the last response that was seen for a claim."""
-        return await self._read(lambda tables: tables.reply_seen(claim))
+        return await self._read(lambda tables: tables.reply_seen(claim_id))
 
     async def cursor(self) -> str | None:
         """Return the position up to which ledger events have been processed."""
@@ -281,9 +281,9 @@ class ClaimsDatabase:
         """Return all payments, oldest first."""
         return await self._read(lambda tables: tables.payments())
 
-    async def payment(self, payment: bytes) -> KnownPayment | None:
+    async def payment(self, payment_id: bytes) -> KnownPayment | None:
         """Return the payment with this ledger id, or None."""
-        return await self._read(lambda tables: tables.payment(payment))
+        return await self._read(lambda tables: tables.payment(payment_id))
 
     async def payments_called(self, names: Names) -> list[KnownPayment]:
         """Return the payments that belong to a remittance with one of these names."""
@@ -293,13 +293,13 @@ class ClaimsDatabase:
         """Return the payments that may have this number, or an id that starts with these digits."""
         return await self._read(lambda tables: tables.payments_like(number, id_prefix))
 
-    async def paid(self, claim: bytes) -> int | None:
+    async def paid(self, claim_id: bytes) -> int | None:
         """Return the minor units paid for a claim, net of recoupments, or None if no payment is known."""
-        return await self._read(lambda tables: tables.paid(claim))
+        return await self._read(lambda tables: tables.paid(claim_id))
 
-    async def claims_of(self, payment: bytes) -> tuple[bytes, ...]:
+    async def claims_of(self, payment_id: bytes) -> tuple[bytes, ...]:
         """Return the ids of a payment's claims in order, or an empty tuple if the id is not a payment."""
-        return await self._read(lambda tables: tables.claims_of(payment))
+        return await self._read(lambda tables: tables.claims_of(payment_id))
 
     # --- histories from previous payers -------------------------------------------------------------------------------
 
@@ -361,13 +361,13 @@ class ClaimsDatabase:
         await self._write(write)
 
     @contextmanager
-    def submitting(self, claim: bytes) -> Iterator[None]:
+    def submitting(self, claim_id: bytes) -> Iterator[None]:
         """Mark a claim as in flight for the duration of the block."""
-        self.in_flight.add(claim)
+        self.in_flight.add(claim_id)
         try:
             yield
         finally:
-            self.in_flight.discard(claim)
+            self.in_flight.discard(claim_id)
 
     # --- internals ----------------------------------------------------------------------------------------------------
 

@@ -132,13 +132,15 @@ class ClaimsTables:
             self._reassign(card_code, patient)
 
     def cover(self, card_code: bytes) -> KnownCover | None:
-        """Return a coverage, or None."""
+        """Return the coverage with this provider-facing card code, or None."""
         row = self._first(COVERAGES.select().where(COVERAGES.c.key == self._key(card_code)))
         return None if row is None else self._decode_cover(row)
 
-    def hinted_cover(self, hint: bytes) -> KnownCover | None:
-        """Return the coverage whose reference or provider-facing card code equals `hint`, or None."""
-        return next(iter(self.covers([hint.hex()], "reference")), None) or self.cover(hint)
+    def hinted_cover(self, coverage_reference: bytes) -> KnownCover | None:
+        """Return the coverage whose reference or provider-facing card code equals `coverage_reference`, or None."""
+        return next(iter(self.covers([coverage_reference.hex()], "reference")), None) or self.cover(
+            coverage_reference
+        )
 
     def covers(self, names: Sequence[str], *kinds: str) -> list[KnownCover]:
         """Return the coverages that are indexed under one of these names, for any of the given kinds of name."""
@@ -231,7 +233,7 @@ class ClaimsTables:
     def keep_claim(self, known_claim: KnownClaim, *, is_committed: bool) -> None:
         """Store a new claim. If the claim is already stored, update only its response."""
         key, patient = self._key(known_claim.id), self._patient_of_cover(known_claim.look)
-        reply = (
+        encrypted_reply = (
             None
             if known_claim.reply is None
             else self._transaction.encrypt(patient, codec.encode(known_claim.reply))
@@ -250,11 +252,13 @@ class ClaimsTables:
                 "is_open": stage is None or stage.is_open,
                 "id": self._transaction.encrypt(patient, known_claim.id),
                 "claim": self._transaction.pack(patient, (*known_claim[:5], codec.encode(known_claim.text))),
-                "reply": reply,
+                "reply": encrypted_reply,
             }
             self._transaction.insert(CLAIMS, row)
-        elif reply is not None:
-            self._transaction.execute(CLAIMS.update().where(CLAIMS.c.key == key).values(reply=reply))
+        elif encrypted_reply is not None:
+            self._transaction.execute(
+                CLAIMS.update().where(CLAIMS.c.key == key).values(reply=encrypted_reply)
+            )
         bill, answer = known_claim.text.bill, None if known_claim.reply is None else known_claim.reply.reply
         names: dict[str, Sequence[str]] = {
             "id": (known_claim.id.hex()[:ID_PREFIX_DIGITS],),
@@ -265,9 +269,9 @@ class ClaimsTables:
         }
         self._index(NAMES, known_claim.id, patient, names)
 
-    def claim(self, claim: bytes) -> KnownClaim | None:
+    def claim(self, claim_id: bytes) -> KnownClaim | None:
         """Return a committed claim, or None."""
-        return next(iter(self._select_claims(CLAIMS.c.key == self._key(claim))), None)
+        return next(iter(self._select_claims(CLAIMS.c.key == self._key(claim_id))), None)
 
     def claims(self, names: Sequence[str], kind: str, provider: bytes | None = None) -> list[KnownClaim]:
         """Return the committed claims that have one of these names, of any provider or of the given one."""
@@ -309,18 +313,24 @@ class ClaimsTables:
 
     # --- ledger synchronisation ---------------------------------------------------------------------------------------
 
-    def keep_stage(self, claim: bytes, state: str, *, is_pending: bool, reply: bytes | None) -> None:
+    def keep_stage(
+        self, claim_id: bytes, state: str, *, is_pending: bool, reply_digest: bytes | None
+    ) -> None:
         """Store a claim's ledger state. `is_pending` says whether an appeal or a debt is outstanding."""
-        key, patient, is_open = self._key(claim), self._patient_of(claim), is_pending or state in OPEN_STATES
-        digest = None if reply is None else self._transaction.encrypt(patient, reply)
+        key, patient, is_open = (
+            self._key(claim_id),
+            self._patient_of(claim_id),
+            is_pending or state in OPEN_STATES,
+        )
+        encrypted_digest = None if reply_digest is None else self._transaction.encrypt(patient, reply_digest)
         self._transaction.upsert(
-            STAGES, {"key": key, "patient": patient, "is_open": is_open, "reply": digest}
+            STAGES, {"key": key, "patient": patient, "is_open": is_open, "reply": encrypted_digest}
         )
         self._transaction.execute(CLAIMS.update().where(CLAIMS.c.key == key).values(is_open=is_open))
 
-    def reply_seen(self, claim: bytes) -> bytes | None:
+    def reply_seen(self, claim_id: bytes) -> bytes | None:
         """Return the digest of the last response that was seen for a claim."""
-        row = self._first(sa.select(STAGES.c.reply).where(STAGES.c.key == self._key(claim)))
+        row = self._first(sa.select(STAGES.c.reply).where(STAGES.c.key == self._key(claim_id)))
         return None if row is None or row.reply is None else self._transaction.decrypt(row.reply)
 
     def save_read_error(self, object_id: bytes, code: str, detail: str) -> None:
@@ -342,9 +352,11 @@ class ClaimsTables:
         """Store a payment with its parts and names."""
         remittance = known_payment.text.remittance
         parts = list(remittance.parts)
-        for line_index, (claim, part) in enumerate(zip(known_payment.claims, remittance.parts, strict=False)):
-            self.keep_part(known_payment.id, line_index, claim, part.amount)
-            patient = self._patient_of(claim)
+        for line_index, (claim_id, part) in enumerate(
+            zip(known_payment.claims, remittance.parts, strict=False)
+        ):
+            self.keep_part(known_payment.id, line_index, claim_id, part.amount)
+            patient = self._patient_of(claim_id)
             encrypted_names = self._transaction.pack(patient, (part.claim, part.answer))
             self._transaction.insert_new(
                 PART_NAMES,
@@ -352,17 +364,17 @@ class ClaimsTables:
                     "payment": self._key(known_payment.id),
                     "place": line_index,
                     "patient": patient,
-                    "claim": self._key(claim),
+                    "claim": self._key(claim_id),
                     "names": encrypted_names,
                 },
             )
             parts[line_index] = replace(part, claim=(), answer=())
-        text = PaymentText(replace(remittance, parts=tuple(parts)))
+        redacted_payment = PaymentText(replace(remittance, parts=tuple(parts)))
         row = {
             "key": self._key(known_payment.id),
             "sequence": self._next_in_sequence(),
             "is_committed": is_committed,
-            "payment": self._transaction.pack(None, (*known_payment[:3], codec.encode(text))),
+            "payment": self._transaction.pack(None, (*known_payment[:3], codec.encode(redacted_payment))),
         }
         self._transaction.insert_new(PAYMENTS, row)
         search_terms = [
@@ -373,19 +385,19 @@ class ClaimsTables:
             NAMES, known_payment.id, None, {"payment": remittance.names, "typed payment": search_terms}
         )
 
-    def keep_part(self, payment: bytes, line_index: int, claim: bytes, amount: int) -> None:
+    def keep_part(self, payment_id: bytes, line_index: int, claim_id: bytes, amount: int) -> None:
         """Store one line of a payment. An amount of 0 may be unknown, so it never replaces a stored amount."""
         row = {
-            "payment": self._key(payment),
+            "payment": self._key(payment_id),
             "place": line_index,
-            "claim": self._key(claim),
-            "part": self._transaction.pack(None, (claim, amount)),
+            "claim": self._key(claim_id),
+            "part": self._transaction.pack(None, (claim_id, amount)),
         }
         (self._transaction.upsert if amount else self._transaction.insert_new)(PARTS, row)
 
-    def payment(self, payment: bytes) -> KnownPayment | None:
+    def payment(self, payment_id: bytes) -> KnownPayment | None:
         """Return a committed payment, or None."""
-        return next(iter(self._select_payments(PAYMENTS.c.key == self._key(payment))), None)
+        return next(iter(self._select_payments(PAYMENTS.c.key == self._key(payment_id))), None)
 
     def payments(self, names: Sequence[str] | None = None) -> list[KnownPayment]:
         """Return all committed payments, or those that have one of these names."""
@@ -401,16 +413,18 @@ class ClaimsTables:
             PAYMENTS.c.key.in_(self._keys_by_name("typed payment", [number, id_prefix[:ID_PREFIX_DIGITS]]))
         )
 
-    def paid(self, claim: bytes) -> int | None:
+    def paid(self, claim_id: bytes) -> int | None:
         """Return the total that committed payments have paid for a claim, in minor units, or None if there are none."""
         query = sa.select(PARTS.c.part).join(PAYMENTS, PAYMENTS.c.key == PARTS.c.payment)
-        parts = self._select_parts(query.where(PARTS.c.claim == self._key(claim), PAYMENTS.c.is_committed))
+        parts = self._select_parts(query.where(PARTS.c.claim == self._key(claim_id), PAYMENTS.c.is_committed))
         return sum(amount for _, amount in parts) if parts else None
 
-    def claims_of(self, payment: bytes) -> tuple[bytes, ...]:
+    def claims_of(self, payment_id: bytes) -> tuple[bytes, ...]:
         """Return the ids of a payment's claims in order."""
-        query = sa.select(PARTS.c.part).where(PARTS.c.payment == self._key(payment)).order_by(PARTS.c.place)
-        return tuple(claim for claim, _ in self._select_parts(query))
+        query = (
+            sa.select(PARTS.c.part).where(PARTS.c.payment == self._key(payment_id)).order_by(PARTS.c.place)
+        )
+        return tuple(claim_id for claim_id, _ in self._select_parts(query))
 
     # --- histories from previous payers -------------------------------------------------------------------------------
 
@@ -568,19 +582,21 @@ class ClaimsTables:
                 payment_id,
                 payer,
                 provider,
-                self._with_names(payment_id, decoded(text, PaymentText)),
+                self._with_names(payment_id, decoded(encoded_payment, PaymentText)),
                 self.claims_of(payment_id),
             )
-            for payment_id, payer, provider, text in payment_fields
+            for payment_id, payer, provider, encoded_payment in payment_fields
         ]
 
-    def _with_names(self, payment: bytes, text: PaymentText) -> PaymentText:
+    def _with_names(self, payment_id: bytes, redacted_payment: PaymentText) -> PaymentText:
         """Restore the claim references in a payment's lines. The line of an erased patient keeps only its amount."""
-        parts = list(text.remittance.parts)
-        for row in self._all(PART_NAMES.select().where(PART_NAMES.c.payment == self._key(payment))):
-            claim, answer = self._transaction.unpack(row.names, tuple[tuple[str, ...], tuple[str, ...]])
-            parts[row.place] = replace(parts[row.place], claim=claim, answer=answer)
-        return PaymentText(replace(text.remittance, parts=tuple(parts)))
+        parts = list(redacted_payment.remittance.parts)
+        for row in self._all(PART_NAMES.select().where(PART_NAMES.c.payment == self._key(payment_id))):
+            claim_names, response_names = self._transaction.unpack(
+                row.names, tuple[tuple[str, ...], tuple[str, ...]]
+            )
+            parts[row.place] = replace(parts[row.place], claim=claim_names, answer=response_names)
+        return PaymentText(replace(redacted_payment.remittance, parts=tuple(parts)))
 
     def _select_parts(self, query: sa.Executable) -> list[tuple[bytes, int]]:
         return [self._transaction.unpack(row.part, tuple[bytes, int]) for row in self._all(query)]
@@ -591,28 +607,31 @@ def cover_of(
     payer: bytes,
     secret: bytes | None,
     provider_secret: bytes,
-    point: bytes,
+    provider_public_key: bytes,
     version: int,
-    text: bytes,
+    encoded_cover: bytes,
 ) -> KnownCover:
     """Build a coverage from its stored fields."""
     card = None if secret is None else Card(payer, secret)
     return KnownCover(
-        card, ProviderView(payer, card_code, provider_secret, point), version, decoded(text, CoverText)
+        card,
+        ProviderView(payer, card_code, provider_secret, provider_public_key),
+        version,
+        decoded(encoded_cover, CoverText),
     )
 
 
-def claim_of(fields: Sequence[Any], reply: bytes | None) -> KnownClaim:
+def claim_of(fields: Sequence[Any], encoded_reply: bytes | None) -> KnownClaim:
     """Build a claim from its stored fields and its encoded response. The last field is the encoded claim document."""
-    signed_reply = None if reply is None else decoded(reply, SignedReply)
-    text: BillText
+    signed_reply = None if encoded_reply is None else decoded(encoded_reply, SignedReply)
+    bill_text: BillText
     try:
-        text = decoded(fields[-1], DetailedBillText)
+        bill_text = decoded(fields[-1], DetailedBillText)
     except Refused:
-        text = decoded(fields[-1], BillText)
-    return KnownClaim._make((*fields[:-1], text, signed_reply))
+        bill_text = decoded(fields[-1], BillText)
+    return KnownClaim._make((*fields[:-1], bill_text, signed_reply))
 
 
-def decoded(raw: bytes, kind: type[_W]) -> _W:
+def decoded(raw: bytes, document_type: type[_W]) -> _W:
     """Decode a stored document. Raises Refused `codec.*`."""
-    return codec.decode(raw, kind, OPEN_BYTES_MAX)
+    return codec.decode(raw, document_type, OPEN_BYTES_MAX)

@@ -34,10 +34,10 @@ async def tell(stage: Stage) -> None:
     teller = stage.teller
     async with demo_actors.temporary_stores(ClaimsDatabase, WEST) as databases:
         clinic, north, south = (Party(*pair) for pair in zip(stage.sessions[:WEST], databases, strict=True))
-        person, today = random(16), datetime.fromtimestamp(stage.sessions[0].clock_ms / 1000, UTC).date()
+        patient_id, today = random(16), datetime.fromtimestamp(stage.sessions[0].clock_ms / 1000, UTC).date()
 
         teller.heading("Two insurers cover a patient")
-        cards = [await _cover(payer, person, today) for payer in (north, south)]
+        cards = [await _cover(payer, patient_id, today) for payer in (north, south)]
         teller.tell(
             f"{PATIENT}, a fictional patient, has {INSTITUTIONS[NORTH]} as her primary insurer and "
             f"{INSTITUTIONS[SOUTH]} as her secondary. Both have published their plans. She has a member card "
@@ -87,13 +87,13 @@ class Party(NamedTuple):
         return await synchronise(self.session, self.database)
 
 
-async def _cover(payer: Party, person: bytes, today: date) -> Card:
+async def _cover(payer: Party, patient_id: bytes, today: date) -> Card:
     """Publish a plan that applies from the start of the year, and cover the patient under it."""
     example = json.loads(files(plans).joinpath(f"{PLAN}.json").read_bytes())
     raw = json.dumps({**example, "from": f"{today.year}-01-01"}).encode()
     plan_digest, _ = await documents.publish(payer.session, raw, "plan.silver", 1, "application/json")
-    coverage = parsers.coverage(payer.session.identity, person, PATIENT, today, None)
-    return await (await payer.sync_context()).paying.cover(coverage, person, plan_digest)
+    coverage = parsers.coverage(payer.session.identity, patient_id, PATIENT, today, None)
+    return await (await payer.sync_context()).paying.cover(coverage, patient_id, plan_digest)
 
 
 async def _bill(clinic: Party, card: Card, today: date) -> Bill:
@@ -126,7 +126,7 @@ async def _settle(teller: Teller, clinic: Party, payer: Party, submitted_claim: 
     return settled_claim
 
 
-async def _explain_claims(stage: Stage, card: Card, payer: str) -> None:
+async def _explain_claims(stage: Stage, card: Card, payer_name: str) -> None:
     session = stage.sessions[WEST]
     claims = await patient_claims.mine(session, card)
     if not claims or claims[0].state.state != "paid":
@@ -140,7 +140,7 @@ async def _explain_claims(stage: Stage, card: Card, payer: str) -> None:
             claim.reply.reply,
             await session.tip_ms(),
             provider=INSTITUTIONS[CLINIC],
-            payer=payer,
+            payer=payer_name,
         )
         for paragraph in paragraphs[1:]:
             stage.teller.tell(paragraph)

@@ -33,17 +33,17 @@ def service(names: Names, display_name: str) -> Json:
     return concept(names, display_name) or {"text": "not stated"}
 
 
-def reason(name: str) -> Json:
+def reason(reason_code: str) -> Json:
     """Build a CodeableConcept for a reason, with explanatory text if it is one of this application's codes."""
-    known_reason = REASONS.get(name)
-    return concept([name], "" if known_reason is None else known_reason.says)
+    known_reason = REASONS.get(reason_code)
+    return concept([reason_code], "" if known_reason is None else known_reason.says)
 
 
-def amount(units: int | None, currency: str) -> Json | None:
+def amount(minor_units: int | None, currency: str) -> Json | None:
     """Build a Money value, or return None if the amount or the currency is missing."""
-    if units is None or not currency:
+    if minor_units is None or not currency:
         return None
-    return {"value": Decimal(money.written(units, money.digits_of(currency))), "currency": currency}
+    return {"value": Decimal(money.written(minor_units, money.digits_of(currency))), "currency": currency}
 
 
 def reference(names: Names) -> Json:
@@ -51,11 +51,11 @@ def reference(names: Names) -> Json:
     return builders.reference(names) or {"display": "not stated"}
 
 
-def moment(member: str, day: date | None) -> Json:
+def moment(element_name: str, day: date | None) -> Json:
     """Build a required date element, using the data-absent-reason extension if the date is unknown."""
     if day is not None:
-        return {member: day.isoformat()}
-    return {f"_{member}": {"extension": [{"url": ABSENT, "valueCode": "unknown"}]}}
+        return {element_name: day.isoformat()}
+    return {f"_{element_name}": {"extension": [{"url": ABSENT, "valueCode": "unknown"}]}}
 
 
 def period(first_day: date | None, last_day: date | None) -> Json:

@@ -103,8 +103,8 @@ def _related(resource: Resource) -> Related | None:
     for related_element in resource.elements["related"]:
         relationships = [word for word in words(related_element["relationship"]) if word in CORRECTS]
         if relationships:
-            claim = resource.referred(related_element["claim"]) or related_element["reference"].names()
-            related_by_claim[claim] = Related(claim=claim, how=CORRECTS[relationships[0]])
+            claim_names = resource.referred(related_element["claim"]) or related_element["reference"].names()
+            related_by_claim[claim_names] = Related(claim=claim_names, how=CORRECTS[relationships[0]])
     if len(related_by_claim) > 1:
         raise resource.elements["related"].refuse(
             f"the claim corrects {len(related_by_claim)} claims, but only one is allowed"

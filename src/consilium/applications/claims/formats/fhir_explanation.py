@@ -120,10 +120,10 @@ def original(bill: Bill) -> Json:
     return next((resource.entry.value for resource in claims if same(resource.names(), bill.names)), {})
 
 
-def contains_resource(kind: str, document: bytes) -> bool:
+def contains_resource(resource_type: str, document: bytes) -> bool:
     """Return whether the document contains a resource of this type."""
     try:
-        return bool(document) and bool(Source(document).resources(kind))
+        return bool(document) and bool(Source(document).resources(resource_type))
     except Refused:
         return False
 

@@ -170,7 +170,7 @@ def _review_action(reply: Reply, decision: Decided) -> Json:
     return _extension(f"{PAS}reviewAction", "extension", sub_extensions)
 
 
-def _extension(url: str, member: str, value: Any) -> Json:
+def _extension(url: str, element_name: str, value: Any) -> Json:
     """Build an extension, or an empty dict if it has no value."""
-    value_fields = lean({member: value})
+    value_fields = lean({element_name: value})
     return {"url": url, **value_fields} if value_fields else {}

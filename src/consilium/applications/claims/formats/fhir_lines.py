@@ -122,10 +122,10 @@ def _net(
     return _require_bounded(item, int(product))
 
 
-def _require_bounded(member: Member, units: int) -> int:
-    if abs(units) > UINT_MAX:
-        raise Refused("money.too_large", f"{member.path}: {units} in all")
-    return units
+def _require_bounded(element: Member, minor_units: int) -> int:
+    if abs(minor_units) > UINT_MAX:
+        raise Refused("money.too_large", f"{element.path}: {minor_units} in all")
+    return minor_units
 
 
 def service_days(element: Member, prefix: str) -> Days:
@@ -137,7 +137,7 @@ def service_days(element: Member, prefix: str) -> Days:
     if (
         first_day and last_day and (first_day - last_day).days > 1
     ):  # The two ends may be in different time zones.
-        raise period.refuse(f"it ends on {last_day}, before its start on {first_day}")
+        raise period.refuse(f"the period ends on {last_day}, before its start on {first_day}")
     return first_day, last_day
 
 

@@ -27,13 +27,17 @@ def institution_reference(institution: bytes, name: str = "") -> Json:
 
 def payer_in(document: Bill | Cover | Reply) -> NamedPayer:
     """Return the identifiers and display names of the payer that a FHIR document refers to."""
-    kinds = {Bill: ("Claim",), Cover: ("Coverage",), Reply: ("ClaimResponse", "ExplanationOfBenefit")}
+    resource_types = {
+        Bill: ("Claim",),
+        Cover: ("Coverage",),
+        Reply: ("ClaimResponse", "ExplanationOfBenefit"),
+    }
     names = []
-    for kind in kinds[type(document)]:
-        resource = resource_in(document.document, kind, document.names)
+    for resource_type in resource_types[type(document)]:
+        resource = resource_in(document.document, resource_type, document.names)
         if resource is None:
             continue
-        for reference in resource.elements["payor" if kind == "Coverage" else "insurer"]:
+        for reference in resource.elements["payor" if resource_type == "Coverage" else "insurer"]:
             names.append(reference["display"].text())
             target = resource.followed(reference)
             if target is not None and target.entry.kind == "Organization":

@@ -58,9 +58,9 @@ def is_covered_person(billed_patient: NamedPatient, cover: Cover) -> bool | None
     return None
 
 
-def patient_in(resource: Resource, element: str) -> NamedPatient:
+def patient_in(resource: Resource, element_name: str) -> NamedPatient:
     """Read the patient that an element refers to, with the Patient resource if the file has it."""
-    reference = resource.elements[element]
+    reference = resource.elements[element_name]
     target = resource.followed(reference)
     birth_date = "" if target is None else target.elements["birthDate"].text()
     return NamedPatient(resource.referred(reference), names_of(resource, reference), birth_date)
@@ -76,12 +76,14 @@ def names_of(resource: Resource, reference: Member) -> tuple[str, ...]:
 
 def named_patient(document: Bill | Cover) -> NamedPatient:
     """Return the identifiers, names and birth date that a claim or a coverage gives for its patient."""
-    kind, element = ("Claim", "patient") if isinstance(document, Bill) else ("Coverage", "beneficiary")
-    resource = resource_in(document.document, kind, document.names)
-    if resource is None and kind == "Claim":
+    resource_type, element_name = (
+        ("Claim", "patient") if isinstance(document, Bill) else ("Coverage", "beneficiary")
+    )
+    resource = resource_in(document.document, resource_type, document.names)
+    if resource is None and resource_type == "Claim":
         resource = resource_in(document.document, "CoverageEligibilityRequest", document.names)
     try:
-        return NamedPatient(document.patient) if resource is None else patient_in(resource, element)
+        return NamedPatient(document.patient) if resource is None else patient_in(resource, element_name)
     except Refused:
         return NamedPatient(document.patient)
 

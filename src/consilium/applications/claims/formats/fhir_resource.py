@@ -69,9 +69,13 @@ class Source:
         """Return the claims resources among `entries` that are not contained in another resource."""
         return [entry for entry in entries if entry.container is None and entry.kind in CLAIMS_RESOURCE_TYPES]
 
-    def resources(self, *kinds: str) -> list[Resource]:
+    def resources(self, *resource_types: str) -> list[Resource]:
         """Return all resources of the given types."""
-        return [Resource(self, entry) for kind in kinds for entry in self.document.of(kind)]
+        return [
+            Resource(self, entry)
+            for resource_type in resource_types
+            for entry in self.document.of(resource_type)
+        ]
 
     def note_omissions(self, kinds: Collection[str]) -> None:
         """Report the claims resources that are not of the given types, and a search result's further pages."""
@@ -83,7 +87,7 @@ class Source:
                 strict.note("The file is one page of a search result. Download the other pages too.")
 
     @cached_property
-    def mark(self) -> str:
+    def file_hash(self) -> str:
         """The file's SHA-256 hash, which distinguishes it from other files."""
         return hashlib.sha256(self.document.raw).hexdigest()
 
@@ -172,7 +176,7 @@ class Resource:
         yield from identifiers
         if entry.container is not None and not identifiers:
             # The id of a contained resource is meaningful only within this file.
-            yield f"{entry.kind}|#{entry.id}@{self.source.mark}"
+            yield f"{entry.kind}|#{entry.id}@{self.source.file_hash}"
 
     # --- amounts ------------------------------------------------------------------------------------------------------
 
@@ -248,12 +252,12 @@ class Resource:
         return excerpt_data
 
 
-def resource_in(document: bytes, kind: str, names: Names) -> Resource | None:
+def resource_in(document: bytes, resource_type: str, names: Names) -> Resource | None:
     """Find a resource of this type in a stored document, preferring one that has one of `names`. Return None if there
     is none.
     """
     try:
-        resources = Source(document).resources(kind) if document else []
+        resources = Source(document).resources(resource_type) if document else []
         return next(
             (resource for resource in resources if same(resource.names(), names)), next(iter(resources), None)
         )

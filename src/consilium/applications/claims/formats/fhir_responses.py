@@ -151,24 +151,26 @@ def _outcome(
     return "denied" if (all(denial_flags) if denial_flags else claim_level.is_denied()) else "granted"
 
 
-def _total_amount(adjudications: _Adjudications, lines: Iterable[Decided], name: str) -> int | None:
+def _total_amount(adjudications: _Adjudications, lines: Iterable[Decided], category: str) -> int | None:
     """Return the stated total, or else the sum of the lines, or None if neither is known."""
-    total = _stated_amount(adjudications, name)
+    total = _stated_amount(adjudications, category)
     if total is not None:
         return total
-    line_amounts = [0 if line.denied and name != "submitted" else getattr(line, name) for line in lines]
+    line_amounts = [
+        0 if line.denied and category != "submitted" else getattr(line, category) for line in lines
+    ]
     if not line_amounts or None in line_amounts:
         return None
     if sum(line_amounts) > UINT_MAX:
-        raise Refused("money.too_large", f"{name}: {sum(line_amounts)} in all")
+        raise Refused("money.too_large", f"{category}: {sum(line_amounts)} in all")
     return sum(line_amounts)
 
 
-def _stated_amount(adjudications: _Adjudications, name: str) -> int | None:
-    """Return the amount in the category `name`. If no benefit is stated, use the payments to the provider and the
+def _stated_amount(adjudications: _Adjudications, category: str) -> int | None:
+    """Return the amount in the category `category`. If no benefit is stated, use the payments to the provider and the
     patient.
     """
-    return adjudications.sums.get(name, adjudications.sums.get("handed") if name == "paid" else None)
+    return adjudications.sums.get(category, adjudications.sums.get("handed") if category == "paid" else None)
 
 
 def _adjustment(resource: Resource, paid: int | None, payment: int | None) -> int:

@@ -20,12 +20,12 @@ SOURCE: Final = "urn:consilium:x12:source"
 """The category system of the `supportingInfo` that holds the full content of the original X12 claim."""
 
 
-def control_number(bill: Bill, claim: bytes) -> str:
+def control_number(bill: Bill, claim_id: bytes) -> str:
     """Return the number by which X12 refers to a claim: that of its 277CA, or else its ledger id."""
     control_numbers = (
         name.removeprefix(f"{CONTROL}|") for name in bill.numbers if name.startswith(f"{CONTROL}|")
     )
-    return next(control_numbers, claim.hex())
+    return next(control_numbers, claim_id.hex())
 
 
 def reports_prior_payment(bill: Bill) -> bool:

@@ -49,36 +49,50 @@ class VerifiedArchive(NamedTuple):
     appeal: AppealText | None
 
 
-async def keep(session: Session, view: ProviderView, claim: bytes) -> bytes:
+async def keep(session: Session, view: ProviderView, claim_id: bytes) -> bytes:
     """Return an archive of the claim's current state. Raises Refused `claims.unknown`, `letters.*`."""
-    state = await session.state(CLAIMS, claim)
+    state = await session.state(CLAIMS, claim_id)
     if state is None:
-        raise UNKNOWN(claim.hex())
+        raise UNKNOWN(claim_id.hex())
 
     async def fetch_document(kind: LetterKind, digest: bytes | None) -> bytes | None:
-        key = view.claim_reading_key(claim)
-        return None if digest is None else await letters.fetch(session, (), kind, claim, key, digest=digest)
+        key = view.claim_reading_key(claim_id)
+        return (
+            None if digest is None else await letters.fetch(session, (), kind, claim_id, key, digest=digest)
+        )
 
-    claim_text = await fetch_document(contract.CLAIM_LETTER, state.text)
-    reply, appeal = (
+    encrypted_claim = await fetch_document(contract.CLAIM_LETTER, state.text)
+    encrypted_reply, encrypted_appeal = (
         await fetch_document(contract.REPLY_LETTER, state.reply),
         await fetch_document(contract.APPEAL_LETTER, state.appeal),
     )
-    return codec.encode(Copy(claim, state, view.claim_text_key(claim), claim_text or b"", reply, appeal))
+    return codec.encode(
+        Copy(
+            claim_id,
+            state,
+            view.claim_text_key(claim_id),
+            encrypted_claim or b"",
+            encrypted_reply,
+            encrypted_appeal,
+        )
+    )
 
 
-async def proof(session: Session, claim: bytes) -> bytes:
+async def proof(session: Session, claim_id: bytes) -> bytes:
     """Return a state receipt for the claim, or for its settlement record if it has been cleared."""
-    is_on_ledger = await session.state(CLAIMS, claim) is not None
-    return await session.rpc.state_receipt((CLAIMS if is_on_ledger else SETTLED).key(claim))
+    is_on_ledger = await session.state(CLAIMS, claim_id) is not None
+    return await session.rpc.state_receipt((CLAIMS if is_on_ledger else SETTLED).key(claim_id))
 
 
-def checked(copy: bytes, receipt: bytes, genesis: Genesis) -> VerifiedArchive:
+def checked(encoded_archive: bytes, receipt: bytes, genesis: Genesis) -> VerifiedArchive:
     """Verify an archive against a receipt, using only the genesis document, and decrypt it.
 
     Raises Refused `claims.other_copy`, `codec.*`, `receipt.*`.
     """
-    archive, proven_entry = codec.decode(copy, Copy, COPY_BYTES_MAX), verify_receipt(receipt, genesis)
+    archive, proven_entry = (
+        codec.decode(encoded_archive, Copy, COPY_BYTES_MAX),
+        verify_receipt(receipt, genesis),
+    )
     expected_values = {
         CLAIMS.key(archive.claim): codec.encode(archive.state),
         SETTLED.key(archive.claim): codec.encode(
@@ -89,12 +103,15 @@ def checked(copy: bytes, receipt: bytes, genesis: Genesis) -> VerifiedArchive:
         raise OTHER_COPY("the receipt is not for this claim")
     if proven_entry.value != expected_values[proven_entry.key]:
         raise OTHER_COPY("the claim changed after the copy was made, or the copy was changed")
-    texts = (
+    ciphertexts_with_digests = (
         (archive.text, archive.state.text),
         (archive.reply, archive.state.reply),
         (archive.appeal, archive.state.appeal),
     )
-    if any((None if text is None else letter_digest(text)) != digest for text, digest in texts):
+    if any(
+        (None if ciphertext is None else letter_digest(ciphertext)) != digest
+        for ciphertext, digest in ciphertexts_with_digests
+    ):
         raise OTHER_COPY("a document does not match its digest in the claim")
     return VerifiedArchive(
         archive.state,
@@ -104,8 +121,8 @@ def checked(copy: bytes, receipt: bytes, genesis: Genesis) -> VerifiedArchive:
     )
 
 
-def _decrypt(key: bytes, text: bytes, kind: type[_W]) -> _W:
+def _decrypt(key: bytes, ciphertext: bytes, document_type: type[_W]) -> _W:
     try:
-        return private_data.unseal(key, text, kind)
+        return private_data.unseal(key, ciphertext, document_type)
     except Refused as refusal:
-        raise OTHER_COPY(f"the copy's key does not decrypt it: {refusal.words}") from None
+        raise OTHER_COPY(f"the copy's key does not decrypt its documents: {refusal.words}") from None

@@ -195,13 +195,13 @@ def successor(lost_card: Card, payer: Wallet) -> Card:
     return Card(lost_card.payer, bytes([first_byte | _WHOLE, *other_bytes]))
 
 
-def read(text: str) -> bytes:
+def read(code_or_link: str) -> bytes:
     """Parse a typed code or scanned link into 16 bytes: a card's secret or its provider-facing part.
 
     The payer must be looked up on the ledger. Raises Refused `claims.bad_code`.
     """
-    kind, secret = secret_codes.read(text, BAD_CODE)
-    if kind != secret_codes.COVERAGE:
+    code_type, secret = secret_codes.read(code_or_link, BAD_CODE)
+    if code_type != secret_codes.COVERAGE:
         raise BAD_CODE("the code is for something else, such as a prescription")
     return secret
 

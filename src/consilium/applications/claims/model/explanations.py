@@ -101,9 +101,9 @@ class _Explanation:
     payer: str
     zone: tzinfo
 
-    def sum(self, units: int) -> str:
+    def sum(self, minor_units: int) -> str:
         """Format minor units as `96.00 USD`."""
-        return f"{money.written(units, money.digits_of(self.bill.currency))} {self.bill.currency}"
+        return f"{money.written(minor_units, money.digits_of(self.bill.currency))} {self.bill.currency}"
 
     @property
     def is_request(self) -> bool:
@@ -145,8 +145,8 @@ class _Explanation:
                 )
                 return f"{claim_status}{'' if paid is None else f' {self.sum(paid)}'}{patient_text}"
 
-    def _due(self, by_ms: int) -> str:
-        return f"answer {'overdue since' if self.time_ms >= by_ms else 'due by'} {self._moment(by_ms)}"
+    def _due(self, deadline_ms: int) -> str:
+        return f"answer {'overdue since' if self.time_ms >= deadline_ms else 'due by'} {self._moment(deadline_ms)}"
 
     def _moment(self, time_ms: int) -> str:
         """Format a date, with the time of day for an urgent request."""
@@ -252,10 +252,10 @@ class _Explanation:
                         f"It can do so until {appeal_deadline}."
                     )
 
-    def _deadline(self, by_ms: int) -> str:
-        if self.time_ms < by_ms:
-            return f"{self.payer} has to answer by {self._moment(by_ms)}."
-        return f"{self.payer} had to answer by {self._moment(by_ms)}, and has not. You can ask it why."
+    def _deadline(self, deadline_ms: int) -> str:
+        if self.time_ms < deadline_ms:
+            return f"{self.payer} has to answer by {self._moment(deadline_ms)}."
+        return f"{self.payer} had to answer by {self._moment(deadline_ms)}, and has not. You can ask it why."
 
     def _claim_level_reasons(self) -> list[str]:
         """Return the explanations of the reasons that apply to the whole claim."""

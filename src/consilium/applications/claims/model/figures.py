@@ -169,18 +169,18 @@ async def figures(session: Session, payer: bytes, year: int, last: int | None = 
         if located_event.cursor.height > last:
             break
         if located_event.event.subjects[-1] == payer:  # the payer may also be a provider
-            note(requests, located_event.event, ends_ms)
+            apply_event(requests, located_event.event, ends_ms)
     rows = tuple(rows_of(requests.values(), until_ms))
     return Figures(session.genesis.network, session.chain_id, payer, year, first_height, last, until_ms, rows)
 
 
-def note(requests: dict[bytes, Request], event: Event, ends_ms: int) -> None:
+def apply_event(requests: dict[bytes, Request], event: Event, year_end_ms: int) -> None:
     """Apply a `claims.changed` event to the requests that were submitted before the end of the year."""
     change = codec.decode(event.data, Changed, EVENT_BYTES_MAX)
     if change.use == "claim":
         return
     if change.state == "open":
-        if event.time_ms < ends_ms:
+        if event.time_ms < year_end_ms:
             requests[change.claim] = Request(change.use, event.time_ms)
         return
     request = requests.get(change.claim)
@@ -282,7 +282,7 @@ async def differing(session: Session, raw: bytes) -> list[str]:
     try:
         payer, year, last_height = provenance["payer"], int(provenance["year"]), int(provenance["last_block"])
     except (KeyError, ValueError) as error:
-        raise BAD_FIGURES(f"its payer, year or last block is missing or invalid: {error}") from None
+        raise BAD_FIGURES(f"the file's payer, year or last block is missing or invalid: {error}") from None
     payer_id = parse_subject(payer, session.chain_id)
     if not isinstance(payer_id, bytes) or year not in YEARS or last_height < 0:
         raise BAD_FIGURES(f"{payer}, {year}, block {last_height}")

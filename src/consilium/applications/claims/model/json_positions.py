@@ -21,7 +21,7 @@ def lines_of(text: str) -> dict[str, int]:
     """The paths of the enclosing objects and arrays."""
     current_keys: list[str | int] = []
     """For each enclosing object or array, the current key or index."""
-    line, top_level_count = 1, 0
+    line_number, top_level_count = 1, 0
     for token in _TOKEN.finditer(text):
         first_character = token[0][0]
         if first_character in "}]":
@@ -33,17 +33,17 @@ def lines_of(text: str) -> dict[str, int]:
                 current_keys[-1] += 1
         elif token["colon"] and current_keys:
             current_keys[-1] = str(json.loads(token["text"]))
-            lines_by_path.setdefault(_child_path(container_paths[-1], current_keys[-1]), line)
+            lines_by_path.setdefault(_child_path(container_paths[-1], current_keys[-1]), line_number)
         elif first_character != "\n":
             path = _child_path(container_paths[-1], current_keys[-1]) if container_paths else ""
-            lines_by_path.setdefault(path, line)
+            lines_by_path.setdefault(path, line_number)
             if not container_paths:
-                lines_by_path.setdefault(f"[{top_level_count}]", line)
+                lines_by_path.setdefault(f"[{top_level_count}]", line_number)
                 top_level_count += 1
             if first_character in "{[":
                 container_paths.append(path)
                 current_keys.append(0 if first_character == "[" else "")
-        line += token[0].count("\n")
+        line_number += token[0].count("\n")
     return lines_by_path
 
 

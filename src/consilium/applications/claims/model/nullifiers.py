@@ -42,14 +42,14 @@ class Proof(codec.Wire, frozen=True):
     proof: codec.Bytes64
 
 
-def marked(wallet: Wallet, chain_id: bytes, person: bytes, bill: Bill) -> tuple[Proof, ...]:
+def marked(wallet: Wallet, chain_id: bytes, patient_id: bytes, bill: Bill) -> tuple[Proof, ...]:
     """Compute the nullifier proofs for a claim's lines, as its provider under contract version 1.
 
-    `person` is the patient's 16-byte id. Raises Refused `claims.too_many_lines`.
+    `patient_id` is the patient's 16-byte id. Raises Refused `claims.too_many_lines`.
     """
-    inputs = _nullifier_inputs(chain_id, person, bill)
+    inputs = _nullifier_inputs(chain_id, patient_id, bill)
     if len(inputs) > MARKS_MAX:
-        raise TOO_MANY_LINES(f"its services have {len(inputs)} codes; the limit is {MARKS_MAX}")
+        raise TOO_MANY_LINES(f"the claim's services have {len(inputs)} codes; the limit is {MARKS_MAX}")
     return prove(wallet, inputs)
 
 
@@ -72,10 +72,10 @@ def mark_of(proof: Proof) -> bytes:
 
 
 def verify_proofs(
-    proofs: Sequence[Proof], provider_point: bytes, chain_id: bytes, person: bytes, bill: Bill
+    proofs: Sequence[Proof], provider_point: bytes, chain_id: bytes, patient_id: bytes, bill: Bill
 ) -> bool:
     """Verify that the provider with this public point made these proofs for the claim's lines, under version 1."""
-    return verify_inputs(proofs, provider_point, _nullifier_inputs(chain_id, person, bill))
+    return verify_inputs(proofs, provider_point, _nullifier_inputs(chain_id, patient_id, bill))
 
 
 def verify_inputs(proofs: Sequence[Proof], provider_point: bytes, inputs: Sequence[bytes]) -> bool:
@@ -97,14 +97,14 @@ def verify_inputs(proofs: Sequence[Proof], provider_point: bytes, inputs: Sequen
         return False
 
 
-def _nullifier_inputs(chain_id: bytes, person: bytes, bill: Bill) -> list[bytes]:
+def _nullifier_inputs(chain_id: bytes, patient_id: bytes, bill: Bill) -> list[bytes]:
     """Encode the nullifier input for each service code of each line."""
     earlier_counts: Counter[tuple[object, ...]] = Counter()
     inputs = []
     for line in bill.lines:
         for code in sorted({*line.service}) or [""]:
             service_key = (code, tuple(sorted({*line.modifiers})), _day(line, bill.written))
-            inputs.append(codec.encode((chain_id, person, *service_key, earlier_counts[service_key])))
+            inputs.append(codec.encode((chain_id, patient_id, *service_key, earlier_counts[service_key])))
             earlier_counts[service_key] += 1
     return inputs
 

@@ -237,11 +237,11 @@ class _File:
         """Return the error for an invalid value at a path, for the caller to raise."""
         return BAD_PLAN(f"line {self._line(path)}{path and ', '}{path.removeprefix('.')}: {reason}")
 
-    def _check_keys(self, value: Any, kind: type[msgspec.Struct], path: str, digits: int) -> Any:
+    def _check_keys(self, value: Any, struct_type: type[msgspec.Struct], path: str, digits: int) -> Any:
         """Check that an object has only known keys, and convert its amounts to minor units."""
         if not isinstance(value, dict):
             return value
-        known_keys = [struct_field.encode_name for struct_field in msgspec.structs.fields(kind)]
+        known_keys = [struct_field.encode_name for struct_field in msgspec.structs.fields(struct_type)]
         converted: dict[str, Any] = {}
         for key, member in value.items():
             key_path = f"{path}.{key}"
@@ -317,7 +317,7 @@ class _File:
         paths_by_code[code] = path
 
     def _require_entry(self, service: Service, path: str) -> None:
-        extra_keys = [word for word in _COVERED_ONLY_KEYS if getattr(service, word) not in (None, 0, ())]
+        extra_keys = [key for key in _COVERED_ONLY_KEYS if getattr(service, key) not in (None, 0, ())]
         if not service.pays_percent and extra_keys:
             raise self.refuse(f"{path}.{extra_keys[0]}", "pays_percent is 0: raise it, or remove this key")
         if service.copay_per_line and service.copay_per_unit:

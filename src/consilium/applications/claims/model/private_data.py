@@ -1,7 +1,7 @@
 """The encrypted off-chain documents for coverages, claims, responses, appeals and payments.
 
 A claim's documents are encrypted under a key that the provider, payer and patient derive from the member card. The
-claim is prefixed with a *hint*, encrypted for the payer only, that identifies the coverage. The nodes keep
+claim is prefixed with a header (*hint*), encrypted for the payer only, that identifies the coverage. The nodes keep
 these documents after the patient's erasure, so the hint is a reference that is useless without the payer's database.
 
 A payer signs its response so that the provider can present it to the next payer.
@@ -163,36 +163,38 @@ KINDS: Final[dict[type[codec.Wire], Tag]] = {
 }
 
 
-def seal(key: bytes, text: codec.Wire, hint: bytes = b"") -> bytes:
-    """Encrypt a document and prefix it with `hint`. Raises Refused `claims.too_long`."""
+def seal(key: bytes, document: codec.Wire, header: bytes = b"") -> bytes:
+    """Encrypt a document and prefix it with `header`, if there is one. Raises Refused `claims.too_long`."""
 
     try:
-        return hint + texts.seal(key, text, KINDS[type(text)], LENGTHS)
+        return header + texts.seal(key, document, KINDS[type(document)], LENGTHS)
     except ValueError as error:
         raise TOO_LONG(str(error)) from None
 
 
-def unseal(key: bytes, ciphertext: bytes, kind: type[_W]) -> _W:
-    """Decrypt the output of `seal` after its hint is removed.
+def unseal(key: bytes, ciphertext: bytes, document_type: type[_W]) -> _W:
+    """Decrypt the output of `seal`, from which the caller has removed the header.
 
     Raises Refused `claims.unreadable`, `codec.newer_version`.
     """
-    if kind is BillText:
+    if document_type is BillText:
         with suppress(ValueError):
             return cast(_W, texts.unseal(key, ciphertext, DetailedBillText, _BILL))
     try:
-        return texts.unseal(key, ciphertext, kind, KINDS[kind])
+        return texts.unseal(key, ciphertext, document_type, KINDS[document_type])
     except ValueError as error:
         raise UNREADABLE(str(error)) from None
 
 
-def hint(payer_key: bytes, coverage: bytes) -> bytes:
-    """Encrypt a coverage's reference or provider code for the payer with this X25519 key, to prefix a claim with it."""
-    return boxes.seal_to(payer_key, coverage)
+def hint(payer_key: bytes, coverage_reference: bytes) -> bytes:
+    """Build a claim's payer-only header: the coverage's reference or provider code, encrypted to the payer's X25519
+    key.
+    """
+    return boxes.seal_to(payer_key, coverage_reference)
 
 
 def hinted(wallet: Wallet, ciphertext: bytes) -> tuple[bytes, bytes]:
-    """Decrypt a claim's hint as its payer, and return it with the remaining ciphertext.
+    """Decrypt the claim's payer-only header, and return it with the remaining ciphertext.
 
     Raises Refused `claims.unreadable`.
     """
@@ -202,13 +204,13 @@ def hinted(wallet: Wallet, ciphertext: bytes) -> tuple[bytes, bytes]:
         raise UNREADABLE(refusal.words) from None
 
 
-def seal_for(readers: Sequence[bytes], text: codec.Wire) -> bytes:
+def seal_for(reader_keys: Sequence[bytes], document: codec.Wire) -> bytes:
     """Encrypt a document for the owners of two X25519 keys. Raises Refused `claims.too_long`."""
     key = random(boxes.CIPHER_KEY_BYTES)
-    return seal(key, text, b"".join(boxes.seal_to(reader, key) for reader in readers))
+    return seal(key, document, b"".join(boxes.seal_to(reader_key, key) for reader_key in reader_keys))
 
 
-def unseal_for(wallet: Wallet, ciphertext: bytes, kind: type[_W]) -> _W:
+def unseal_for(wallet: Wallet, ciphertext: bytes, document_type: type[_W]) -> _W:
     """Decrypt the output of `seal_for` as one of its readers.
 
     Raises Refused `claims.unreadable`, `codec.newer_version`.
@@ -216,28 +218,28 @@ def unseal_for(wallet: Wallet, ciphertext: bytes, kind: type[_W]) -> _W:
     for start in (0, KEY_BOX_BYTES):
         with suppress(Refused):
             key = boxes.open_sealed(wallet.encryption, ciphertext[start : start + KEY_BOX_BYTES])
-            return unseal(key, ciphertext[2 * KEY_BOX_BYTES :], kind)
-    raise UNREADABLE("it is encrypted for other recipients")
+            return unseal(key, ciphertext[2 * KEY_BOX_BYTES :], document_type)
+    raise UNREADABLE("the document is encrypted for other recipients")
 
 
-def lock_names(text: PaymentText, card_codes: Sequence[bytes]) -> LockedPaymentText:
+def lock_names(payment: PaymentText, card_codes: Sequence[bytes]) -> LockedPaymentText:
     """Encrypt the claim references in a remittance's lines. `card_codes` has the provider code of each line's
     coverage.
     """
-    parts = text.remittance.parts
+    parts = payment.remittance.parts
     encrypted_names = tuple(
         boxes.lock(_LINE_KEY.digest(card_code), codec.encode(_LineNames(part.claim, part.answer)))
         for part, card_code in zip(parts, card_codes, strict=True)
     )
     anonymous_parts = tuple(replace(part, claim=(), answer=()) for part in parts)
-    return LockedPaymentText(replace(text.remittance, parts=anonymous_parts), encrypted_names)
+    return LockedPaymentText(replace(payment.remittance, parts=anonymous_parts), encrypted_names)
 
 
-def unlock_names(text: LockedPaymentText, card_codes: Sequence[bytes | None]) -> PaymentText:
+def unlock_names(locked_payment: LockedPaymentText, card_codes: Sequence[bytes | None]) -> PaymentText:
     """Reverse `lock_names`. A line without a provider code keeps only its amount. Raises `claims.unreadable`."""
-    parts = list(text.remittance.parts)
+    parts = list(locked_payment.remittance.parts)
     for index, (part, encrypted_names, card_code) in enumerate(
-        zip(parts, text.names, card_codes, strict=False)
+        zip(parts, locked_payment.names, card_codes, strict=False)
     ):
         if card_code is not None:
             try:
@@ -249,13 +251,13 @@ def unlock_names(text: LockedPaymentText, card_codes: Sequence[bytes | None]) ->
             except Refused as refusal:
                 raise UNREADABLE(refusal.words) from None
             parts[index] = replace(part, claim=names.claim, answer=names.answer)
-    return PaymentText(replace(text.remittance, parts=tuple(parts)))
+    return PaymentText(replace(locked_payment.remittance, parts=tuple(parts)))
 
 
-def signed(wallet: Wallet, chain_id: bytes, claim: bytes, reply: Reply) -> SignedReply:
+def signed(wallet: Wallet, chain_id: bytes, claim_id: bytes, reply: Reply) -> SignedReply:
     """Sign a response to a claim, as the payer."""
-    digest = _digest(chain_id, claim, reply)
-    return SignedReply(claim, reply, wallet.signing.public, wallet.signing.sign(digest))
+    digest = _digest(chain_id, claim_id, reply)
+    return SignedReply(claim_id, reply, wallet.signing.public, wallet.signing.sign(digest))
 
 
 def is_signed(signed_reply: SignedReply, chain_id: bytes) -> bool:
@@ -265,5 +267,5 @@ def is_signed(signed_reply: SignedReply, chain_id: bytes) -> bool:
     )
 
 
-def _digest(chain_id: bytes, claim: bytes, reply: Reply) -> Digest:
-    return _SIGNED.digest(codec.encode((chain_id, claim, reply)))
+def _digest(chain_id: bytes, claim_id: bytes, reply: Reply) -> Digest:
+    return _SIGNED.digest(codec.encode((chain_id, claim_id, reply)))

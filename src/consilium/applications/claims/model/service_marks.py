@@ -43,7 +43,9 @@ class ServiceMarks:
         )
         shared_limit = MARKS_MAX - len(self.exact)
         if shared_limit < 0:
-            raise TOO_MANY_LINES(f"its services need {len(self.exact)} nullifiers; the limit is {MARKS_MAX}")
+            raise TOO_MANY_LINES(
+                f"the claim's services need {len(self.exact)} nullifiers; the limit is {MARKS_MAX}"
+            )
         version_1_keys = (
             (code, tuple(sorted({*line.modifiers})), service.first_day.isoformat())
             for line, service in zip(bill.lines, services, strict=True)
@@ -54,7 +56,7 @@ class ServiceMarks:
         self.is_complete = len(shared_marks) <= shared_limit
         """Whether the marks for all days of all services fit within a claim's limit."""
 
-    def inputs(self, chain_id: bytes, person: bytes, offsets: Sequence[int]) -> list[bytes]:
+    def inputs(self, chain_id: bytes, patient_id: bytes, offsets: Sequence[int]) -> list[bytes]:
         """Return the encoded nullifier inputs: first the exact marks, then the shared marks with `offsets` added to
         their ordinals.
         """
@@ -62,7 +64,8 @@ class ServiceMarks:
             (key, ordinal + offset) for (key, ordinal), offset in zip(self.shared, offsets, strict=True)
         ]
         return [
-            codec.encode((chain_id, person, *key, ordinal)) for key, ordinal in (*self.exact, *shifted_marks)
+            codec.encode((chain_id, patient_id, *key, ordinal))
+            for key, ordinal in (*self.exact, *shifted_marks)
         ]
 
     @property
@@ -73,10 +76,10 @@ class ServiceMarks:
 
 def _daily_keys(services: Sequence[BilledService]) -> Iterator[_Key]:
     """Yield the keys for the first day of every service, then for the second day, and so on."""
-    for elapsed in range(MARKS_MAX):
+    for elapsed_days in range(MARKS_MAX):
         for service in services:
-            if elapsed <= (service.last_day - service.first_day).days:
-                day = (service.first_day + timedelta(days=elapsed)).isoformat()
+            if elapsed_days <= (service.last_day - service.first_day).days:
+                day = (service.first_day + timedelta(days=elapsed_days)).isoformat()
                 yield from (("shared", *key, day) for key in service.similar_keys())
 
 

@@ -47,9 +47,9 @@ def require_bill(bill: Bill) -> None:
     Raises Refused `claims.nothing_asked`, `claims.sums_differ`.
     """
     if not bill.lines:
-        raise NOTHING_ASKED("it has no lines")
+        raise NOTHING_ASKED("the claim has no lines")
     if bill.use == "claim" and not bill.currency:
-        raise NOTHING_ASKED("it has no amounts")
+        raise NOTHING_ASKED("the claim has no amounts")
     for line in bill.lines:
         _require_line(line, f"line {line.number}", bill.currency)
     _require_equal("the total", bill.total, sum(line.net for line in bill.lines), bill.currency)
@@ -292,13 +292,13 @@ def formatted_amounts(currency: str) -> Iterator[None]:
         raise
 
 
-def in_words(units: int | Decimal, currency: str) -> str:
+def in_words(minor_units: int | Decimal, currency: str) -> str:
     """Format minor units as `120.00 USD`. A unit price can have more decimal places than its currency."""
     digits = digits_of(currency)
-    whole_units = int(units)
+    whole_units = int(minor_units)
     text = (
         written(whole_units, digits)
-        if whole_units == units
-        else f"{Decimal(units).scaleb(-digits).normalize():f}"
+        if whole_units == minor_units
+        else f"{Decimal(minor_units).scaleb(-digits).normalize():f}"
     )
     return f"{text} {currency}".strip()

@@ -66,9 +66,9 @@ async def require_visible(context: Context, patient: bytes) -> None:
         raise RouteError(NOT_PERMITTED("the patient is erased, or has denied you access"), 403)
 
 
-async def claim_for(context: Context, claims_context: ClaimsContext, name: str) -> KnownClaim:
+async def claim_for(context: Context, claims_context: ClaimsContext, claim_reference: str) -> KnownClaim:
     """Look up a claim that the caller may see. Raises Refused `claims.unknown_claim`, `claims.not_permitted`."""
-    claim = await claims_context.claim(name)
+    claim = await claims_context.claim(claim_reference)
     for patient in (await patients_of(claims_context, [claim])).values():
         await require_visible(context, patient)
     return claim

@@ -84,18 +84,25 @@ async def check_eligibility(context: Context, request: Request) -> Response:
     """Answer an eligibility request from the registered card and the published plan."""
     office = await office_of(context)
     with naming_fields("CoverageEligibilityRequest"):
-        question = await _parse_single(request, eligibility.question_of, "CoverageEligibilityRequest")
-        bill, card = await _with_card(office, question.asked)
+        eligibility_query = await _parse_single(
+            request, eligibility.question_of, "CoverageEligibilityRequest"
+        )
+        bill, card = await _with_card(office, eligibility_query.asked)
         card = await office.billing.latest_cover(card)
         await require_visible(context, card.text.person)
         await office.billing.require_patient(card, bill)
-    question = replace(question, asked=as_payer_names(bill, card))
-    plan = await office.billing.plans.on(card.text.plan, question.first_day or office.today)
+    eligibility_query = replace(eligibility_query, asked=as_payer_names(bill, card))
+    plan = await office.billing.plans.on(card.text.plan, eligibility_query.first_day or office.today)
     usage = await used_on(office.session, office.book, card.view.look)
     now_ms = office.session.clock_ms
     zone = datetime.fromtimestamp(now_ms / 1000, UTC).astimezone().tzinfo or UTC
-    verdict = eligibility.judge(question, card.text.cover, plan, usage, time_ms=now_ms, zone=zone)
-    return Response(answers.decoded(eligibility.write_answer(question, verdict)), patients=[card.text.person])
+    eligibility_result = eligibility.judge(
+        eligibility_query, card.text.cover, plan, usage, time_ms=now_ms, zone=zone
+    )
+    return Response(
+        answers.decoded(eligibility.write_answer(eligibility_query, eligibility_result)),
+        patients=[card.text.person],
+    )
 
 
 async def claim_status(context: Context, request: Request) -> Response:
@@ -118,13 +125,13 @@ async def explain_claim(context: Context, request: Request) -> Response:
 
 async def explain_patient(context: Context, request: Request) -> Response:
     """Return a Bundle with the ExplanationOfBenefit of each of a patient's answered claims."""
-    office, patient = await office_of(context), bytes.fromhex(request.path["id"])
+    office, patient_id = await office_of(context), bytes.fromhex(request.path["id"])
     claims = await office.book.query(
         lambda tables: [
-            claim for cover in tables.covers_of(patient) for claim in tables.on_cover(cover.view.look)
+            claim for cover in tables.covers_of(patient_id) for claim in tables.on_cover(cover.view.look)
         ]
     )
-    return Response(answers.bundle(await answers.explanations(office, claims)), patients=[patient])
+    return Response(answers.bundle(await answers.explanations(office, claims)), patients=[patient_id])
 
 
 async def _submit(context: Context, service: ClaimsService, bill: Bill) -> KnownClaim:
@@ -161,49 +168,55 @@ async def _with_card(office: ClaimsContext, bill: Bill) -> tuple[Bill, KnownCove
     return replace(bill, patient=bounded((*bill.patient, *card.text.cover.patient))), card
 
 
-async def _parse_single(request: Request, read: Callable[[Resource], _T], kind: str) -> _T:
-    """Parse the one resource of type `kind` in the request. Raises `claims.bad_document` unless there is exactly
+async def _parse_single(request: Request, read: Callable[[Resource], _T], resource_type: str) -> _T:
+    """Parse the one resource of type `resource_type` in the request. Raises `claims.bad_document` unless there is exactly
     one.
     """
-    parts = (await asyncio.to_thread(InputItems, _document(request, kind), read, kind)).all
-    if len(parts) != 1:
-        raise BAD_DOCUMENT(f"the request has {len(parts)} {kind} resources, but only one is allowed")
-    if isinstance(parts[0].parsed, Refused):
-        raise parts[0].parsed
-    return parts[0].parsed
+    input_items = (
+        await asyncio.to_thread(InputItems, _document(request, resource_type), read, resource_type)
+    ).all
+    if len(input_items) != 1:
+        raise BAD_DOCUMENT(
+            f"the request has {len(input_items)} {resource_type} resources, but only one is allowed"
+        )
+    if isinstance(input_items[0].parsed, Refused):
+        raise input_items[0].parsed
+    return input_items[0].parsed
 
 
 async def _process_each(
     office: ClaimsContext,
     request: Request,
     read: Callable[[Resource], _T],
-    kinds: tuple[str, ...],
+    resource_types: tuple[str, ...],
     process: Callable[[_T], Awaitable[KnownClaim]],
 ) -> Response:
     """Process each resource of the request in order.
 
     If the request is a Bundle, the response is a Bundle with an OperationOutcome for each resource that failed.
     """
-    with naming_fields(kinds[0]):
-        document = _document(request, kinds[0])
-        parts = (await asyncio.to_thread(InputItems, document, read, *kinds)).all
-        if len(parts) > CLAIMS_MAX:
-            raise BAD_DOCUMENT(f"the Bundle has {len(parts)} {kinds[0]} resources; the limit is {CLAIMS_MAX}")
+    with naming_fields(resource_types[0]):
+        document = _document(request, resource_types[0])
+        input_items = (await asyncio.to_thread(InputItems, document, read, *resource_types)).all
+        if len(input_items) > CLAIMS_MAX:
+            raise BAD_DOCUMENT(
+                f"the Bundle has {len(input_items)} {resource_types[0]} resources; the limit is {CLAIMS_MAX}"
+            )
     results: list[Json] = []
     claims: list[KnownClaim] = []
-    for part in parts:
+    for input_item in input_items:
         try:
-            with naming_fields(kinds[0]):
-                if isinstance(part.parsed, Refused):
-                    raise part.parsed
-                claims.append(await process(part.parsed))
+            with naming_fields(resource_types[0]):
+                if isinstance(input_item.parsed, Refused):
+                    raise input_item.parsed
+                claims.append(await process(input_item.parsed))
         except Refused as refusal:
-            if len(parts) == 1 or not members.is_final(refusal):
+            if len(input_items) == 1 or not members.is_final(refusal):
                 raise
-            results.append(answers.outcome(refusal, part.label))
+            results.append(answers.outcome(refusal, input_item.label))
         else:
             results += await answers.claim_responses(office, claims[-1:])
-    is_bundle = len(parts) > 1 or _resource(request).get("resourceType") == "Bundle"
+    is_bundle = len(input_items) > 1 or _resource(request).get("resourceType") == "Bundle"
     patients = sorted(set((await patients_of(office, claims)).values()))
     return Response(answers.bundle(results) if is_bundle else results[0], patients=patients)
 
@@ -218,9 +231,9 @@ def _resource(request: Request) -> Json:
     return body
 
 
-def _document(request: Request, kind: str) -> bytes:
+def _document(request: Request, resource_type: str) -> bytes:
     if not (resource := _resource(request)):
-        raise BAD_DOCUMENT(f"the request has no body: send a {kind}")
+        raise BAD_DOCUMENT(f"the request has no body: send a {resource_type}")
     return request.body if resource is request.value else encoded(resource)
 
 

@@ -78,23 +78,23 @@ Handler = Callable[[Context, Request], Awaitable[Response]]
 
 
 @contextmanager
-def naming_fields(kind: str) -> Iterator[None]:
+def naming_fields(resource_type: str) -> Iterator[None]:
     """Add an HTTP status and the offending FHIR element to any input error raised in the block.
 
-    `kind` is the type of the resource that is being processed.
+    `resource_type` is the type of the resource that is being processed.
     """
     try:
         yield
     except Refused as refusal:
         if isinstance(refusal, RouteError) or not is_final(refusal):
             raise
-        element = _FIELDS[kind].get(refusal.code.removeprefix("claims."), "")
+        element = _FIELDS[resource_type].get(refusal.code.removeprefix("claims."), "")
         if refusal.code == "claims.not_covered" and re.search("person|date of birth", refusal.detail):
             element = "patient"
         elif refusal.code == "claims.sums_differ" and refusal.detail.startswith("line"):
-            element = "item.net" if kind == "Claim" else element
+            element = "item.net" if resource_type == "Claim" else element
         path = _PATH.match(refusal.detail)
-        field = path[0] if path else f"{kind}.{element}".rstrip(".")
+        field = path[0] if path else f"{resource_type}.{element}".rstrip(".")
         is_malformed = refusal.code.startswith(("bundle.", BAD_DOCUMENT.code))
         status = 409 if refusal.code.endswith(_CONFLICTS) else 400 if is_malformed else 422
         raise RouteError(refusal, status, field=field) from None
@@ -109,9 +109,13 @@ def reporting_notes(handler: Handler) -> Handler:
             response = await handler(context, request)
         if not notes.lines:
             return response
-        text = " | ".join(notes.lines).encode("ascii", "replace").decode()
-        text = text if len(text) <= NOTES_CHARS_MAX else f"{text[:NOTES_CHARS_MAX]} | There are more notes."
-        return dataclasses.replace(response, headers={**response.headers, NOTES_HEADER: text})
+        header_value = " | ".join(notes.lines).encode("ascii", "replace").decode()
+        header_value = (
+            header_value
+            if len(header_value) <= NOTES_CHARS_MAX
+            else f"{header_value[:NOTES_CHARS_MAX]} | There are more notes."
+        )
+        return dataclasses.replace(response, headers={**response.headers, NOTES_HEADER: header_value})
 
     return handle
 
@@ -141,12 +145,12 @@ def decoded(document: bytes, kind: str = "", names: tuple[str, ...] = ()) -> Jso
     Returns the resource that has type `kind` and one of `names`. By default, it returns the first eligibility response
     or payment.
     """
-    kinds = (kind,) if kind else ("CoverageEligibilityResponse", "PaymentReconciliation")
+    resource_types = (kind,) if kind else ("CoverageEligibilityResponse", "PaymentReconciliation")
     resource = next(
-        filter(None, (resource_in(document, resource_type, names) for resource_type in kinds)), None
+        filter(None, (resource_in(document, resource_type, names) for resource_type in resource_types)), None
     )
     if resource is None:
-        raise BAD_DOCUMENT(f"the stored document has no {' or '.join(kinds)}")
+        raise BAD_DOCUMENT(f"the stored document has no {' or '.join(resource_types)}")
     return dict(resource.entry.value)
 
 

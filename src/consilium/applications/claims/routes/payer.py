@@ -127,30 +127,30 @@ async def publish(context: Context, request: Request) -> PublishedPlan:
 async def cover(context: Context, request: Request) -> Response:
     """Create or change a coverage, and return its member card."""
     service, body = await service_of(context), request.value
-    office, payer_id, patient = service.office, context.session.identity, bytes.fromhex(body.patient)
+    office, payer_id, patient_id = service.office, context.session.identity, bytes.fromhex(body.patient)
     if body.resource is None:
         if not body.name:
             raise _bad_field("name", "give the patient's name, or a Coverage as `resource`")
-        terms = parsers.coverage(payer_id, patient, body.name, body.first_day, body.last_day)
+        coverage = parsers.coverage(payer_id, patient_id, body.name, body.first_day, body.last_day)
         if body.first_day is None:
-            existing_covers = await office.book.covers(terms.names)
+            existing_covers = await office.book.covers(coverage.names)
             first_day = existing_covers[0].text.cover.first_day if existing_covers else office.today
-            terms = parsers.coverage(payer_id, patient, body.name, first_day, body.last_day)
+            coverage = parsers.coverage(payer_id, patient_id, body.name, first_day, body.last_day)
     else:
         coverages = read_covers(encoded(body.resource))
         if len(coverages) != 1 or not coverages[0].names or body.name or body.first_day or body.last_day:
             raise _bad_field("resource", "give one Coverage with an identifier, and omit the name and dates")
-        terms = coverages[0]
+        coverage = coverages[0]
         require_own_coverage(
-            terms, payer_id, body.payor or (await institution_names(office.session)).get(payer_id)
+            coverage, payer_id, body.payor or (await institution_names(office.session)).get(payer_id)
         )
     plan = await resolve_plan(office.session, body.plan) if body.plan else None
-    async with service.lock(terms.names):
-        card = (await issue_card(office, terms, patient, plan)).card
+    async with service.lock(coverage.names):
+        card = (await issue_card(office, coverage, patient_id, plan)).card
     issued_coverage = IssuedCoverage(
-        card.shown.code, card.code, written_member_ids(terms), reference(terms.names)
+        card.shown.code, card.code, written_member_ids(coverage), reference(coverage.names)
     )
-    return Response(issued_coverage, patients=[patient])
+    return Response(issued_coverage, patients=[patient_id])
 
 
 async def decide(context: Context, request: Request) -> Response:
@@ -185,19 +185,19 @@ async def pay(context: Context, request: Request) -> Response:
     selected_ids = {(await office.claim(claim_reference)).id for claim_reference in body.claims}
     payments: list[KnownPayment] = []
     async with service.lock("payments"):
-        groups: defaultdict[tuple[bytes, str], list[AmountDue]] = defaultdict(list)
+        amounts_by_provider_currency: defaultdict[tuple[bytes, str], list[AmountDue]] = defaultdict(list)
         for amount_due in await office.paying.due():
             currency = amount_due.claim.text.bill.currency
             if (not selected_ids or amount_due.claim.id in selected_ids) and source_currency in (
                 None,
                 currency,
             ):
-                groups[amount_due.claim.provider, currency].append(amount_due)
-        for (provider, _), amounts_due in groups.items():
+                amounts_by_provider_currency[amount_due.claim.provider, currency].append(amount_due)
+        for (provider_id, _), amounts_due in amounts_by_provider_currency.items():
             account = (
                 None
                 if source_currency is None
-                else await ledger_account(office.session, source_currency, provider)
+                else await ledger_account(office.session, source_currency, provider_id)
             )
             payments += await office.paying.pay_due(amounts_due, account)
     return await payments_response(context, office, payments)
@@ -217,16 +217,16 @@ async def payments_response(
 
     A payment line omits its claim number if the caller may not see that claim's patient.
     """
-    ids = {claim_id for payment in known_payments for claim_id in payment.claims}
+    claim_ids = {claim_id for payment in known_payments for claim_id in payment.claims}
     claims = await office.book.query(
-        lambda claim_tables: [claim for claim_id in ids if (claim := claim_tables.claim(claim_id))]
+        lambda claim_tables: [claim for claim_id in claim_ids if (claim := claim_tables.claim(claim_id))]
     )
-    patients = await patients_of(office, claims)
-    visible_patients = await context.visible(set(patients.values()))
+    patient_ids_by_claim = await patients_of(office, claims)
+    visible_patients = await context.visible(set(patient_ids_by_claim.values()))
     claims_by_id = {
         known_claim.id: known_claim
         for known_claim in claims
-        if patients.get(known_claim.id) in visible_patients
+        if patient_ids_by_claim.get(known_claim.id) in visible_patients
     }
     payments = [
         msgspec.convert(tables.payment_value(payment, claims_by_id), Payment) for payment in known_payments
@@ -241,7 +241,7 @@ def _limit_approval(reply: Reply, amount: str) -> Reply:
     except Refused as refusal:
         raise RouteError(refusal, 422, field="amount") from None
     if not 0 <= total <= (reply.paid or 0):
-        raise _bad_field("amount", f"give 0 to {in_words(reply.paid or 0, reply.currency)}")
+        raise _bad_field("amount", f"give an amount from 0 to {in_words(reply.paid or 0, reply.currency)}")
     lines, remaining_amount = [], total
     for line in reply.lines:
         lines.append(replace(line, paid=min(remaining_amount, line.paid or 0)))

@@ -112,16 +112,16 @@ async def list_claims(context: Context, request: Request) -> Response:
     """List the institution's claims, as payer and as provider."""
     office, page = await office_of(context), request.parameters
     query_ids, institution_id = office.book.ids if page.all else office.book.open_ids, office.session.identity
-    ids = list(
+    claim_ids = list(
         dict.fromkeys(
             [*await query_ids("payer", institution_id), *await query_ids("provider", institution_id)]
         )
     )
     end = page.offset + page.limit
     statuses, patients = await only_visible(
-        context, office, await office.load_statuses(ids[page.offset : end])
+        context, office, await office.load_statuses(claim_ids[page.offset : end])
     )
-    claim_page = ClaimPage(await summaries(office, statuses), end if end < len(ids) else None)
+    claim_page = ClaimPage(await summaries(office, statuses), end if end < len(claim_ids) else None)
     return Response(claim_page, patients=patients)
 
 

@@ -128,9 +128,9 @@ async def one_claim(context: Context, request: Request) -> Response:
     claim = await claim_for(context, office, request.path["id"])
     if claim.text.bill.use != "claim":
         raise NOT_BILLABLE(f"{called(claim)} is a prior authorisation, and not a claim for payment")
-    body, omitted = await _write_claims(context, office, await office.load_statuses([claim.id]))
-    if omitted:
-        raise omitted[0][1]
+    body, omitted_claims = await _write_claims(context, office, await office.load_statuses([claim.id]))
+    if omitted_claims:
+        raise omitted_claims[0][1]
     return Response(body, patients=list((await patients_of(office, [claim])).values()))
 
 
@@ -142,17 +142,22 @@ async def payment_advice(context: Context, request: Request) -> Response:
     statuses_by_id = {status.claim.id: status for status in await office.load_statuses(payment.claims)}
     visible_claims, patients = await only_visible(context, office, list(statuses_by_id.values()))
     visible_ids, settled_claims = {status.claim.id for status in visible_claims}, []
-    for claim_id, part in zip(payment.claims, remittance.parts, strict=False):
+    for claim_id, payment_line in zip(payment.claims, remittance.parts, strict=False):
         if claim_id in visible_ids:
             cover = await office.book.cover(statuses_by_id[claim_id].claim.look)
             settled_claims.append(
                 SettledClaim(
-                    statuses_by_id[claim_id].claim, cover and cover.text.cover, part.amount, part.amount < 0
+                    statuses_by_id[claim_id].claim,
+                    cover and cover.text.cover,
+                    payment_line.amount,
+                    payment_line.amount < 0,
                 )
             )
-    number = next(iter(values.bare(remittance.names)), payment.id.hex())
+    payment_number = next(iter(values.bare(remittance.names)), payment.id.hex())
     day = remittance.day or office.today
-    transfer = Transfer(number, payment.payer, payment.provider, day, remittance.currency, remittance.total)
+    transfer = Transfer(
+        payment_number, payment.payer, payment.provider, day, remittance.currency, remittance.total
+    )
     return Response(await _write_advice(context, office, transfer, settled_claims), patients=patients)
 
 
@@ -177,15 +182,17 @@ async def queue_status(context: Context, request: Request) -> Response:
     """Report the progress of the queue, and its rejected claims."""
     office = await office_of(context)
     counts, rejected_claims = await office.book.queue_counts(), await office.book.queued(rejected=True)
-    covers = await office.book.query(
+    covers_by_card = await office.book.query(
         lambda tables: {claim.look: tables.cover(claim.look) for claim in rejected_claims}
     )
-    patients = {card_code: cover.text.person for card_code, cover in covers.items() if cover is not None}
-    visible_patients = await context.visible(set(patients.values()))
+    patient_ids_by_card = {
+        card_code: cover.text.person for card_code, cover in covers_by_card.items() if cover is not None
+    }
+    visible_patients = await context.visible(set(patient_ids_by_card.values()))
     rejections = [
         RejectedClaim(claim.control, claim.number, claim.patient, *claim.error)
         for claim in rejected_claims
-        if claim.error is not None and patients.get(claim.look) in visible_patients
+        if claim.error is not None and patient_ids_by_card.get(claim.look) in visible_patients
     ]
     return Response(QueueStatus(*counts, rejections), patients=sorted(visible_patients))
 
@@ -240,27 +247,27 @@ async def _write_claims(
     )
     claims_by_kind: defaultdict[x12.Kind, list[tuple[KnownClaim, KeptClaim]]] = defaultdict(list)
     omitted_claims: list[tuple[KnownClaim, Refused]] = []
-    subjects = [status.claim.id + (b"void" if _is_voided(status) else b"") for status in statuses]
-    control, now = await _stamp(context, b"837", subjects, len(TYPES))
+    claim_keys = [status.claim.id + (b"void" if _is_voided(status) else b"") for status in statuses]
+    first_control_number, now = await _stamp(context, b"837", claim_keys, len(TYPES))
 
-    def write(kind: x12.Kind, x12_claims: Sequence[KeptClaim], number: int) -> bytes:
-        batch = claims_out.claim_batch(x12_claims, claims[0].payer, directory, str(number), now)
+    def write(kind: x12.Kind, x12_claims: Sequence[KeptClaim], control_number: int) -> bytes:
+        batch = claims_out.claim_batch(x12_claims, claims[0].payer, directory, str(control_number), now)
         receiver_id = batch.receiver.id[:ID_CHARS_MAX]
         return x12.write(
-            kind, [batch], x12.Envelope(sender=receiver_id, receiver=receiver_id, control=number), now
+            kind, [batch], x12.Envelope(sender=receiver_id, receiver=receiver_id, control=control_number), now
         )
 
     def write_all() -> bytes:
         for received_claim in received_claims:
             try:
                 x12_claim = claims_out.as_x12(received_claim, directory)
-                write(x12_claim.kind, [x12_claim], control)
+                write(x12_claim.kind, [x12_claim], first_control_number)
                 claims_by_kind[x12_claim.kind].append((received_claim.claim, x12_claim))
             except Refused as refusal:
                 omitted_claims.append((received_claim.claim, refusal))
         return b"".join(
             write(kind, [x12_claim for _, x12_claim in claim_pairs], number)
-            for number, (kind, claim_pairs) in enumerate(claims_by_kind.items(), control)
+            for number, (kind, claim_pairs) in enumerate(claims_by_kind.items(), first_control_number)
         )
 
     return await asyncio.to_thread(write_all), omitted_claims
@@ -282,22 +289,26 @@ async def _write_advice(
     context: Context, office: ClaimsContext, transfer: Transfer, claims: Sequence[SettledClaim]
 ) -> bytes:
     directory = Directory(context.settings, await institution_names(office.session))
-    control, now = await _stamp(
+    interchange_number, now = await _stamp(
         context, b"835", [transfer.number.encode(), *(settled_claim.claim.id for settled_claim in claims)], 1
     )
 
     def write() -> bytes:
         advice = remittance_advice(transfer, claims, directory)
         sender, receiver = advice.trace.originator[1:], advice.payee.id
-        envelope = x12.Envelope(sender=sender, sender_type="30", receiver=receiver, control=control)
+        envelope = x12.Envelope(
+            sender=sender, sender_type="30", receiver=receiver, control=interchange_number
+        )
         return x12.write("835", [advice], envelope, now)
 
     return await asyncio.to_thread(write)
 
 
-async def _stamp(context: Context, kind: bytes, ids: Sequence[bytes], count: int) -> tuple[int, datetime]:
+async def _stamp(
+    context: Context, transaction_type: bytes, subject_ids: Sequence[bytes], count: int
+) -> tuple[int, datetime]:
     exchange = Exchange(await service_of(context), context.visible, set())
-    return await exchange.stamp(hashlib.sha256(b"".join((kind, *ids))).digest(), count)
+    return await exchange.stamp(hashlib.sha256(b"".join((transaction_type, *subject_ids))).digest(), count)
 
 
 JOBS: Final = (Job("queue", QUEUE_INTERVAL_S, submit_queue),)

@@ -110,7 +110,7 @@ def test_cover_builds_a_coverage_from_options_without_a_file() -> None:
     assert (done["name"], done["last_day"]) == ("Petra", f"{TODAY.year + 1}-06-30")
 
 
-def test_claims_that_came_are_listed_shown_and_answered_by_the_plan() -> None:
+def test_received_claims_are_listed_shown_and_adjudicated_under_the_plan() -> None:
     payer = Institution(PLAN, sent)
     (listed,) = payer.type(LOOKING, "list")["claims"]
     assert (listed["number"], listed["state"], listed["billed"]) == ("1", "open", "120.00")

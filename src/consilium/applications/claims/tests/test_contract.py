@@ -214,7 +214,7 @@ def test_a_second_payer_cannot_be_billed_while_an_appeal_is_open() -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_however_it_is_tried_no_service_is_paid_twice(seed: int) -> None:
+def test_no_sequence_of_operations_pays_a_service_twice(seed: int) -> None:
     """Two providers and three payers do whatever comes to mind; most is refused."""
     world, drawn = ContractHarness(), random.Random(f"claims {seed}")
     names, paid, of_line = list[str](), Counter[tuple[str, bytes]](), dict[str, str]()

@@ -174,7 +174,7 @@ def marks_of(claim: Json) -> ServiceMarks:
 
 
 @pytest.mark.parametrize("name", PAIRS)
-def test_the_marks_tell_duplicates_from_similar_and_separate_services(name: str) -> None:
+def test_nullifiers_distinguish_duplicate_similar_and_separate_services(name: str) -> None:
     *claims, expected = PAIRS[name]
     first, second = map(marks_of, claims)
     shares_exact, shares_any = (
@@ -183,7 +183,7 @@ def test_the_marks_tell_duplicates_from_similar_and_separate_services(name: str)
     assert ("refused" if shares_exact else "review" if shares_any else "separate") == expected
 
 
-def test_the_inputs_of_the_marks_are_frozen() -> None:
+def test_the_nullifier_inputs_are_frozen() -> None:
     site = coded("14", "urn:teeth")
     item = line("g0402-ga", OID, "lt", servicedDate="2026-03-02T21:30:00-05:00", bodySite=site)
     exact = (b"c", b"p", "exact", "hcpcs", "G0402", ("GA", "LT"), ("14",), ("11",))
@@ -280,7 +280,7 @@ async def test_another_performer_goes_to_review_at_another_insurer(there: Town) 
         assert not replace(sent.text, offsets=offsets).is_proven(session.wallet.point, session.chain_id, PAT)
 
 
-async def test_a_day_in_another_zone_goes_to_review(there: Town) -> None:
+async def test_a_service_rebilled_in_another_time_zone_goes_to_review(there: Town) -> None:
     await there.send(billed("1", line(servicedDate=day(3))))
     await there.care.tick()
     await there.send(billed("2", period(f"{day(2)}T04:15:00Z", f"{day(2)}T04:45:00Z")))
@@ -303,7 +303,9 @@ async def test_an_appeal_goes_to_review_if_the_service_was_billed_again(there: T
         await payer.answer(approval, came)
 
 
-async def test_marks_of_version_1_still_count(there: Town, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_version_1_nullifiers_still_detect_duplicates(
+    there: Town, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await send_as_version_1(there, billed("1", tooth("14")), monkeypatch)
     with pytest.raises(Refused, match="billed_to_another_payer"):
         await there.send(billed("2", tooth("14"), **TO_OTHER))
@@ -315,7 +317,7 @@ async def test_marks_of_version_1_still_count(there: Town, monkeypatch: pytest.M
 
 
 @pytest.mark.usefixtures("founded_with_version_1")
-async def test_a_claim_from_before_the_vote_is_paid_once(there: Town) -> None:
+async def test_a_claim_from_before_the_contract_upgrade_is_paid_once(there: Town) -> None:
     assert type((await there.send(billed("1", line()))).text) is BillText
     await rules.switch(there.care.north, "claims", 2, await there.care.north.tip_ms() + 60_000)
     (validator,) = there.care.harness.genesis.validators

@@ -23,7 +23,7 @@ EMPLOYER = {
 """The lowest and highest share under `model/plans/employer.json`, by code and price."""
 
 
-def test_python_and_the_browser_agree(run_node: Callable[..., str]) -> None:
+def test_python_and_the_browser_estimate_the_same_patient_share(run_node: Callable[..., str]) -> None:
     raw = (FOLDER / "model" / "plans" / "employer.json").read_bytes()
     plan = plan_terms.read(raw)
     assert {case: estimate_under(plan, f"{SYSTEM}|{case[0]}", case[1]) for case in EMPLOYER} == EMPLOYER

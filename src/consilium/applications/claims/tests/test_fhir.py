@@ -355,7 +355,7 @@ def test_a_line_that_an_update_cancels_is_omitted() -> None:
         (claim(note="x" * 1_000_000), "claims.too_long: 1000"),
     ],
 )
-def test_a_refusal_names_the_member_and_the_reason(value: Json, told: str) -> None:
+def test_a_parse_error_names_the_fhir_element_and_the_reason(value: Json, told: str) -> None:
     assert told in refused(value)
 
 
@@ -393,7 +393,7 @@ ANYTHING = st.recursive(
     value=ANYTHING,
     which=st.sampled_from([claim(), answer(), transfer(1, total=1), coverage()]),
 )
-def test_any_value_in_any_member_is_read_or_refused_by_name(
+def test_any_value_in_any_fhir_element_is_parsed_or_rejected_with_its_path(
     data: st.DataObject, value: Any, which: Json
 ) -> None:
     written = json.loads(json.dumps(which))

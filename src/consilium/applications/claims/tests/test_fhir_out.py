@@ -92,7 +92,7 @@ def answer(asked: Bill, **other: Any) -> Reply:
     return replace(reply, names=("https://payer.example|R1",), written=DAY)
 
 
-def test_an_answer_is_the_same_in_both_forms() -> None:
+def test_a_response_is_the_same_as_claim_response_and_explanation_of_benefit() -> None:
     asked = bill(line(net=15_000, called="Visit"), line("MRI", 80_000), line("LAB", 7_500), line("COSMO"))
     reply = answer(asked)
     for written in (write_reply(asked, reply), write_explanation(asked, reply)):
@@ -133,7 +133,7 @@ def test_an_authorisation_says_what_was_done_with_each_service(reviewed: bool) -
     assert differing(reply, replace(back, lines=alone)) == {}
 
 
-def test_an_answer_without_lines_says_why() -> None:
+def test_a_response_without_lines_exports_its_reasons() -> None:
     for outcome in ("denied", "failed", "pended"):
         reply = Reply(
             document=b"",

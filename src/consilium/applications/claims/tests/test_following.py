@@ -72,7 +72,7 @@ async def test_a_claim_that_is_not_certified_yet_is_read_the_next_time(
     assert len((await there.news(PLAN)).came) == 1
 
 
-async def test_a_text_that_no_node_has_yet_is_read_the_next_time(
+async def test_private_data_that_no_node_has_yet_is_read_at_the_next_sync(
     there: Town, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The ledger knows a claim before any node has its text."""
@@ -91,9 +91,7 @@ async def test_a_text_that_no_node_has_yet_is_read_the_next_time(
     assert (len(news.came), news.unread) == (1, {})
 
 
-async def test_a_claim_on_a_card_that_nobody_knows_is_named_with_its_reason(
-    there: Town, tmp_path: Path
-) -> None:
+async def test_a_claim_on_an_unknown_card_is_reported_with_its_error(there: Town, tmp_path: Path) -> None:
     await sent(there)
     async with ClaimsDatabase(tmp_path / "lost and begun anew") as book:
         for _ in range(2):

@@ -395,7 +395,7 @@ def test_the_ledger_does_not_reveal_which_version_ends_a_coverage(who: Who) -> N
 # --- what the chain does say ------------------------------------------------------------------------------------------
 
 
-def test_the_shape_of_a_claim_says_something_of_the_service() -> None:
+def test_a_claims_public_shape_leaks_some_information_about_its_service() -> None:
     """How many services it has, and how much was authorised before: three of four claims are guessed right here, where
     shares alone tell two of five."""
     own, of_others = split(BOTH)

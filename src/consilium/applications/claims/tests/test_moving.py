@@ -164,7 +164,7 @@ async def test_an_altered_forged_or_expired_transfer_request_is_rejected(move: M
     )
 
 
-async def test_a_request_says_nothing_of_the_patient(move: Move) -> None:
+async def test_a_transfer_request_does_not_reveal_the_patient(move: Move) -> None:
     one, other = await move.ask(), await move.ask()
     known = [move.card.look, move.card.secret, PERSON, move.card.moving_key(move.new.session.identity).public]
     assert all(secret.hex().encode() not in one for secret in known)

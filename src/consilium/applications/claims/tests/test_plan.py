@@ -103,7 +103,7 @@ def test_a_service_exempt_from_the_deductible_does_not_count_towards_it() -> Non
     assert [said(reply, at)[1] for at in range(2)] == [4_000, 10_400]
 
 
-def test_the_plan_covers_only_so_many_in_a_year() -> None:
+def test_the_plan_limits_the_units_of_a_service_per_year() -> None:
     terms = plan({"units_a_year": 10})
     first = bill(line(net=60_000, units=Decimal(8)))
     before = used(first, decide(terms, cover(), first))

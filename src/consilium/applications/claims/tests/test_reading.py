@@ -74,7 +74,7 @@ def test_unread_elements_are_reported_and_modifiers_are_refused() -> None:
         fhir.read_remittances(raw(transfer(96, total=96, outcome="error")))
 
 
-def test_an_x12_file_is_named() -> None:
+def test_the_fhir_reader_names_x12_in_its_error_for_an_x12_file() -> None:
     header = f"ISA*00*{'':10}*00*{'':10}*ZZ*{'A':15}*ZZ*{'B':15}*260302*1200*^*00501*000000007*0*T*:~"
     with pytest.raises(Refused, match=r"bundle\.other_format.*X12 837"):
         fhir.read_bills(f"{header}GS*HC*A*B*20260302*1200*7*X*005010X222A1~ST*837*0007~".encode())

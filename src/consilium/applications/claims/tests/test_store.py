@@ -61,14 +61,16 @@ async def fill(book):
     await book.keep_payment(PAYMENT)
     await book.save_history(HISTORY)
     await book.save_outbox_entry(CLAIM.id, ENTRY)
-    await book._write(lambda tables: tables.keep_stage(CLAIM.id, "paid", is_pending=False, reply=DIGEST))
+    await book._write(
+        lambda tables: tables.keep_stage(CLAIM.id, "paid", is_pending=False, reply_digest=DIGEST)
+    )
     await book.save_sync_result(
         {}, {PAYMENT.id: [CLAIM.id]}, "7.0", {UNREAD: Refused("rpc.timeout", "late")}, ()
     )
 
 
 @pytest.mark.parametrize("is_imported", [False, True])
-async def test_everything_is_found_again_and_nothing_is_in_plaintext(database, is_imported):
+async def test_stored_claims_data_can_be_read_back_and_is_never_in_plaintext(database, is_imported):
     if is_imported:
         write_earlier_file(database.folder / BOOK_FILE)
         database.prepare(SCHEMA)

@@ -93,7 +93,9 @@ def test_a_claim_without_lines_or_amounts_is_rejected() -> None:
     assert "claims.nothing_asked: it has no line" in refused(require_bill, bill(item=None, total=money(5)))
     silent = bill(item(net=None, unitPrice=None), use="preauthorization")
     require_bill(silent)
-    assert "claims.nothing_asked: it has no amounts" in refused(require_bill, replace(silent, use="claim"))
+    assert "claims.nothing_asked: the claim has no amounts" in refused(
+        require_bill, replace(silent, use="claim")
+    )
     require_bill(bill(item(value=0)))
 
 
@@ -124,7 +126,7 @@ def test_omitted_amounts_are_accepted_unless_the_rest_exceeds_the_total() -> Non
     require_reply(None, reply(answered(benefit=96), answered(2, denied="x"), total=adjudication(benefit=96)))
 
 
-def test_lines_that_the_payer_adds_count() -> None:
+def test_lines_that_the_payer_adds_count_towards_the_totals() -> None:
     moved = answered(eligible=0, benefit=0)
     added = {"itemSequence": [1], "productOrService": coded("2141"), "adjudication": adjudication(benefit=96)}
     require_reply(bill(), reply(moved, addItem=[added], total=adjudication(submitted=120, benefit=96)))
@@ -194,7 +196,7 @@ def test_payers_together_pay_the_price_that_the_first_one_accepted() -> None:
     assert "claims.more_than_allowed" in refused(require_reply, billed, third, [first, second])
 
 
-def test_what_the_first_payer_denied_is_for_the_next_one_to_judge() -> None:
+def test_the_next_payer_may_pay_lines_that_the_first_payer_denied() -> None:
     billed = bill(item(), item(2, 50))
     first = reply(answered(eligible=120, benefit=96), answered(2, denied="not-covered"))
     require_reply(billed, reply(answered(benefit=24), answered(2, benefit=50)), [first])

@@ -131,7 +131,7 @@ def test_the_version_that_held_on_the_day_of_the_service_counts() -> None:
     assert found == [None, first, second]
 
 
-def test_years_begin_when_the_plan_says() -> None:
+def test_a_plan_year_begins_on_the_day_that_the_plan_sets() -> None:
     found = plan(year_begins="04-01")
     assert [found.year_of(day) for day in (date(2026, 3, 31), date(2026, 4, 1))] == [2025, 2026]
 

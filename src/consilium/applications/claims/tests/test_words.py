@@ -51,7 +51,7 @@ def test_an_open_claim_shows_its_deadline_and_later_that_it_is_overdue() -> None
     assert late == "Visit to a doctor, 120.00 USD: answer overdue since 1 April 2026"
 
 
-def test_an_answer_says_who_pays_what_and_why_not_more() -> None:
+def test_an_explanation_gives_each_partys_share_and_the_reasons() -> None:
     asked = bill(line(net=15_000, called="Visit"), line("COSMO", 10_000))
     reply = decide(PLAN, cover(), asked)
     assert told(asked, state("granted"), reply) == [
@@ -69,7 +69,7 @@ def test_an_answer_says_who_pays_what_and_why_not_more() -> None:
     assert line_of_list == "Visit, COSMO, 250.00 USD: paid 100.00 USD, 120.00 USD for the patient to pay"
 
 
-def test_who_pays_nothing_is_told_so() -> None:
+def test_the_explanation_tells_a_patient_who_owes_nothing_so() -> None:
     asked = bill(line("CHECKUP"))
     assert told(asked, state("granted"), decide(PLAN, cover(), asked)) == [
         "CHECKUP on 2 March 2026: 120.00 USD. North pays 120.00 USD. You pay nothing.",
@@ -143,7 +143,7 @@ def test_amounts_that_a_response_omits_are_not_guessed() -> None:
     assert patient_pays(two, shared) is None
 
 
-def test_a_list_names_three_services_of_many() -> None:
+def test_a_claim_summary_names_at_most_three_services() -> None:
     asked = bill(*(line(code, 100) for code in ("A", "B", "B", "C", "D", "E")))
     assert (
         explanations.summary(asked, state("denied"), None, SENT_MS) == "A, B, C and 2 more, 6.00 USD: denied"

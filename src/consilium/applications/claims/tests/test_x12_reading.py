@@ -62,7 +62,7 @@ VARIATIONS = {
 
 
 @pytest.mark.parametrize("name", VARIATIONS)
-def test_variations_give_the_same_content(name):
+def test_formatting_variations_of_an_x12_file_parse_to_the_same_content(name):
     assert x12.is_x12(VARIATIONS[name])
     (interchange,) = x12.read(VARIATIONS[name])
     (found,) = interchange.accepted()

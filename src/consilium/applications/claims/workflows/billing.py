@@ -105,7 +105,7 @@ class Billing:
         """
         coverage = await client.coverage(self.session, presented_card)
         if coverage is None:
-            raise UNKNOWN_CARD("the payer has not issued it, or it belongs to another network")
+            raise UNKNOWN_CARD("the payer has not issued the card, or it belongs to another network")
         known_cover = KnownCover(None, presented_card.to(self.session.wallet, coverage[1].point), *coverage)
         if is_replaced(known_cover.text.cover):
             if await self.book.cover(presented_card.look) is not None:
@@ -156,7 +156,9 @@ class Billing:
             related_records = related_records._replace(covers=[card], linked=frozenset({card.view.look}))
         totals.require_bill(bill)
         if bill.use != "claim" and len(bill.lines) > SERVICES_MAX:
-            raise TOO_MANY_LINES(f"it has {len(bill.lines)}; an authorisation covers at most {SERVICES_MAX}")
+            raise TOO_MANY_LINES(
+                f"the request has {len(bill.lines)}; an authorisation covers at most {SERVICES_MAX}"
+            )
         insurance = next((policy for policy in bill.insurance if policy.is_this), None)
         if insurance is None:
             raise NOT_COVERED("the claim has no focal coverage")
@@ -164,32 +166,48 @@ class Billing:
         bill = coverage_match.as_payer_names(bill, cover)
         await self.require_time(bill, cover)
         previous_claim_id, earlier_replies, earlier_evidence = await self._previous_payers(bill)
-        corrects, inherited_evidence = await self._corrected_claim(bill)
-        uses = await self._authorised_units(bill, insurance, cover)
+        correction, inherited_evidence = await self._corrected_claim(bill)
+        authorised_units = await self._authorised_units(bill, insurance, cover)
         if handed is not None:
             evidence = client.evidence_of(handed, self.session.identity)
             handed = None if await client.is_confirmed(self.session, evidence) else handed
-        person = cover.text.person
-        text = BillText(bill, (), earlier_replies, evidence or inherited_evidence or earlier_evidence)
-        text = await duplicates.with_marks(self.session, person, text)
+        patient_id = cover.text.person
+        claim_content = BillText(
+            bill, (), earlier_replies, evidence or inherited_evidence or earlier_evidence
+        )
+        claim_content = await duplicates.with_marks(self.session, patient_id, claim_content)
         async with self._card_locks.setdefault(cover.view.look, asyncio.Lock()):
             try:
                 return await self._send(
-                    cover, text, previous_claim_id, corrects, uses, evidence, handed, is_seen
+                    cover,
+                    claim_content,
+                    previous_claim_id,
+                    correction,
+                    authorised_units,
+                    evidence,
+                    handed,
+                    is_seen,
                 )
             except Refused as refusal:
                 if refusal.code not in (BILLED.code, BILLED_TO_ANOTHER.code):
                     raise
                 related_ids = {
-                    claim_id for claim_id in (previous_claim_id, corrects and corrects.claim) if claim_id
+                    claim_id for claim_id in (previous_claim_id, correction and correction.claim) if claim_id
                 }
-                adjusted_text = await duplicates.past_similar_claims(
-                    self.session, self.book, person, text, related_ids
+                adjusted_content = await duplicates.past_similar_claims(
+                    self.session, self.book, patient_id, claim_content, related_ids
                 )
-                if adjusted_text is None:
+                if adjusted_content is None:
                     raise
             return await self._send(
-                cover, adjusted_text, previous_claim_id, corrects, uses, evidence, handed, is_seen
+                cover,
+                adjusted_content,
+                previous_claim_id,
+                correction,
+                authorised_units,
+                evidence,
+                handed,
+                is_seen,
             )
 
     async def void(self, claim: KnownClaim) -> None:
@@ -308,7 +326,7 @@ class Billing:
         (state,) = await client.look(self.session, [own_claims[-1].id])
         is_refused = state is not None and state.state in ("denied", "failed")
         relation = bill.related.how or ("resends" if is_refused else "replaces")
-        # Evidence that a claim to a previous payer consumed is not inherited.
+        # The correction does not inherit evidence that a claim to a previous payer has consumed.
         has_own_evidence = state is not None and state.evidence is not None
         return Corrects(own_claims[-1].id, relation), own_claims[
             -1
@@ -339,13 +357,13 @@ class Billing:
             for authorisation in authorisations
             if authorisation.id in {use.authorisation for use in uses}
         ):
-            raise WITHOUT_AUTHORISATION("it is for another coverage")
+            raise WITHOUT_AUTHORISATION("the authorisation is for another coverage")
         units_by_service = Counter[tuple[bytes, int]]()
         for use in uses:
             units_by_service[use.authorisation, use.service] += use.units
         if len(units_by_service) > USES_MAX:
             raise TOO_MANY_LINES(
-                f"it uses {len(units_by_service)} authorised services; the limit is {USES_MAX}"
+                f"the claim uses {len(units_by_service)} authorised services; the limit is {USES_MAX}"
             )
         return [Used(*service, unit_count) for service, unit_count in units_by_service.items()]
 
@@ -354,29 +372,37 @@ class Billing:
     async def _send(
         self,
         cover: KnownCover,
-        text: BillText,
+        claim_content: BillText,
         previous_claim_id: bytes | None,
-        corrects: Corrects | None,
-        uses: Sequence[Used],
+        correction: Corrects | None,
+        authorised_units: Sequence[Used],
         evidence: Evidence | None,
         confirmation: Slip | None,
         is_seen: bool,
     ) -> KnownClaim:
         provider_id, view = self.session.identity, cover.view.to(self.session.wallet, cover.text.point)
-        number = await self.book.next_number(view.look, provider_id)
+        claim_number = await self.book.next_number(view.look, provider_id)
         # Another process at this institution may submit claims on the same card.
         async for _ in CONFLICT.schedule():
-            claim = KnownClaim(view.claim(number), view.look, provider_id, view.payer, number, text, None)
+            claim = KnownClaim(
+                view.claim(claim_number),
+                view.look,
+                provider_id,
+                view.payer,
+                claim_number,
+                claim_content,
+                None,
+            )
             try:
                 with self.book.submitting(claim.id):
                     await client.submit(
                         self.session,
                         view,
-                        text,
-                        number=number,
+                        claim_content,
+                        number=claim_number,
                         after=previous_claim_id,
-                        corrects=corrects,
-                        uses=uses,
+                        corrects=correction,
+                        uses=authorised_units,
                         evidence=evidence,
                         handed=confirmation,
                         is_seen=is_seen,
@@ -385,19 +411,19 @@ class Billing:
                     )
             except Refused as refusal:
                 if refusal.code in (BILLED.code, BILLED_TO_ANOTHER.code):
-                    refusal.detail = await self._describe_duplicates(text) or refusal.detail
+                    refusal.detail = await self._describe_duplicates(claim_content) or refusal.detail
                 if refusal.code != CLAIM_TAKEN.code:
                     raise
-                number += 1
+                claim_number += 1
                 continue
             return claim
         raise CLAIM_TAKEN("another process is submitting claims on this card: use only one")
 
-    async def _describe_duplicates(self, text: BillText) -> str:
+    async def _describe_duplicates(self, claim_content: BillText) -> str:
         """Return an error detail that names the active claims in this database that already bill one of these
         services.
         """
-        claims = await self.book.claims(tuple(mark_of(proof).hex() for proof in text.proofs), "line")
+        claims = await self.book.claims(tuple(mark_of(proof).hex() for proof in claim_content.proofs), "line")
         states = await client.look(self.session, [claim.id for claim in claims])
         descriptions = [
             f"{called(claim)}, sent to {claim.payer.hex()}"
@@ -407,8 +433,9 @@ class Billing:
         return f"it is billed in {'; '.join(descriptions)}" if descriptions else ""
 
     async def view(self, claim: KnownClaim) -> ProviderView:
-        """Return the provider view whose key decrypts a claim. A payer uses it to recover responses that it has
-        lost.
+        """Return the card's provider-specific keys, which decrypt a claim.
+
+        A payer uses them to recover responses that it has lost.
         """
         cover = await self.book.cover(claim.look)
         if cover is None:
@@ -419,7 +446,7 @@ class Billing:
 
 
 def own_view(wallet: Wallet, cover: KnownCover, claim: KnownClaim) -> ProviderView:
-    """Return the provider's view of one of its own claims, using the key generation that submitted the claim."""
+    """Return the card keys that decrypt a provider's own claim, from the wallet generation that submitted the claim."""
     views = (cover.view.to(generation, cover.text.point) for generation in wallet.each_generation)
     return next((view for view in views if view.claim(claim.number) == claim.id), cover.view)
 
@@ -486,9 +513,9 @@ async def finish(session: Session, database: ClaimsDatabase) -> list[bytes]:
     return committed_ids
 
 
-async def find_claim(database: ClaimsDatabase, text: str, institution: bytes) -> KnownClaim:
+async def find_claim(database: ClaimsDatabase, search_text: str, institution: bytes) -> KnownClaim:
     """Look up a claim by its name, its number, or its id or a prefix of it. Raises Refused `claims.unknown_claim`."""
-    query = text.strip().rstrip("\N{HORIZONTAL ELLIPSIS}")
+    query = search_text.strip().rstrip("\N{HORIZONTAL ELLIPSIS}")
     names = (query, query.replace("/", "|"), f"Claim|{query}")
     is_id = _ID.fullmatch(query.lower()) is not None
     for matches in (
@@ -505,10 +532,10 @@ async def find_claim(database: ClaimsDatabase, text: str, institution: bytes) ->
             return next(iter(own_claims.values()))
         if own_claims:
             raise UNKNOWN_CLAIM(
-                f"{text!r} matches {len(own_claims)} claims: "
+                f"{search_text!r} matches {len(own_claims)} claims: "
                 f"{', '.join(claim_id.hex()[:DIGITS] for claim_id in own_claims)}"
             )
-    raise UNKNOWN_CLAIM(repr(text))
+    raise UNKNOWN_CLAIM(repr(search_text))
 
 
 def _units_used(authorisation: KnownClaim, line: Line, bill: Bill) -> Used | None:

@@ -45,15 +45,15 @@ async def replace_card(session: Session, database: ClaimsDatabase, lost_cover: K
         cover for cover in await database.cards_of(old_card.look) if cover.view.look != old_card.look
     ]
     successor = next((cover for cover in other_covers if not is_replaced(cover.text.cover)), None)
-    terms = unmarked(lost_cover.text.cover)
-    if terms.cancelled:
+    coverage = unmarked(lost_cover.text.cover)
+    if coverage.cancelled:
         raise NOT_COVERED("the coverage is cancelled, so it has no card to replace")
     if successor is not None and successor.card is not None:
         card = successor.card
     else:
         card = cards.successor(old_card, session.wallet)
-        text = replace(lost_cover.text, cover=terms, point=card.point)
-        successor = KnownCover(card, card.at(session.wallet.point), -1, text)
+        cover_content = replace(lost_cover.text, cover=coverage, point=card.point)
+        successor = KnownCover(card, card.at(session.wallet.point), -1, cover_content)
         await database.keep_cover(successor)  # A published card must never be missing from the database.
     if successor.version < 0:
         earlier_cards = [old_card, *await client.earlier_cards(session, old_card)][:EARLIER_CARDS_MAX]
@@ -68,7 +68,7 @@ async def replace_card(session: Session, database: ClaimsDatabase, lost_cover: K
             session,
             database,
             old_card,
-            lost_cover._replace(text=replace(lost_cover.text, cover=marked_replaced(terms))),
+            lost_cover._replace(text=replace(lost_cover.text, cover=marked_replaced(coverage))),
         )
     if successor.version < 0:
         await _publish(session, database, card, successor)
@@ -111,11 +111,11 @@ async def _publish(session: Session, database: ClaimsDatabase, card: Card, known
 
 
 async def _publish_history(
-    session: Session, database: ClaimsDatabase, card: Card, text: EarlierCards
+    session: Session, database: ClaimsDatabase, card: Card, earlier_cards: EarlierCards
 ) -> None:
     await resume(session, database, card.look)
     try:
-        await client.cover(session, card, text, keep=DatabaseOutbox(database, card.look))
+        await client.cover(session, card, earlier_cards, keep=DatabaseOutbox(database, card.look))
     except Refused as refusal:
         if refusal.code != PLACE_TAKEN.code:
             raise

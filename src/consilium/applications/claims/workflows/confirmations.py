@@ -44,7 +44,7 @@ def read(raw: bytes) -> ConfirmationFile:
     Raises Refused `claims.bad_slip`, `claims.bad_code`, `carried.*`, `codec.newer_version`.
     """
     if len(raw) > SLIP_BYTES_MAX:
-        raise BAD_SLIP(f"it has {len(raw)} bytes; the limit is {SLIP_BYTES_MAX}")
+        raise BAD_SLIP(f"the file has {len(raw)} bytes; the limit is {SLIP_BYTES_MAX}")
     refuse_newer(raw, "the confirmation file", FORMAT)
     try:
         file = decode_json(raw, _File)

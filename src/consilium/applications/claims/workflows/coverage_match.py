@@ -42,10 +42,10 @@ def match_coverage(
         or same(bill.patient, cover.text.cover.patient)
     ]
     if not confirmed_covers:
-        raise NOT_COVERED("it covers another person")
+        raise NOT_COVERED("the card covers another person")
     payer_covers = [cover for cover in confirmed_covers if not differ(bill.payer, cover.text.cover.payer)]
     if not payer_covers:
-        raise NOT_COVERED("it is with another payer")
+        raise NOT_COVERED("the coverage is with another payer")
     covers_in_force = [
         cover for cover in payer_covers if all(covers(cover.text.cover, day) for day in _days(bill))
     ]

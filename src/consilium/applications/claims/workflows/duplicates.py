@@ -22,26 +22,32 @@ from consilium.client import Session, contract_version
 _CONTRACT: Final = version_2.CONTRACT
 
 
-async def with_marks(session: Session, person: bytes, text: BillText) -> BillText:
+async def with_marks(session: Session, patient_id: bytes, claim_content: BillText) -> BillText:
     """Add to a claim the nullifier proofs that the active contract version requires.
 
     This assumes that no similar claim exists. Raises Refused `claims.too_many_lines`.
     """
-    bill = text.bill
+    bill = claim_content.bill
     if bill.use != "claim":
-        return text
+        return claim_content
     if await contract_version(session, _CONTRACT.name) < _CONTRACT.version:
-        proofs = await asyncio.to_thread(marked, session.wallet, session.chain_id, person, bill)
-        return replace(text, proofs=proofs)
+        proofs = await asyncio.to_thread(marked, session.wallet, session.chain_id, patient_id, bill)
+        return replace(claim_content, proofs=proofs)
     details = details_of(bill)
     offsets = (0,) * len(ServiceMarks(bill, details).shared)
     return await _with_proofs(
-        session, person, DetailedBillText(bill, (), text.earlier, text.evidence, details, offsets)
+        session,
+        patient_id,
+        DetailedBillText(bill, (), claim_content.earlier, claim_content.evidence, details, offsets),
     )
 
 
 async def past_similar_claims(
-    session: Session, database: ClaimsDatabase, person: bytes, text: BillText, related_ids: set[bytes]
+    session: Session,
+    database: ClaimsDatabase,
+    patient_id: bytes,
+    claim_content: BillText,
+    related_ids: set[bytes],
 ) -> BillText | None:
     """Avoid collisions with similar claims by moving each shared nullifier (mark) to the next free offset.
 
@@ -51,11 +57,13 @@ async def past_similar_claims(
     Returns:
         The claim with its new proofs, or None if no mark can move or the claim is an exact duplicate.
     """
-    if not isinstance(text, DetailedBillText):
+    if not isinstance(claim_content, DetailedBillText):
         return None
-    adjusted_text = text
+    adjusted_content = claim_content
     for _ in range(OFFSET_MAX):
-        shared_proofs = adjusted_text.proofs[len(adjusted_text.proofs) - len(adjusted_text.offsets) :]
+        shared_proofs = adjusted_content.proofs[
+            len(adjusted_content.proofs) - len(adjusted_content.offsets) :
+        ]
         raw_entries = await session.rpc.states(
             [LINES.key(session.identity, mark_of(proof)) for proof in shared_proofs]
         )
@@ -65,14 +73,16 @@ async def past_similar_claims(
         ]
         active_ids = await client.still_active(session, sorted(set().union(*holders_per_mark)))
         if not active_ids:
-            return None if adjusted_text is text else adjusted_text
-        if any([_is_duplicate(text, await database.claim(claim_id)) for claim_id in active_ids]):
+            return None if adjusted_content is claim_content else adjusted_content
+        if any([_is_duplicate(claim_content, await database.claim(claim_id)) for claim_id in active_ids]):
             return None
         offsets = (
             offset + (not holder_ids.isdisjoint(active_ids))
-            for offset, holder_ids in zip(adjusted_text.offsets, holders_per_mark, strict=True)
+            for offset, holder_ids in zip(adjusted_content.offsets, holders_per_mark, strict=True)
         )
-        adjusted_text = await _with_proofs(session, person, replace(adjusted_text, offsets=tuple(offsets)))
+        adjusted_content = await _with_proofs(
+            session, patient_id, replace(adjusted_content, offsets=tuple(offsets))
+        )
     return None
 
 
@@ -80,18 +90,18 @@ async def suspicion(
     session: Session, database: ClaimsDatabase, claim: KnownClaim, state: Claim
 ) -> Reason | None:
     """Return the reason why a claim needs manual review for duplicate billing, or None if it does not."""
-    text = claim.text
-    if text.bill.use != "claim":
+    claim_content = claim.text
+    if claim_content.bill.use != "claim":
         return None
-    if isinstance(text, DetailedBillText):
-        marks = ServiceMarks(text.bill, text.details)
-        if any(text.offsets) or marks.has_repeats:
+    if isinstance(claim_content, DetailedBillText):
+        nullifiers = ServiceMarks(claim_content.bill, claim_content.details)
+        if any(claim_content.offsets) or nullifiers.has_repeats:
             return reasons.SUSPECTED_DUPLICATE
-        if not marks.is_complete:
+        if not nullifiers.is_complete:
             return reasons.UNCHECKED
     elif await contract_version(session, _CONTRACT.name, state.submitted_ms) >= _CONTRACT.version:
         return reasons.UNCHECKED
-    if any(line.first_day is None and line.last_day is None for line in text.bill.lines):
+    if any(line.first_day is None and line.last_day is None for line in claim_content.bill.lines):
         return reasons.UNCHECKED
     return reasons.SUSPECTED_DUPLICATE if await similar_claims(session, database, claim, state) else None
 
@@ -118,41 +128,60 @@ async def similar_claims(
         )
 
     matching_claims = [
-        match
-        for match in await database.of_same_patient(claim.look)
-        if match.id != claim.id and match.payer == claim.payer and is_similar(match)
+        other_claim
+        for other_claim in await database.of_same_patient(claim.look)
+        if other_claim.id != claim.id and other_claim.payer == claim.payer and is_similar(other_claim)
     ]
     if not matching_claims:
         return []
-    ids, submission_order = [match.id for match in matching_claims], (state.submitted_ms, claim.id)
-    active_ids, is_revived = await client.still_active(session, ids), state.state == "denied"
+    claim_ids, submission_order = (
+        [other_claim.id for other_claim in matching_claims],
+        (state.submitted_ms, claim.id),
+    )
+    active_ids, is_revived = await client.still_active(session, claim_ids), state.state == "denied"
     return [
-        match
-        for match, match_state in zip(matching_claims, await client.look(session, ids), strict=True)
-        if match.id in active_ids
-        and (is_revived or match_state is None or (match_state.submitted_ms, match.id) < submission_order)
+        other_claim
+        for other_claim, other_state in zip(
+            matching_claims, await client.look(session, claim_ids), strict=True
+        )
+        if other_claim.id in active_ids
+        and (
+            is_revived or other_state is None or (other_state.submitted_ms, other_claim.id) < submission_order
+        )
     ]
 
 
-async def _with_proofs(session: Session, person: bytes, text: DetailedBillText) -> DetailedBillText:
-    inputs = ServiceMarks(text.bill, text.details).inputs(session.chain_id, person, text.offsets)
-    return replace(text, proofs=await asyncio.to_thread(prove, session.wallet, inputs))
+async def _with_proofs(
+    session: Session, patient_id: bytes, claim_content: DetailedBillText
+) -> DetailedBillText:
+    inputs = ServiceMarks(claim_content.bill, claim_content.details).inputs(
+        session.chain_id, patient_id, claim_content.offsets
+    )
+    return replace(claim_content, proofs=await asyncio.to_thread(prove, session.wallet, inputs))
 
 
-def _is_duplicate(text: DetailedBillText, holding_claim: KnownClaim | None) -> bool:
+def _is_duplicate(claim_content: DetailedBillText, holding_claim: KnownClaim | None) -> bool:
     """Return whether a claim is an exact duplicate of the claim that holds one of its nullifiers (marks).
 
     The other claim may have been submitted before exact marks were introduced. If it is not in the database, the new
     claim counts as different only if it names a body site or a performer.
     """
     if holding_claim is None:
-        return not any(detail.sites or detail.performers for detail in text.details)
-    keys = {key for service in _services(text) for key in service.exact_keys()}
+        return not any(detail.sites or detail.performers for detail in claim_content.details)
+    keys = {key for service in _services(claim_content) for key in service.exact_keys()}
     return any(key in keys for service in _services(holding_claim.text) for key in service.exact_keys())
 
 
-def _services(text: BillText) -> list[BilledService]:
-    if text.bill.use != "claim":
+def _services(claim_content: BillText) -> list[BilledService]:
+    if claim_content.bill.use != "claim":
         return []
-    details = text.details if isinstance(text, DetailedBillText) else details_of(text.bill)
-    return [service for pair in zip(text.bill.lines, details, strict=True) if (service := service_of(*pair))]
+    details = (
+        claim_content.details
+        if isinstance(claim_content, DetailedBillText)
+        else details_of(claim_content.bill)
+    )
+    return [
+        service
+        for pair in zip(claim_content.bill.lines, details, strict=True)
+        if (service := service_of(*pair))
+    ]

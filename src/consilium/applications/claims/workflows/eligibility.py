@@ -102,7 +102,7 @@ def read_questions(raw: bytes) -> list[Question]:
 
 
 def judge(
-    question: Question,
+    request: Question,
     cover: Cover | None,
     plan: Plan | None = None,
     earlier_usage: Iterable[Used] = (),
@@ -115,59 +115,59 @@ def judge(
     `earlier_usage` holds the services on the year's earlier claims, and `zone` is the time zone of the place of
     service.
     """
-    bill = question.asked
+    bill = request.asked
     today = datetime.fromtimestamp(time_ms / 1000, zone).date()
     errors = [NO_COVERAGE] * (cover is None) + [NO_DAY] * (bill.written is None)
     if cover is None or errors:
-        return Eligibility(written=today, day=question.first_day, in_force=None, errors=tuple(errors))
-    day = question.first_day or today
+        return Eligibility(written=today, day=request.first_day, in_force=None, errors=tuple(errors))
+    day = request.first_day or today
     is_same_patient = not bill.patient or not cover.patient or same(bill.patient, cover.patient)
-    verdict = Eligibility(
+    eligibility_result = Eligibility(
         written=today,
         day=day,
-        in_force=is_same_patient and covers(cover, day) and covers(cover, question.last_day or day),
+        in_force=is_same_patient and covers(cover, day) and covers(cover, request.last_day or day),
     )
     if plan is None:
-        return verdict
+        return eligibility_result
     usage = tuple(earlier_usage)
     accumulators, year = PlanAccumulators(plan, usage), plan.year_of(day)
     out_of_pocket_max = plan.patient_pays_at_most
     return replace(
-        verdict,
+        eligibility_result,
         currency=plan.currency,
-        services=tuple(_offer(question, line, day, cover, plan, usage) for line in bill.lines),
+        services=tuple(_estimate_benefit(request, line, day, cover, plan, usage) for line in bill.lines),
         deductible=_limit(plan.deductible, accumulators.deductible[year]) if plan.deductible else None,
         most=None if out_of_pocket_max is None else _limit(out_of_pocket_max, accumulators.paid[year]),
     )
 
 
-def write_answer(question: Question, answer: Eligibility) -> bytes:
+def write_answer(request: Question, eligibility_result: Eligibility) -> bytes:
     """Encode the result as a CoverageEligibilityResponse."""
-    bill = question.asked
+    bill = request.asked
     coverage_names = next((insurance.coverage for insurance in bill.insurance if insurance.is_this), ())
-    items = [_item(offer, answer.currency) for offer in answer.services]
+    items = [_item(estimate, eligibility_result.currency) for estimate in eligibility_result.services]
     response = {
         "resourceType": "CoverageEligibilityResponse",
         "status": "active",
         "purpose": ["validation", *(["benefits", "auth-requirements"] if items else [])],
         "patient": write.reference(bill.patient),
-        "servicedDate": answer.day and answer.day.isoformat(),
-        **write.moment("created", answer.written),
+        "servicedDate": eligibility_result.day and eligibility_result.day.isoformat(),
+        **write.moment("created", eligibility_result.written),
         "requestor": write.reference(bill.provider) if bill.provider else None,
         "request": write.reference(bill.names),
-        "outcome": "error" if answer.errors else "complete",
-        "disposition": sentence(answer),
+        "outcome": "error" if eligibility_result.errors else "complete",
+        "disposition": sentence(eligibility_result),
         "insurer": write.reference(bill.payer),
         "insurance": []
-        if answer.in_force is None
+        if eligibility_result.in_force is None
         else [
             {
                 "coverage": write.reference(coverage_names),
-                "inforce": answer.in_force,
-                "item": [*items, *_yearly_limits_item(answer)],
+                "inforce": eligibility_result.in_force,
+                "item": [*items, *_yearly_limits_item(eligibility_result)],
             }
         ],
-        "error": [{"code": concept([error])} for error in answer.errors],
+        "error": [{"code": concept([error])} for error in eligibility_result.errors],
     }
     return encoded(lean(response))
 
@@ -182,22 +182,28 @@ def read_answer(raw: bytes) -> str:
     return ", ".join(map(short_status, read_answers(raw)))
 
 
-def short_status(answer: Eligibility) -> str:
+def short_status(eligibility_result: Eligibility) -> str:
     """Summarise an eligibility result in a few words."""
-    if answer.errors:
-        return f"error {' '.join(error.rpartition('|')[2] for error in answer.errors)}"
-    return "no answer" if answer.in_force is None else "in force" if answer.in_force else "not in force"
+    if eligibility_result.errors:
+        return f"error {' '.join(error.rpartition('|')[2] for error in eligibility_result.errors)}"
+    return (
+        "no answer"
+        if eligibility_result.in_force is None
+        else "in force"
+        if eligibility_result.in_force
+        else "not in force"
+    )
 
 
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-def sentence(answer: Eligibility) -> str:
+def sentence(eligibility_result: Eligibility) -> str:
     """Return a sentence that says whether the coverage is in force, and on which date."""
-    if answer.in_force is None:
+    if eligibility_result.in_force is None:
         return "The request does not identify its coverage or has no creation date."
-    date_phrase = "" if answer.day is None else f" on {day_in_words(answer.day)}"
-    return f"The coverage is {short_status(answer)}{date_phrase}."
+    date_phrase = "" if eligibility_result.day is None else f" on {day_in_words(eligibility_result.day)}"
+    return f"The coverage is {short_status(eligibility_result)}{date_phrase}."
 
 
 def question_of(resource: Resource) -> Question:
@@ -216,19 +222,19 @@ def question_of(resource: Resource) -> Question:
     )
 
 
-def _offer(
-    question: Question, line: Line, day: date, cover: Cover, plan: Plan, earlier_usage: Sequence[Used]
+def _estimate_benefit(
+    request: Question, line: Line, day: date, cover: Cover, plan: Plan, earlier_usage: Sequence[Used]
 ) -> Offer:
     """Estimate the benefit for one service alone, assuming that the payer authorises it."""
     service_index = plan.entry_for(line.service)
     plan_service = None if service_index is None else plan.services[service_index]
     price = line.net or listed_price(plan_service, line.units)
     trial_bill = replace(
-        question.asked,
+        request.asked,
         use="standard",
         cancelled=False,
-        currency=question.asked.currency or plan.currency,
-        lines=(replace(line, first_day=day, last_day=question.last_day, net=price or 0),),
+        currency=request.asked.currency or plan.currency,
+        lines=(replace(line, first_day=day, last_day=request.last_day, net=price or 0),),
         total=price or 0,
     )
     reply = decide(plan, cover, trial_bill, earlier_usage, reviewed=True)
@@ -247,34 +253,39 @@ def _offer(
     )
 
 
-def _item(offer: Offer, currency: str) -> Json:
+def _item(estimate: Offer, currency: str) -> Json:
     """Build the FHIR item for a service's benefit."""
-    amounts = ((_BENEFIT, offer.paid), (_PATIENT_PAYS, offer.patient_pays))
+    amounts = ((_BENEFIT, estimate.paid), (_PATIENT_PAYS, estimate.patient_pays))
     return {
-        "productOrService": write.service(offer.service, offer.called),
-        "excluded": not offer.covered,
-        "description": " ".join(explained(reason) for reason in offer.reasons),
+        "productOrService": write.service(estimate.service, estimate.called),
+        "excluded": not estimate.covered,
+        "description": " ".join(explained(reason) for reason in estimate.reasons),
         "benefit": [
-            {"type": coded(*kind), "allowedMoney": write.amount(units, currency)}
-            for kind, units in amounts
-            if units is not None
+            {"type": coded(*benefit_type), "allowedMoney": write.amount(amount, currency)}
+            for benefit_type, amount in amounts
+            if amount is not None
         ],
-        "authorizationRequired": offer.authorisation,
+        "authorizationRequired": estimate.authorisation,
     }
 
 
-def _yearly_limits_item(answer: Eligibility) -> list[Json]:
+def _yearly_limits_item(eligibility_result: Eligibility) -> list[Json]:
     """Build the FHIR item for the yearly deductible and out-of-pocket maximum."""
     limits = [
-        (kind, limit) for kind, limit in ((_DEDUCTIBLE, answer.deductible), (_MOST, answer.most)) if limit
+        (benefit_type, limit)
+        for benefit_type, limit in (
+            (_DEDUCTIBLE, eligibility_result.deductible),
+            (_MOST, eligibility_result.most),
+        )
+        if limit
     ]
     benefits = [
         {
-            "type": coded(*kind),
-            "allowedMoney": write.amount(limit.whole, answer.currency),
-            "usedMoney": write.amount(limit.used, answer.currency),
+            "type": coded(*benefit_type),
+            "allowedMoney": write.amount(limit.whole, eligibility_result.currency),
+            "usedMoney": write.amount(limit.used, eligibility_result.currency),
         }
-        for kind, limit in limits
+        for benefit_type, limit in limits
     ]
     annual = coded(f"{HL7}benefit-term", "annual")
     return (

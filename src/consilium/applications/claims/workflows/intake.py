@@ -37,16 +37,16 @@ LOCK_TIMEOUT_S: Final = 30.0
 _ID: Final = re.compile(r"[0-9a-fA-F]{32}")
 
 
-def submitted(tables: ClaimsTables, control: str, provider: bytes) -> KnownClaim | None:
+def submitted(tables: ClaimsTables, control_number: str, provider_id: bytes) -> KnownClaim | None:
     """Return the provider's claim that has this control number, or None if it is not on the ledger."""
-    return next(iter(tables.claims((f"{x12_names.CONTROL}|{control}",), "number", provider)), None)
+    return next(iter(tables.claims((f"{x12_names.CONTROL}|{control_number}",), "number", provider_id)), None)
 
 
 def claims_numbered(tables: ClaimsTables, number: str) -> list[KnownClaim]:
     """Return the claims that have this ledger id, control number, provider's number or payer's number."""
-    by_id = tables.claim(bytes.fromhex(number)) if _ID.fullmatch(number) else None
-    if by_id is not None:
-        return [by_id]
+    claim_with_id = tables.claim(bytes.fromhex(number)) if _ID.fullmatch(number) else None
+    if claim_with_id is not None:
+        return [claim_with_id]
     return tables.claims((number,), "value") or tables.claims((number,), "reply")
 
 
@@ -112,17 +112,21 @@ async def _submit_in_order(
             outcomes.append((claim, None))
 
 
-async def _submit(billing: Billing, queued: QueuedClaim) -> None:
+async def _submit(billing: Billing, queued_claim: QueuedClaim) -> None:
     provider_id = billing.session.identity
 
     def load_related(tables: ClaimsTables) -> tuple[bool, KnownCover | None, list[KnownClaim]]:
-        number = queued.earlier if queued.action in ("replace", "void") and queued.earlier else queued.number
+        number = (
+            queued_claim.earlier
+            if queued_claim.action in ("replace", "void") and queued_claim.earlier
+            else queued_claim.number
+        )
         own_claims = [claim for claim in claims_numbered(tables, number) if claim.provider == provider_id]
-        card_codes = tables.card_codes_of(queued.look) if own_claims else []
-        is_submitted = submitted(tables, queued.control, provider_id) is not None
+        card_codes = tables.card_codes_of(queued_claim.look) if own_claims else []
+        is_submitted = submitted(tables, queued_claim.control, provider_id) is not None
         return (
             is_submitted,
-            tables.cover(queued.look),
+            tables.cover(queued_claim.look),
             [claim for claim in own_claims if claim.look in card_codes],
         )
 
@@ -131,24 +135,24 @@ async def _submit(billing: Billing, queued: QueuedClaim) -> None:
         return
     if card is None:
         raise UNKNOWN_CARD("the card was deleted while the claim was waiting")
-    (bill,) = read_bills(queued.document)
+    (bill,) = read_bills(queued_claim.document)
     same_number_claims = [
         claim for claim in same_number_claims if (claim.text.bill.use == "claim") == (bill.use == "claim")
     ]
-    if queued.action == "void":
-        await billing.void_once(await _claim_to_void(billing, queued, same_number_claims))
+    if queued_claim.action == "void":
+        await billing.void_once(await _claim_to_void(billing, queued_claim, same_number_claims))
         return
     bill = replace(
         bill,
         patient=bounded((*card.text.cover.patient, *bill.patient)),
-        related=await _corrected_claim(billing, queued, bill, same_number_claims),
+        related=await _corrected_claim(billing, queued_claim, bill, same_number_claims),
         insurance=(*await _earlier_payers(billing, card, bill), *bill.insurance),
     )
     await billing.submit(bill, card=card)
 
 
 async def _claim_to_void(
-    billing: Billing, queued: QueuedClaim, same_number_claims: Sequence[KnownClaim]
+    billing: Billing, queued_claim: QueuedClaim, same_number_claims: Sequence[KnownClaim]
 ) -> KnownClaim:
     """Return the latest version of the claim that a void request refers to.
 
@@ -162,16 +166,16 @@ async def _claim_to_void(
             if state is None or state.state not in ("replaced", "resent")
         ]
     if len(same_number_claims) != 1:
-        raise _unknown_original(queued, len(same_number_claims))
+        raise _unknown_original(queued_claim, len(same_number_claims))
     return same_number_claims[0]
 
 
 async def _corrected_claim(
-    billing: Billing, queued: QueuedClaim, bill: Bill, same_number_claims: Sequence[KnownClaim]
+    billing: Billing, queued_claim: QueuedClaim, bill: Bill, same_number_claims: Sequence[KnownClaim]
 ) -> Related | None:
     """Return the claim that this one replaces, or the denied claim with the same number that it resubmits."""
-    if queued.action == "interim" or (
-        queued.action == "new" and (bill.use != "claim" or not same_number_claims)
+    if queued_claim.action == "interim" or (
+        queued_claim.action == "new" and (bill.use != "claim" or not same_number_claims)
     ):
         return None
     states = await client.look(billing.session, [claim.id for claim in same_number_claims])
@@ -180,19 +184,21 @@ async def _corrected_claim(
         for claim, state in zip(same_number_claims, states, strict=True)
         if state is not None and state.state not in ("replaced", "resent", "voided")
     ]
-    if queued.action == "replace" and len(live_claims) != 1:
-        raise _unknown_original(queued, len(live_claims))
-    if queued.action == "new" and any(is_active(state) for _, state in live_claims):
-        raise NUMBER_TAKEN(f"another claim has the number {queued.number}; use frequency 7 to replace it")
+    if queued_claim.action == "replace" and len(live_claims) != 1:
+        raise _unknown_original(queued_claim, len(live_claims))
+    if queued_claim.action == "new" and any(is_active(state) for _, state in live_claims):
+        raise NUMBER_TAKEN(
+            f"another claim has the number {queued_claim.number}; use frequency 7 to replace it"
+        )
     if not live_claims:
         return None
     names = live_claims[-1][0].text.bill.names
     return Related(claim=tuple(name for name in names if ":" in name) or names, how=None)
 
 
-def _unknown_original(queued: QueuedClaim, count: int) -> Refused:
-    number = queued.earlier or queued.number
-    return UNKNOWN_CLAIM(f"{count or 'no'} current claims of this member have the number {number}")
+def _unknown_original(queued_claim: QueuedClaim, match_count: int) -> Refused:
+    number = queued_claim.earlier or queued_claim.number
+    return UNKNOWN_CLAIM(f"{match_count or 'no'} current claims of this member have the number {number}")
 
 
 async def _earlier_payers(billing: Billing, card: KnownCover, bill: Bill) -> list[Insurance]:

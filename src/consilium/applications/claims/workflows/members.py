@@ -43,10 +43,10 @@ def registered_cards(tables: ClaimsTables, member: Member) -> list[KnownCover]:
     if not cards:
         raise UNKNOWN_CARD(f"no card with the member id {member.id[:80]!r} has been registered here")
     person = NamedPatient((), (member.name,) if member.name else (), member.birth_date)
-    verdicts = [(card, is_covered_person(person, card.text.cover)) for card in cards]
-    matching_cards = [card for card, is_same in verdicts if is_same]
+    card_matches = [(card, is_covered_person(person, card.text.cover)) for card in cards]
+    matching_cards = [card for card, is_same in card_matches if is_same]
     if not matching_cards and not member.is_dependent:
-        matching_cards = [card for card, is_same in verdicts if is_same is None]
+        matching_cards = [card for card, is_same in card_matches if is_same is None]
     if not matching_cards:
         raise OtherPerson(
             NOT_COVERED.code, "the name or date of birth differs from that on the member's card"
@@ -102,7 +102,7 @@ def is_final(refusal: Refused) -> bool:
     return refusal.code.startswith(prefixes) and refusal.code != "claims.taken"
 
 
-def _is_payer(card: KnownCover, names: Sequence[str]) -> bool:
+def _is_payer(card: KnownCover, stated_payer_names: Sequence[str]) -> bool:
     payer = payer_in(card.text.cover)
     payer_names = {name.casefold() for name in (*payer.identifiers, *payer.names)}
-    return any(name.casefold() in payer_names for name in names)
+    return any(name.casefold() in payer_names for name in stated_payer_names)

@@ -53,32 +53,38 @@ async def _find(
     """Return the view, id and state of each claim that these providers submitted on one card."""
     identities = await session.states(IDENTITIES, provider_ids)
     cursors: list[tuple[bytes, ProviderView, int]] = []
-    for provider, identity in zip(provider_ids, identities, strict=True):
+    for provider_id, identity in zip(provider_ids, identities, strict=True):
         if identity is not None:
-            points = [keys.author_point for keys in await former_keys(session, provider, identity)]
-            cursors += [(provider, card.at(point), 0) for point in (*points, identity.author_point) if point]
+            public_keys = [keys.author_point for keys in await former_keys(session, provider_id, identity)]
+            cursors += [
+                (provider_id, card.at(public_key), 0)
+                for public_key in (*public_keys, identity.author_point)
+                if public_key
+            ]
     matches: list[tuple[ProviderView, bytes, Claim]] = []
     while cursors:
         probes = [
             (view, view.claim(start + offset)) for _, view, start in cursors for offset in range(PROBE_COUNT)
         ]
         states = await client.look(session, [claim_id for _, claim_id in probes])
-        hits = [(*probe, state) for probe, state in zip(probes, states, strict=True) if state is not None]
-        matches += hits
+        existing_claims = [
+            (*probe, state) for probe, state in zip(probes, states, strict=True) if state is not None
+        ]
+        matches += existing_claims
         # A provider's claim numbers continue across a replacement of its keys, so all its views advance together.
-        active_providers = {state.provider for _, _, state in hits}
+        active_providers = {state.provider for _, _, state in existing_claims}
         cursors = [
-            (provider, view, start + PROBE_COUNT)
-            for provider, view, start in cursors
-            if provider in active_providers
+            (provider_id, view, start + PROBE_COUNT)
+            for provider_id, view, start in cursors
+            if provider_id in active_providers
         ]
     return matches
 
 
-async def _read(session: Session, view: ProviderView, claim: bytes, state: Claim) -> PatientClaim:
-    bill = await _or_none(client.bill_of(session, view, claim))
-    reply = None if state.reply is None else await _or_none(client.reply_of(session, view, claim))
-    return PatientClaim(claim, state, bill, reply)
+async def _read(session: Session, card_view: ProviderView, claim_id: bytes, state: Claim) -> PatientClaim:
+    bill = await _or_none(client.bill_of(session, card_view, claim_id))
+    reply = None if state.reply is None else await _or_none(client.reply_of(session, card_view, claim_id))
+    return PatientClaim(claim_id, state, bill, reply)
 
 
 async def _or_none(pending_read: Awaitable[_T]) -> _T | None:

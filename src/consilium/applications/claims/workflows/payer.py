@@ -156,9 +156,9 @@ class PayerService:
             if known_cover is None or known_cover.card is None
             else known_cover.card
         )
-        text = _text(card, cover, person, plan)
+        cover_content = _cover_content(card, cover, person, plan)
         if known_cover is None:
-            known_cover = KnownCover(card, card.at(self.session.wallet.point), -1, text)
+            known_cover = KnownCover(card, card.at(self.session.wallet.point), -1, cover_content)
             # Save the card first: an unpublished card is harmless, but a published card must not be lost.
             await self.book.keep_cover(known_cover)
         await resume(self.session, self.book, card.look)
@@ -167,12 +167,12 @@ class PayerService:
             newer_version = await client.coverage(self.session, card.shown, known_cover.version + 1)
             if newer_version is not None:
                 known_cover = known_cover._replace(version=newer_version[0], text=newer_version[1])
-            if known_cover.version < 0 or known_cover.text != text:
+            if known_cover.version < 0 or known_cover.text != cover_content:
                 try:
                     await client.cover(
                         self.session,
                         card,
-                        text,
+                        cover_content,
                         known_cover.version + 1,
                         DatabaseOutbox(self.book, card.look),
                     )
@@ -180,7 +180,7 @@ class PayerService:
                     if refusal.code != PLACE_TAKEN.code:
                         raise
                     continue
-                known_cover = known_cover._replace(version=known_cover.version + 1, text=text)
+                known_cover = known_cover._replace(version=known_cover.version + 1, text=cover_content)
             await self.book.keep_cover(known_cover)
             return card
         raise PLACE_TAKEN("another process is changing this coverage: use only one")
@@ -201,14 +201,16 @@ class PayerService:
             self.session, (), contract.CLAIM_LETTER, claim_id, digest=state.text
         )
         with reading():
-            hint, ciphertext = hinted(self.session.wallet, private_document)
-            cover = await self.book.hinted_cover(hint)
+            card_reference, ciphertext = hinted(self.session.wallet, private_document)
+            cover = await self.book.hinted_cover(card_reference)
             if cover is None or cover.card is None:
                 raise UNKNOWN_CARD(f"the card for claim {claim_id.hex()}")
-            view = await client.view_of(self.session, cover.card, state.provider, claim_id)
-            text = unseal(view.claim_text_key(claim_id), ciphertext, BillText)
-            await self._verify_claim(claim_id, cover, state, text)
-        known_claim = KnownClaim(claim_id, cover.view.look, state.provider, state.payer, 0, text, None)
+            card_view = await client.view_of(self.session, cover.card, state.provider, claim_id)
+            claim_content = unseal(card_view.claim_text_key(claim_id), ciphertext, BillText)
+            await self._verify_claim(claim_id, cover, state, claim_content)
+        known_claim = KnownClaim(
+            claim_id, cover.view.look, state.provider, state.payer, 0, claim_content, None
+        )
         await self.book.keep_claim(known_claim)
         return known_claim
 
@@ -340,7 +342,7 @@ class PayerService:
             and sum(paid_remittance.total for paid_remittance in paid_remittances) == remittance.total
         ):
             return payments
-        claims = claims or [await self.claim_for_line(part) for part in remittance.parts]
+        claims = claims or [await self.claim_for_line(payment_line) for payment_line in remittance.parts]
         unpaid_indices = _unpaid_indices(remittance, claims, payments)
         if len(unpaid_indices) == len(claims) <= TOGETHER_MAX:
             return await self._settle(remittance, claims, account)
@@ -351,19 +353,21 @@ class PayerService:
             payments += await self._settle(batch, [claims[index] for index in batch_indices], account)
         return payments
 
-    async def claim_for_line(self, part: Paid) -> KnownClaim:
+    async def claim_for_line(self, payment_line: Paid) -> KnownClaim:
         """Return the claim that a remittance line refers to. Raises Refused `claims.unknown_claim`."""
-        if not part.claim and not part.answer:
+        if not payment_line.claim and not payment_line.answer:
             raise UNKNOWN_CLAIM("a line of the payment does not refer to a claim: pay it separately")
-        answered_claims = [] if part.claim else await self.book.claims(part.answer, "reply")
-        return answered_claims[0] if len(answered_claims) == 1 else await self.find_claim(part.claim, ())
+        answered_claims = [] if payment_line.claim else await self.book.claims(payment_line.answer, "reply")
+        return (
+            answered_claims[0] if len(answered_claims) == 1 else await self.find_claim(payment_line.claim, ())
+        )
 
     async def due(self) -> list[AmountDue]:
         """Return the outstanding payments for approved claims, and the recoupments that are owed."""
-        ids = await self.book.open_ids("payer", self.session.identity)
-        states = await client.look(self.session, ids)
+        claim_ids = await self.book.open_ids("payer", self.session.identity)
+        states = await client.look(self.session, claim_ids)
         amounts_due = []
-        for claim_id, state in zip(ids, states, strict=True):
+        for claim_id, state in zip(claim_ids, states, strict=True):
             claim = await self.book.claim(claim_id) if state else None
             if state is None or claim is None or claim.reply is None:
                 continue
@@ -428,30 +432,32 @@ class PayerService:
         remittance: Remittance,
         claims: Sequence[KnownClaim],
         account: Account | None,
-        first_id: bytes | None = None,
+        first_payment_id: bytes | None = None,
         recoupment_flags: Sequence[bool] | None = None,
     ) -> list[KnownPayment]:
         """Settle a remittance in one transaction, with one payment for each provider.
 
-        `first_id` is the id of the first payment. `recoupment_flags` marks the recoupments, or is None to derive them
+        `first_payment_id` is the id of the first payment. `recoupment_flags` marks the recoupments, or is None to derive them
         from the document.
         """
         states = await client.look(self.session, [claim.id for claim in claims])
         recoupment_flags = (
             _recoupment_flags(remittance, claims, states) if recoupment_flags is None else recoupment_flags
         )
-        for part, claim, state, is_recoupment in zip(
+        for payment_line, claim, state, is_recoupment in zip(
             remittance.parts, claims, states, recoupment_flags, strict=True
         ):
-            _require_due(part, claim, state, await self.book.paid(claim.id), is_recoupment=is_recoupment)
+            _require_due(
+                payment_line, claim, state, await self.book.paid(claim.id), is_recoupment=is_recoupment
+            )
         totals.require_remittance(remittance)
         operations: list[Callable[[Session], Awaitable[Any]]] = []
         payments = []
-        for provider, indices in _by_provider(claims):
-            text = PaymentText(_part_of(remittance, indices))
+        for provider_id, indices in _by_provider(claims):
+            payment_content = PaymentText(_part_of(remittance, indices))
             claim_ids = tuple(claims[index].id for index in indices)
-            identifier, first_id = first_id or random(ID_BYTES), None
-            payment = KnownPayment(identifier, self.session.identity, provider, text, claim_ids)
+            payment_id, first_payment_id = first_payment_id or random(ID_BYTES), None
+            payment = KnownPayment(payment_id, self.session.identity, provider_id, payment_content, claim_ids)
             payments.append(payment)
             entries = [Entry(claims[index].id, recoupment_flags[index]) for index in indices]
             operations.append(
@@ -483,13 +489,15 @@ class PayerService:
             session, payment.id, payment.provider, entries, payment.text, money, outbox, looks=card_codes
         )
 
-    async def find_claim(self, names: Names, patient: Names) -> KnownClaim:
+    async def find_claim(self, claim_names: Names, patient_names: Names) -> KnownClaim:
         """Look up the claim to this payer that a document refers to. Raises Refused `claims.unknown_claim`."""
-        claims = [claim for claim in await self.book.claims(names) if claim.payer == self.session.identity]
+        claims = [
+            claim for claim in await self.book.claims(claim_names) if claim.payer == self.session.identity
+        ]
         if len(claims) > 1:
-            claims = [claim for claim in claims if same(claim.text.bill.patient, patient)]
+            claims = [claim for claim in claims if same(claim.text.bill.patient, patient_names)]
         if len(claims) != 1:
-            raise UNKNOWN_CLAIM(f"{', '.join(names) or 'no name'}: {len(claims) or 'none'}")
+            raise UNKNOWN_CLAIM(f"{', '.join(claim_names) or 'no name'}: {len(claims) or 'none'}")
         return claims[0]
 
     # --- internals ----------------------------------------------------------------------------------------------------
@@ -518,25 +526,27 @@ class PayerService:
         return cover.card
 
     async def _verify_claim(
-        self, claim_id: bytes, cover: KnownCover, state: contract.Claim, text: BillText
+        self, claim_id: bytes, cover: KnownCover, state: contract.Claim, claim_content: BillText
     ) -> None:
         """Verify a claim's nullifiers against the ledger, its previous payers' responses and its evidence.
 
         Raises Refused `claims.forged_mark`, `claims.not_signed`.
         """
-        if state.use != text.bill.use or state.lines != text.marks():
+        if state.use != claim_content.bill.use or state.lines != claim_content.marks():
             raise FORGED_MARK("the ledger has different values")
-        if text.bill.use == "claim":
-            chain_id, person = self.session.chain_id, cover.text.person
-            point = await client.point_of(self.session, state.provider, claim_id)
-            if not await asyncio.to_thread(text.is_proven, point, chain_id, person):
+        if claim_content.bill.use == "claim":
+            chain_id, patient_id = self.session.chain_id, cover.text.person
+            provider_public_key = await client.point_of(self.session, state.provider, claim_id)
+            if not await asyncio.to_thread(
+                claim_content.is_proven, provider_public_key, chain_id, patient_id
+            ):
                 raise FORGED_MARK("the proofs were not made by this provider")
-        earlier_claims = await self._require_earlier(claim_id, state, text)
-        if text.evidence is not None or state.evidence is not None:
-            _require_evidence(cover.card, state, text, earlier_claims)
+        earlier_claims = await self._require_earlier(claim_id, state, claim_content)
+        if claim_content.evidence is not None or state.evidence is not None:
+            _require_evidence(cover.card, state, claim_content, earlier_claims)
 
     async def _require_earlier(
-        self, claim_id: bytes, state: contract.Claim, text: BillText
+        self, claim_id: bytes, state: contract.Claim, claim_content: BillText
     ) -> list[contract.Claim]:
         """Check that a claim includes the signed response of each payer that was billed earlier for the same lines.
 
@@ -544,11 +554,11 @@ class PayerService:
         Refused `claims.not_signed`.
         """
         earlier_ids = await client.billed_before(self.session, claim_id, state)
-        replies_by_claim = {earlier_reply.claim: earlier_reply for earlier_reply in text.earlier}
-        ids = list(dict.fromkeys([*earlier_ids, *replies_by_claim]))
+        replies_by_claim = {earlier_reply.claim: earlier_reply for earlier_reply in claim_content.earlier}
+        claim_ids = list(dict.fromkeys([*earlier_ids, *replies_by_claim]))
         earlier_claims = []
         for earlier_id, earlier_state in zip(
-            ids, await client.look(self.session, ids) if ids else [], strict=True
+            claim_ids, await client.look(self.session, claim_ids) if claim_ids else [], strict=True
         ):
             signed_reply, ledger_entry = (
                 replies_by_claim.get(earlier_id),
@@ -591,18 +601,21 @@ def _name_of(claim: KnownClaim) -> Names:
     return (f"ClaimResponse|{claim.id.hex()}",)
 
 
-def _text(card: Card, cover: Cover, person: bytes, plan: bytes | None) -> CoverText:
-    return CoverText(person, cover, plan, card.point)
+def _cover_content(card: Card, cover: Cover, patient_id: bytes, plan_digest: bytes | None) -> CoverText:
+    return CoverText(patient_id, cover, plan_digest, card.point)
 
 
 def _require_evidence(
-    card: Card | None, state: contract.Claim, text: BillText, earlier_claims: Sequence[contract.Claim]
+    card: Card | None,
+    state: contract.Claim,
+    claim_content: BillText,
+    earlier_claims: Sequence[contract.Claim],
 ) -> None:
     """Check that the ledger records the evidence that the claim cites, and that a confirmation is from this patient.
 
     Evidence is single-use, so a claim to a subsequent payer cites the first claim's evidence.
     """
-    evidence = text.evidence
+    evidence = claim_content.evidence
     evidence_id = None if evidence is None else contract.evidence_of(evidence)
     if state.evidence is None and evidence_id in [earlier_claim.evidence for earlier_claim in earlier_claims]:
         return
@@ -610,7 +623,9 @@ def _require_evidence(
         raise FORGED_MARK("the claim cites different evidence from that on the ledger")
     if evidence.name != contract.CONFIRMED.name or card is None:
         return
-    days = {day for line in text.bill.lines for day in (line.first_day, line.last_day) if day is not None}
+    days = {
+        day for line in claim_content.bill.lines for day in (line.first_day, line.last_day) if day is not None
+    }
     keys = (card.slip_key(state.provider, day, number) for day in days for number in range(SLIPS_OF_A_DAY))
     if all(contract.confirmed_by(key.public) != evidence.subject for key in keys):
         raise FORGED_MARK("the confirmation is from another patient or for another day")
@@ -645,9 +660,9 @@ def _unpaid_indices(
     rejects it.
     """
     settled_parts = Counter(
-        (claim, part.amount)
+        (claim_id, part.amount)
         for payment in earlier_payments
-        for claim, part in zip(payment.claims, payment.text.remittance.parts, strict=True)
+        for claim_id, part in zip(payment.claims, payment.text.remittance.parts, strict=True)
     )
     unpaid_indices = []
     for index, (claim, part) in enumerate(zip(claims, remittance.parts, strict=True)):
@@ -666,15 +681,17 @@ def _recoupment_flags(
     Every negative line is one. So is the first zero line of a claim whose payment must be returned.
     """
     flags, zero_claim_ids = [], set[bytes]()
-    for part, claim, state in zip(remittance.parts, claims, states, strict=True):
-        is_zero = part.amount == 0 and state is not None and state.owed and claim.id not in zero_claim_ids
+    for payment_line, claim, state in zip(remittance.parts, claims, states, strict=True):
+        is_zero = (
+            payment_line.amount == 0 and state is not None and state.owed and claim.id not in zero_claim_ids
+        )
         zero_claim_ids |= {claim.id} if is_zero else set()
-        flags.append(part.amount < 0 or is_zero)
+        flags.append(payment_line.amount < 0 or is_zero)
     return flags
 
 
 def _require_due(
-    part: Paid,
+    payment_line: Paid,
     claim: KnownClaim,
     state: contract.Claim | None,
     paid_amount: int | None,
@@ -691,7 +708,7 @@ def _require_due(
         if not state.owed:
             raise NOTHING_OWED(state.state)
     elif state.state == "paid":
-        raise PAID_BEFORE(", ".join(part.claim))
+        raise PAID_BEFORE(", ".join(payment_line.claim))
     elif state.state != "granted":
         raise NOT_GRANTED(state.state)
     granted_amount = None if claim.reply is None else totals.payable(claim.reply.reply)
@@ -700,9 +717,11 @@ def _require_due(
         if is_recoupment
         else (granted_amount, "granted")
     )
-    if expected_amount is not None and abs(part.amount) != expected_amount:
+    if expected_amount is not None and abs(payment_line.amount) != expected_amount:
         currency = claim.text.bill.currency
         stated_text, expected_text = (
-            totals.in_words(amount, currency) for amount in (abs(part.amount), expected_amount)
+            totals.in_words(amount, currency) for amount in (abs(payment_line.amount), expected_amount)
         )
-        raise totals.SUMS_DIFFER(f"{', '.join(part.claim)}: {stated_text}, but {expected_text} was {verb}")
+        raise totals.SUMS_DIFFER(
+            f"{', '.join(payment_line.claim)}: {stated_text}, but {expected_text} was {verb}"
+        )

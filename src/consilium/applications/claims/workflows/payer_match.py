@@ -17,17 +17,17 @@ class PayerCheck:
         self._session = session
         self._institutions: dict[bytes, str] | None = None
 
-    async def require(self, document: Bill | Cover | Reply, payer: bytes) -> None:
-        """Raise Refused `claims.not_the_payer` if the document names another institution instead of `payer`."""
+    async def require(self, document: Bill | Cover | Reply, payer_id: bytes) -> None:
+        """Raise Refused `claims.not_the_payer` if the document names another institution instead of `payer_id`."""
         named_payer = payer_in(document)
-        if not (named_payer.identifiers or named_payer.names) or _is_institution(named_payer, payer):
+        if not (named_payer.identifiers or named_payer.names) or _is_institution(named_payer, payer_id):
             return
         if self._institutions is None:
             rpc, names = self._session.rpc, await institution_names(self._session)
             self._institutions = {
                 institution: names.get(institution, "") for institution in await institutions_of(rpc)
             }
-        if _is_institution(named_payer, payer, self._institutions.get(payer, "")):
+        if _is_institution(named_payer, payer_id, self._institutions.get(payer_id, "")):
             return
         other_payers = [
             institution.hex()
@@ -40,7 +40,7 @@ class PayerCheck:
             if reference.startswith(f"{INSTITUTION}|")
         ]
         if other_payers:
-            raise NOT_THE_PAYER(f"the document names {other_payers[0]} as the payer, not {payer.hex()}")
+            raise NOT_THE_PAYER(f"the document names {other_payers[0]} as the payer, not {payer_id.hex()}")
 
 
 async def institution_names(session: Session) -> dict[bytes, str]:

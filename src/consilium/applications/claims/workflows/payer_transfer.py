@@ -80,7 +80,7 @@ _REQUEST_TAG: Final = Tag("consilium/claims/move-asked/1")
 _HISTORY: Final = Tag("consilium/claims/move-history/1")
 _SEALED: Final = Tag("consilium/claims/move-sealed/1")
 _MAGIC: Final = b"consilium-claims-history/1\n"
-_TAKEN_BACK: Final = ("replaced", "resent", "voided")
+_WITHDRAWN_STATES: Final = ("replaced", "resent", "voided")
 
 
 class _Asked(msgspec.Struct, frozen=True):
@@ -130,9 +130,15 @@ async def ask(session: Session, card: Card, to: bytes, until_ms: int) -> bytes:
     """
     payer = await client.identity_of(session, card.payer)
     await _require_payer(session, to)
-    coverage = hint(payer.encryption_key, card.look)
+    encrypted_card_code = hint(payer.encryption_key, card.look)
     request = _Asked(
-        FORMAT, Hex32(session.chain_id), Hex16(card.payer), Hex16(to), until_ms, coverage, Hex64(bytes(64))
+        FORMAT,
+        Hex32(session.chain_id),
+        Hex16(card.payer),
+        Hex16(to),
+        until_ms,
+        encrypted_card_code,
+        Hex64(bytes(64)),
     )
     return encode_json(replace(request, signature=Hex64(card.moving_key(to).sign(_request_digest(request)))))
 
@@ -154,12 +160,12 @@ async def hand_over(session: Session, database: ClaimsDatabase, raw: bytes) -> b
     if cover is None or cover.card is None:
         raise UNKNOWN_CARD("the card in the patient's request")
     if is_replaced(cover.text.cover):
-        raise MOVE_NOT_ASKED("it is signed with a card that has been replaced")
+        raise MOVE_NOT_ASKED("the request is signed with a card that has been replaced")
     if not verify(cover.card.moving_key(request.to).public, _request_digest(request), request.signature):
-        raise MOVE_NOT_ASKED("it is not signed with the card of this coverage")
+        raise MOVE_NOT_ASKED("the request is not signed with the card of this coverage")
     now_ms = await session.tip_ms()
     if now_ms >= request.until_ms:
-        raise MOVE_NOT_ASKED("it has expired")
+        raise MOVE_NOT_ASKED("the request has expired")
     new_payer = await _require_payer(session, request.to)
     adjudicated_claims = await _adjudicated_claims(
         session, database, card_code, datetime.fromtimestamp(now_ms / 1000, UTC).date()
@@ -196,7 +202,7 @@ async def _adjudicated_claims(
         if (
             claim.reply is None
             or latest_state is None
-            or latest_state.state in _TAKEN_BACK
+            or latest_state.state in _WITHDRAWN_STATES
             or not _is_recent(claim, today)
         ):
             continue
@@ -240,7 +246,7 @@ async def take(session: Session, database: ClaimsDatabase, raw: bytes, cover: Kn
     """
     history = _unseal(session, raw)
     if history.chain_id != session.chain_id or history.to != session.identity:
-        raise MOVE_ELSEWHERE(f"it is for {history.to.hex()}")
+        raise MOVE_ELSEWHERE(f"the history is for {history.to.hex()}")
     key_record = await CertifiedState(session.rpc).judge(lambda state: identity.KEYS.get(state, history.key))
     is_payer_key = (
         key_record is not None and key_record.identity == history.payer and key_record.revoked_ms is None
@@ -286,25 +292,25 @@ def _read_request(raw: bytes) -> _Asked:
 
 def _seal(recipient_key: bytes, history: History) -> bytes:
     key = random(boxes.CIPHER_KEY_BYTES)
-    compressed = zlib.compress(codec.encode(history))
+    compressed_history = zlib.compress(codec.encode(history))
     return (
         _MAGIC
         + boxes.seal_to(recipient_key, key)
-        + boxes.encrypt(key, boxes.SINGLE_USE, compressed, _SEALED.prefix)
+        + boxes.encrypt(key, boxes.SINGLE_USE, compressed_history, _SEALED.prefix)
     )
 
 
 def _unseal(session: Session, raw: bytes) -> History:
-    start = len(_MAGIC) + boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
+    ciphertext_offset = len(_MAGIC) + boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
     if not raw.startswith(_MAGIC) or len(raw) > HISTORY_BYTES_MAX:
-        raise BAD_MOVE("it is not a claims history")
+        raise BAD_MOVE("the file is not a claims history")
     try:
-        key = boxes.open_sealed(session.wallet.encryption, raw[len(_MAGIC) : start])
+        key = boxes.open_sealed(session.wallet.encryption, raw[len(_MAGIC) : ciphertext_offset])
     except Refused:
-        raise MOVE_ELSEWHERE("it is encrypted for another payer") from None
+        raise MOVE_ELSEWHERE("the history is encrypted for another payer") from None
     try:
-        compressed = boxes.decrypt(key, boxes.SINGLE_USE, raw[start:], _SEALED.prefix)
-        encoded_history = zlib.decompressobj().decompress(compressed, HISTORY_BYTES_MAX)
+        compressed_history = boxes.decrypt(key, boxes.SINGLE_USE, raw[ciphertext_offset:], _SEALED.prefix)
+        encoded_history = zlib.decompressobj().decompress(compressed_history, HISTORY_BYTES_MAX)
         return codec.decode(encoded_history, History, HISTORY_BYTES_MAX)
     except (Refused, zlib.error) as error:
         raise BAD_MOVE(str(error)) from None

@@ -115,11 +115,11 @@ async def _read_payment(
     if payment_state is None or await database.payment(payment_id) is not None:
         return
     settled_claims = [await database.claim(claim_id) for claim_id in claim_ids]
-    text = await client.payment_of(
+    payment_content = await client.payment_of(
         session, payment_id, [None if claim is None else claim.look for claim in settled_claims]
     )
     known_payment = KnownPayment(
-        payment_id, payment_state.payer, payment_state.provider, text, tuple(claim_ids)
+        payment_id, payment_state.payer, payment_state.provider, payment_content, tuple(claim_ids)
     )
     await database.keep_payment(known_payment)
     sync_result.paid.append(known_payment)

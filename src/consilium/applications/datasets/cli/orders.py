@@ -265,10 +265,10 @@ async def earn(
     from consilium.applications.datasets.database.store import forget, require_unreserved
 
     if offer.share and store is not None:
-        await store.run(partial(require_unreserved, orders=orders))
+        await store.run(partial(require_unreserved, order_ids=orders))
     proceeds = await client.earn(session, order, pooled_with=pooled_with or (), keep=save_codes)
     if offer.share and store is not None:
-        await store.run(partial(forget, orders=orders), write=True)
+        await store.run(partial(forget, order_ids=orders), write=True)
     if currency is None:
         return Answer(
             {"order": order.hex(), "own": None, "vouchers": 0},

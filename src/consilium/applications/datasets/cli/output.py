@@ -115,21 +115,21 @@ def orders(current_orders: Sequence[Standing[Ordered]]) -> Answer:
 
 def visas(checked_visas: Sequence[CheckedVisa], now_s: float, views: Sequence[str] | None) -> Answer:
     """Format a table of visas with their validity and, if given, the data views that they unlock."""
-    visa_verdicts = list(zip(checked_visas, visa_requirements.verdicts(checked_visas, now_s), strict=True))
+    visa_statuses = list(zip(checked_visas, visa_requirements.verdicts(checked_visas, now_s), strict=True))
     json_output: dict[str, Any] = {
         "visas": [
             {
                 "type": checked_visa.visa.type,
                 "value": checked_visa.visa.value,
                 "source": checked_visa.visa.source,
-                "verdict": verdict,
+                "verdict": validity,
             }
-            for checked_visa, verdict in visa_verdicts
+            for checked_visa, validity in visa_statuses
         ]
     }
     rows = [
-        (checked_visa.visa.type, checked_visa.visa.value, checked_visa.visa.source, verdict)
-        for checked_visa, verdict in visa_verdicts
+        (checked_visa.visa.type, checked_visa.visa.value, checked_visa.visa.source, validity)
+        for checked_visa, validity in visa_statuses
     ]
     visa_table = table("Visas", ("visa", "says", "source", "verdict"), rows)
     if views is None:

@@ -145,7 +145,7 @@ async def check(
 
 async def _require_use(
     session: Session,
-    offer: bytes,
+    offer_id: bytes,
     data_request: documents.DataRequest,
     met_conditions: list[duo.Condition],
     *,
@@ -153,7 +153,7 @@ async def _require_use(
 ) -> None:
     """Raise `datasets.forbidden` if the terms deny the request, so that no unusable attestation is written."""
     decision = await client.judge(
-        session, await queries.offer(session, offer), data_request.asked, met_conditions
+        session, await queries.offer(session, offer_id), data_request.asked, met_conditions
     )
     if decision.verdict == "no":
         needs_offer_file = decision.code in documents.NAMED and not has_offer_file

@@ -315,7 +315,7 @@ async def order(
         partial(set_aside, currency=currency, waits=escrow_part, maker=offer_state.owner)
         for escrow_part in escrow_parts
     ]
-    await as_one(session, *escrow_calls, partial(_send_operation, name="datasets.order", body=body))
+    await as_one(session, *escrow_calls, partial(_send_operation, operation_name="datasets.order", body=body))
     return Placed(word.order, await look_order(session, word.order))
 
 
@@ -334,9 +334,9 @@ async def decide(session: Session, identifier: bytes, allow: bool) -> Committed:
     """
     body = contract.Decide(identifier, allow)
     await _dry_run(session, "datasets.decide", body)
-    operations: list[Act] = [partial(_send_operation, name="datasets.decide", body=body)]
+    operations: list[Act] = [partial(_send_operation, operation_name="datasets.decide", body=body)]
     if not allow:
-        operations.append(partial(_refund, identifier=identifier))
+        operations.append(partial(_refund, order_id=identifier))
     transaction: Committed = (await as_one(session, *operations))[0]
     return transaction
 
@@ -460,7 +460,7 @@ async def deliver(
     if store is not None and order_state.offer.share:
         from consilium.applications.datasets.database.store import add_members
 
-        await store.run(partial(add_members, order=identifier, patients=delivered_patients), write=True)
+        await store.run(partial(add_members, order_id=identifier, patients=delivered_patients), write=True)
     keep(ciphertext)
     await _send_operation(session, "datasets.deliver", body)
     return Parcel(ciphertext, body.content, body.people, excluded_patients)
@@ -528,7 +528,7 @@ async def collect(session: Session, store: LazyStore, identifier: bytes) -> int:
     order_state = await look_order(session, identifier)
     operations = await _collection_steps(session, identifier, order_state)
     # Record the collection first, so that the patients are paid even if the transaction's response is lost.
-    record_collection = partial(mark_collected, order=identifier, time_ms=await session.tip_ms())
+    record_collection = partial(mark_collected, order_id=identifier, time_ms=await session.tip_ms())
     if order_state.offer.share and not await store.run(record_collection, write=True):
         raise NOT_RECORDED(identifier.hex())
     await as_one(session, *operations)
@@ -624,14 +624,14 @@ async def earn(
         sum(ledger_offer.price for ledger_offer in offers) - share,
         share // patient_count,
     )
-    currency, fund = offers[0].currency, offers[0].fund
-    if not voucher_amount or fund is None or currency is None:
+    currency_id, programme_id = offers[0].currency, offers[0].fund
+    if not voucher_amount or programme_id is None or currency_id is None:
         await as_one(session, *operations)
         return Earned(provider_amount, 0, ())
     until_ms = await session.tip_ms() + VOUCHER_MS
     until_ms -= until_ms % DAY_MS  # an exact expiry time would link vouchers of the same batch
     issue_vouchers = partial(
-        hooks.VOUCHERS.provider(), currency=currency, until_ms=until_ms, programme=fund, keep=keep
+        hooks.VOUCHERS.provider(), currency=currency_id, until_ms=until_ms, programme=programme_id, keep=keep
     )
     amounts = [voucher_amount] * patient_count
     *_, codes = await as_one(session, *operations, partial(issue_vouchers, amounts=amounts[:VOUCHERS_MAX]))
@@ -659,24 +659,27 @@ async def rate(session: Session, offered: bytes, stars: int) -> Committed:
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-async def _send_operation(session: Session, name: str, body: codec.Wire) -> Committed:
-    return await session.act(name, body, certified=True)
+async def _send_operation(session: Session, operation_name: str, body: codec.Wire) -> Committed:
+    return await session.act(operation_name, body, certified=True)
 
 
-async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
-    await _dry_run(session, name, body)
-    return await _send_operation(session, name, body)
+async def _submit(session: Session, operation_name: str, body: codec.Wire) -> Committed:
+    await _dry_run(session, operation_name, body)
+    return await _send_operation(session, operation_name, body)
 
 
 async def _dry_run(
-    session: Session, name: str, body: codec.Wire, pending_writes: Mapping[bytes, bytes | None] | None = None
+    session: Session,
+    operation_name: str,
+    body: codec.Wire,
+    pending_writes: Mapping[bytes, bytes | None] | None = None,
 ) -> None:
     """Dry-run an operation against the current state.
 
     `pending_writes` holds the changes that preceding operations will make.
     """
     state = CertifiedState(session.rpc, pending_writes)
-    await rehearse(session, _RULES, [registry.operation(name, body)], state, await session.tip_ms())
+    await rehearse(session, _RULES, [registry.operation(operation_name, body)], state, await session.tip_ms())
 
 
 def _state_with_escrow(
@@ -699,22 +702,22 @@ def _state_with_escrow(
     return pending_writes
 
 
-async def _collection_steps(session: Session, identifier: bytes, order_state: Ordered) -> list[Act]:
+async def _collection_steps(session: Session, order_id: bytes, order_state: Ordered) -> list[Act]:
     """Dry-run `datasets.earn` for an order, and return the operations that complete it and collect its escrow."""
-    body = contract.Earn(identifier)
+    body = contract.Earn(order_id)
     await _dry_run(session, "datasets.earn", body)
-    operations: list[Act] = [partial(_send_operation, name="datasets.earn", body=body)]
-    for part in contract.parts_of(identifier, order_state.owner, order_state.offer):
-        programme = None if part.to == session.identity else part.to
-        operations.append(partial(_collect, subject=part.subject, programme=programme))
+    operations: list[Act] = [partial(_send_operation, operation_name="datasets.earn", body=body)]
+    for escrow_part in contract.parts_of(order_id, order_state.owner, order_state.offer):
+        programme_id = None if escrow_part.to == session.identity else escrow_part.to
+        operations.append(partial(_collect, escrow_id=escrow_part.subject, programme_id=programme_id))
     return operations
 
 
-async def _collect(session: Session, subject: bytes, programme: bytes | None) -> None:
+async def _collect(session: Session, escrow_id: bytes, programme_id: bytes | None) -> None:
     """Collect escrowed money. The preceding operation in the transaction creates the attestation that releases it."""
-    if not await hooks.COLLECT.provider()(session, subject, is_seen=False, programme=programme):
+    if not await hooks.COLLECT.provider()(session, escrow_id, is_seen=False, programme=programme_id):
         raise contract.NOT_PAID("the order has expired and its money is no longer in escrow")
 
 
-async def _refund(session: Session, identifier: bytes) -> int:
-    return await hooks.GIVE_BACK.provider()(session, identifier, contract.people_of(identifier))
+async def _refund(session: Session, order_id: bytes) -> int:
+    return await hooks.GIVE_BACK.provider()(session, order_id, contract.people_of(order_id))

@@ -46,13 +46,18 @@ async def read(session: Session, view: views.View) -> list[Row]:
     return [row for rows in rows_per_patient for row in rows]
 
 
-def rows_in(view: views.View, patient: bytes, chart: Sequence[Resource], year: int, key: bytes) -> list[Row]:
-    """Return the rows of one chart. Resource ids become pseudonyms under `key`, which is new for each delivery."""
+def rows_in(
+    view: views.View, patient: bytes, chart: Sequence[Resource], current_year: int, pseudonym_key: bytes
+) -> list[Row]:
+    """Return the view's rows for one patient's chart.
 
-    def pseudonym(identifier: str) -> str:
-        return hmac.digest(key, patient + identifier.encode(), "sha256")[:NAME_BYTES].hex()
+    Resource ids become pseudonyms under `pseudonym_key`, which is new for each delivery.
+    """
 
-    deidentifier = views.Deidentifier(year, pseudonym)
+    def pseudonym(resource_id: str) -> str:
+        return hmac.digest(pseudonym_key, patient + resource_id.encode(), "sha256")[:NAME_BYTES].hex()
+
+    deidentifier = views.Deidentifier(current_year, pseudonym)
     medications = [resource for resource in chart if resource.get("resourceType") == "Medication"]
     resources = (
         deidentifier.resource(resource, medications)

@@ -14,7 +14,7 @@ from consilium.appkit import LazyStore, hooks
 from consilium.applications.datasets.client import queries
 from consilium.applications.datasets.contract import Ordered
 from consilium.applications.datasets.database import store as tables
-from consilium.applications.datasets.model.payouts import Payment, cover_needed
+from consilium.applications.datasets.model.payouts import Payment, decoys_needed
 from consilium.client import Session, erased_patients, in_parts, new_id, research
 from consilium.contracts.api import DAY_MS
 from consilium.formats import secret_codes
@@ -33,7 +33,7 @@ class Terms(NamedTuple):
     batch_max: int
 
 
-async def pay(session: Session, store: LazyStore, terms: Terms, is_urgent: bool) -> list[Payment]:
+async def pay(session: Session, store: LazyStore, payout_settings: Terms, is_urgent: bool) -> list[Payment]:
     """Plan the payouts that are due and fund them, including any that an interrupted run left unfunded.
 
     Returns the payments that were funded.
@@ -53,37 +53,38 @@ async def pay(session: Session, store: LazyStore, terms: Terms, is_urgent: bool)
         elif time_ms >= order.until_ms + DAY_MS:  # It was refunded, or paid out as printed codes.
             closed_order_ids.append(sale.order)
     if closed_order_ids:
-        await store.run(partial(tables.forget, orders=closed_order_ids), write=True)
+        await store.run(partial(tables.forget, order_ids=closed_order_ids), write=True)
     for currency, orders in orders_by_currency.items():
-        payees = await _payees(session, store, orders, may_add_cover=currency in overdue_currencies)
+        payees = await _payees(session, store, orders, may_add_decoys=currency in overdue_currencies)
         if payees and (
-            units := sum(pooled_order.offer.share for pooled_order in orders.values()) // len(payees)
+            voucher_amount := sum(pooled_order.offer.share for pooled_order in orders.values()) // len(payees)
         ):
-            until_ms = (time_ms + terms.lifetime_ms) // DAY_MS * DAY_MS
+            until_ms = (time_ms + payout_settings.lifetime_ms) // DAY_MS * DAY_MS
             codes = (secret_codes.write(secret_codes.VOUCHER, new_id()) for _ in payees)
-            payments = [Payment(code, currency.hex(), units, time_ms, until_ms) for code in codes]
+            payments = [Payment(code, currency.hex(), voucher_amount, time_ms, until_ms) for code in codes]
             payments_by_patient = dict(zip(payees, payments, strict=True))
             await store.run(
-                partial(tables.settle, orders=[*orders], payments=payments_by_patient), write=True
+                partial(tables.settle, order_ids=[*orders], payments_by_patient=payments_by_patient),
+                write=True,
             )
-    return await _fund(session, store, terms)
+    return await _fund(session, store, payout_settings)
 
 
 async def _payees(
-    session: Session, store: LazyStore, orders: Mapping[bytes, Ordered], *, may_add_cover: bool
+    session: Session, store: LazyStore, orders: Mapping[bytes, Ordered], *, may_add_decoys: bool
 ) -> set[bytes]:
     """Return the patients to pay for a pool of orders, or an empty set if the payout must wait for more orders."""
-    patients_by_order = await store.run(partial(tables.members_of, orders=orders))
+    patients_by_order = await store.run(partial(tables.members_of, order_ids=orders))
     payees = set[bytes]().union(*patients_by_order.values())
     payees -= set(await erased_patients(session, sorted(payees)))
     patients_by_subject = defaultdict[bytes | str, set[bytes]](set)
-    for identifier, order in orders.items():
+    for order_id, order in orders.items():
         subjects: list[bytes | str] = [order.offer.offer, *order.offer.terms.diseases, *order.asked.diseases]
         for subject in subjects:
-            patients_by_subject[subject] |= patients_by_order[identifier] & payees
-    if not (decoy_count := cover_needed(patients_by_subject.values())):
+            patients_by_subject[subject] |= patients_by_order[order_id] & payees
+    if not (decoy_count := decoys_needed(patients_by_subject.values())):
         return payees
-    if not may_add_cover:
+    if not may_add_decoys:
         return set()
     other_patients = [
         patient for patient in await research.consenting_patients(session) if patient not in payees
@@ -91,14 +92,14 @@ async def _payees(
     return payees.union(SystemRandom().sample(other_patients, min(decoy_count, len(other_patients))))
 
 
-async def _fund(session: Session, store: LazyStore, terms: Terms) -> list[Payment]:
+async def _fund(session: Session, store: LazyStore, payout_settings: Terms) -> list[Payment]:
     """Create the stored vouchers on the ledger.
 
     A patient sees a code only after it is marked as funded. An unmarked voucher therefore cannot have been spent, so
     if the ledger lacks it, it was never created.
     """
     funded_payments: list[Payment] = []
-    while batch := await store.run(partial(tables.unfunded, limit=terms.batch_max)):
+    while batch := await store.run(partial(tables.unfunded, limit=payout_settings.batch_max)):
         balances = await in_parts(
             [payment.code for payment in batch], partial(hooks.FUNDS.provider(), session)
         )
@@ -109,7 +110,13 @@ async def _fund(session: Session, store: LazyStore, terms: Terms) -> list[Paymen
         for (currency, until_ms), payments in missing_vouchers.items():
             amounts, codes = [payment.units for payment in payments], [payment.code for payment in payments]
             await hooks.VOUCHERS.provider()(
-                session, bytes.fromhex(currency), amounts, until_ms, terms.programme, lambda _: None, codes
+                session,
+                bytes.fromhex(currency),
+                amounts,
+                until_ms,
+                payout_settings.programme,
+                lambda _: None,
+                codes,
             )
         await store.run(partial(tables.mark_funded, payments=batch), write=True)
         funded_payments += batch

@@ -47,12 +47,12 @@ async def offers(session: Session, owner: bytes | None = None) -> list[ListedOff
     )
 
 
-async def offer(session: Session, identifier: bytes) -> ListedOffer:
+async def offer(session: Session, offer_id: bytes) -> ListedOffer:
     """Return a current offer. Raises `datasets.unknown` if it is missing or has expired."""
-    offer_state = await session.state(contract.OFFERS, identifier)
+    offer_state = await session.state(contract.OFFERS, offer_id)
     if offer_state is None or await session.tip_ms() >= offer_state.offer.until_ms:
-        raise contract.UNKNOWN(identifier.hex())
-    return await _with_description(session, Standing(identifier, offer_state.offer.until_ms, offer_state))
+        raise contract.UNKNOWN(offer_id.hex())
+    return await _with_description(session, Standing(offer_id, offer_state.offer.until_ms, offer_state))
 
 
 async def orders(session: Session) -> list[Standing[Ordered]]:
@@ -72,20 +72,20 @@ async def orders(session: Session) -> list[Standing[Ordered]]:
     )
 
 
-async def order(session: Session, identifier: bytes) -> Ordered:
+async def order(session: Session, order_id: bytes) -> Ordered:
     """Return an order, even if it has expired. Raises `datasets.unknown` if it does not exist."""
-    order_state = await session.state(contract.ORDERS, identifier)
+    order_state = await session.state(contract.ORDERS, order_id)
     if order_state is None:
-        raise contract.UNKNOWN(identifier.hex())
+        raise contract.UNKNOWN(order_id.hex())
     return order_state
 
 
-async def format_amount(session: Session, currency: bytes | None, units: int) -> str:
+async def format_amount(session: Session, currency_id: bytes | None, minor_units: int) -> str:
     """Format an amount, such as `120.50 USD`, or return `free` if there is no currency."""
-    if currency is None:
+    if currency_id is None:
         return "free"
-    currency_info = (await hooks.PRICES.provider()(session))[currency]
-    return f"{money.written(units, currency_info.digits)} {currency_info.code}"
+    currency_info = (await hooks.PRICES.provider()(session))[currency_id]
+    return f"{money.written(minor_units, currency_info.digits)} {currency_info.code}"
 
 
 async def fetch_description(session: Session, offer: Offer) -> PublicDescription:

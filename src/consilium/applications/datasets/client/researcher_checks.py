@@ -49,10 +49,10 @@ def check_visas(
     verified_visas = [checked_visa.visa for checked_visa in checked_visas if not checked_visa.fault]
     valid_visas = [visa for visa in verified_visas if visa_requirements.is_valid(visa, verified_visas, now_s)]
     if not valid_visas:
-        visa_verdicts = zip(checked_visas, visa_requirements.verdicts(checked_visas, now_s), strict=True)
+        visa_statuses = zip(checked_visas, visa_requirements.verdicts(checked_visas, now_s), strict=True)
         reasons = "; ".join(
-            f"{checked_visa.visa.type}: {verdict.removeprefix('no: ')}"
-            for checked_visa, verdict in visa_verdicts
+            f"{checked_visa.visa.type}: {validity.removeprefix('no: ')}"
+            for checked_visa, validity in visa_statuses
         )
         raise NOT_MET(f"{reasons}. The trusted issuers are {', '.join(sorted(issuers)[:ISSUERS_LISTED_MAX])}")
     if len({(visa.issuer, visa.subject) for visa in valid_visas if visa.subject}) > len(
@@ -122,11 +122,11 @@ class Written(msgspec.Struct, frozen=True):
         )
 
 
-def to_file_format(offer: bytes, attestation: Word) -> Written:
+def to_file_format(offer_id: bytes, attestation: Word) -> Written:
     """Convert an attestation to the file format that is sent to the buyer."""
     return Written(
         FORMAT,
-        Hex16(offer),
+        Hex16(offer_id),
         Hex16(attestation.order),
         Hex16(attestation.checker),
         Hex32(attestation.key),

@@ -424,20 +424,20 @@ def disease_key(disease: str) -> bytes:
     return bytes(_DISEASE.digest(disease.encode())[:ID_BYTES])
 
 
-def people_of(order: bytes) -> bytes:
+def people_of(order_id: bytes) -> bytes:
     """Derive the id under which the patients' share of an order is held in escrow.
 
     The provider's part is held under the order id itself, so a search by id keeps the two escrows apart.
     """
-    return bytes(_PEOPLE.digest(order)[:ID_BYTES])
+    return bytes(_PEOPLE.digest(order_id)[:ID_BYTES])
 
 
-def attestation_digest(chain_id: bytes, offer: bytes, buyer: bytes, attestation: Word) -> Digest:
+def attestation_digest(chain_id: bytes, offer_id: bytes, buyer_id: bytes, attestation: Word) -> Digest:
     """Return the 32-byte digest that a checker signs in a visa attestation."""
     signed_fields = (
         chain_id,
-        offer,
-        buyer,
+        offer_id,
+        buyer_id,
         attestation.order,
         attestation.checker,
         list(attestation.met),
@@ -446,19 +446,20 @@ def attestation_digest(chain_id: bytes, offer: bytes, buyer: bytes, attestation:
     return _ORDER.digest(codec.encode(signed_fields))
 
 
-def offer_of(state: StateReader, offer: bytes, time_ms: int) -> Offered:
+def offer_of(state: StateReader, offer_id: bytes, time_ms: int) -> Offered:
     """Return a current offer, or raise `datasets.unknown` if it is missing or has expired."""
-    offer_state = OFFERS.get(state, offer)
+    offer_state = OFFERS.get(state, offer_id)
     if offer_state is None or time_ms >= offer_state.offer.until_ms:
         raise UNKNOWN(
-            f"{offer.hex()}" + ("" if offer_state is None else f" ended at {offer_state.offer.until_ms} ms")
+            f"{offer_id.hex()}"
+            + ("" if offer_state is None else f" ended at {offer_state.offer.until_ms} ms")
         )
     return offer_state
 
 
 def evaluate_request(
     state: StateReader,
-    offered: Offered,
+    offer_state: Offered,
     request: Asked,
     met_conditions: list[duo.Condition],
     charge: Callable[[int], object] = bool,
@@ -467,8 +468,8 @@ def evaluate_request(
 
     `charge` is called with the cost of each disease lookup.
     """
-    is_within = partial(_is_within, state, charge, offered.owner)
-    return duo.decide(offered.offer.terms, request, met_conditions, is_within)
+    is_within = partial(_is_within, state, charge, offer_state.owner)
+    return duo.decide(offer_state.offer.terms, request, met_conditions, is_within)
 
 
 class EscrowPart(NamedTuple):
@@ -480,11 +481,11 @@ class EscrowPart(NamedTuple):
     subject: bytes
 
 
-def parts_of(order: bytes, owner: bytes, offer: Offer) -> list[EscrowPart]:
+def parts_of(order_id: bytes, owner_id: bytes, offer: Offer) -> list[EscrowPart]:
     """Split an order's price into the provider's part and the patients' part, omitting zero amounts."""
-    parts = [EscrowPart(owner, offer.price - offer.share, EARNED, order)]
+    parts = [EscrowPart(owner_id, offer.price - offer.share, EARNED, order_id)]
     if offer.fund is not None:
-        parts.append(EscrowPart(offer.fund, offer.share, SHARED, people_of(order)))
+        parts.append(EscrowPart(offer.fund, offer.share, SHARED, people_of(order_id)))
     return [part for part in parts if part.amount]
 
 
@@ -493,9 +494,11 @@ def parts_of(order: bytes, owner: bytes, offer: Offer) -> list[EscrowPart]:
 
 def _place(body: Place, context: OperationContext) -> None:
     _require_institution(context)
-    for line in body.lines:
+    for hierarchy_entry in body.lines:
         context.charge(DISEASE_WEIGHT)
-        DISEASES.put(context.state, Wider(line.wider), context.sender, disease_key(line.disease))
+        DISEASES.put(
+            context.state, Wider(hierarchy_entry.wider), context.sender, disease_key(hierarchy_entry.disease)
+        )
 
 
 def _offer(body: Offer, context: OperationContext) -> None:
@@ -521,10 +524,10 @@ def _offer(body: Offer, context: OperationContext) -> None:
 
 def _order(body: Order, context: OperationContext) -> None:
     _require_institution(context)
-    order, offer_state = body.word.order, offer_of(context.state, body.offer, context.time_ms)
+    order_id, offer_state = body.word.order, offer_of(context.state, body.offer, context.time_ms)
     offer = offer_state.offer
-    if ORDERS.get(context.state, order) is not None:
-        raise TAKEN(order.hex())
+    if ORDERS.get(context.state, order_id) is not None:
+        raise TAKEN(order_id.hex())
     if "disease" in body.asked.aims and not body.asked.diseases:
         raise BAD_ORDER("the request does not name a disease")
     deadline_ms = context.time_ms + offer.deliver_ms
@@ -539,11 +542,13 @@ def _order(body: Order, context: OperationContext) -> None:
         raise FORBIDDEN(
             f"{denial_reason}. The terms are for research on {', '.join(duo.accepted(offer.terms))}"
         )
-    for to, amount, fact, subject in parts_of(order, offer_state.owner, offer):
-        pledge_subject = pledge(offer.currency or b"", to, amount, fact.name, subject, body.until_ms)
+    for payee_id, amount, attestation_kind, escrow_id in parts_of(order_id, offer_state.owner, offer):
+        pledge_subject = pledge(
+            offer.currency or b"", payee_id, amount, attestation_kind.name, escrow_id, body.until_ms
+        )
         PLEDGED.use_up(context, context.sender, pledge_subject, NOT_PAID)
-    STANDING.add(context, order, body.until_ms, body.offer)
-    PLACED.add(context, order, body.until_ms, context.sender)
+    STANDING.add(context, order_id, body.until_ms, body.offer)
+    PLACED.add(context, order_id, body.until_ms, context.sender)
     order_state = Ordered(
         state="open" if decision.verdict == "yes" else "asked",
         owner=offer_state.owner,
@@ -557,7 +562,7 @@ def _order(body: Order, context: OperationContext) -> None:
         content=None,
         quiet_ms=body.until_ms,
     )
-    _store_order(context, order, order_state)
+    _store_order(context, order_id, order_state)
 
 
 def _decide(body: Decide, context: OperationContext) -> None:
@@ -583,7 +588,9 @@ def _deliver(body: Deliver, context: OperationContext) -> None:
     if context.time_ms >= order_state.word.until_ms:
         raise WORD_OVER(f"at {order_state.word.until_ms} ms")
     if body.people < order_state.offer.people_min:
-        raise TOO_FEW(f"{body.people} persons, at least {order_state.offer.people_min} are promised")
+        raise TOO_FEW(
+            f"{body.people} patients are included, but at least {order_state.offer.people_min} are promised"
+        )
     _require_own(body.content, context)
     CONTENTS.put(context.state, Made(context.sender), body.content)
     if (
@@ -653,7 +660,7 @@ def _fault_of(body: Offer) -> str | None:
 def _is_within(
     state: StateReader,
     charge: Callable[[int], object],
-    owner: bytes,
+    owner_id: bytes,
     disease: str,
     allowed_diseases: list[str],
 ) -> bool | None:
@@ -668,7 +675,7 @@ def _is_within(
         if current_disease in allowed_diseases:
             return True
         charge(DISEASE_WEIGHT)
-        hierarchy_entry = DISEASES.get(state, owner, disease_key(current_disease))
+        hierarchy_entry = DISEASES.get(state, owner_id, disease_key(current_disease))
         if hierarchy_entry is None and current_disease == disease:
             return None
         for parent in [] if hierarchy_entry is None else hierarchy_entry.wider:
@@ -679,17 +686,17 @@ def _is_within(
 
 
 def _require_attestation(
-    attestation: Word, offer: bytes, checkers: list[bytes], context: OperationContext
+    attestation: Word, offer_id: bytes, checker_ids: list[bytes], context: OperationContext
 ) -> None:
     """Check that an approved checker signed the attestation for this buyer and that it has not expired."""
-    if attestation.checker not in checkers:
+    if attestation.checker not in checker_ids:
         raise BAD_WORD(f"it was issued by {attestation.checker.hex()}")
-    problem = identity.key_standing(context.state, attestation.checker, attestation.key, context.time_ms)
-    if problem is not None:
-        raise Refused(problem, attestation.checker.hex())
+    error_code = identity.key_standing(context.state, attestation.checker, attestation.key, context.time_ms)
+    if error_code is not None:
+        raise Refused(error_code, attestation.checker.hex())
     if not verify(
         attestation.key,
-        attestation_digest(context.chain_id, offer, context.sender, attestation),
+        attestation_digest(context.chain_id, offer_id, context.sender, attestation),
         attestation.signature,
     ):
         raise BAD_WORD("the signature does not match the attestation")
@@ -697,23 +704,23 @@ def _require_attestation(
         raise WORD_OVER(f"at {attestation.until_ms} ms")
 
 
-def _require_own(content: bytes, context: OperationContext) -> None:
-    content_record = CONTENTS.get(context.state, content)
+def _require_own(content_digest: bytes, context: OperationContext) -> None:
+    content_record = CONTENTS.get(context.state, content_digest)
     if content_record is not None and content_record.owner != context.sender:
         raise BOUGHT(f"{content_record.owner.hex()} produced this file")
 
 
-def _load_order(order: bytes, context: OperationContext) -> Ordered:
-    order_state = ORDERS.get(context.state, order)
+def _load_order(order_id: bytes, context: OperationContext) -> Ordered:
+    order_state = ORDERS.get(context.state, order_id)
     if order_state is None:
-        raise UNKNOWN(order.hex())
+        raise UNKNOWN(order_id.hex())
     return order_state
 
 
-def _store_order(context: OperationContext, order: bytes, order_state: Ordered) -> None:
-    ORDERS.put(context.state, order_state, order)
-    topics = [order, order_state.offer.offer, order_state.owner, order_state.buyer]
-    ORDERED.emit(context, list(dict.fromkeys(topics)), OrderChanged(order, order_state.state))
+def _store_order(context: OperationContext, order_id: bytes, order_state: Ordered) -> None:
+    ORDERS.put(context.state, order_state, order_id)
+    topics = [order_id, order_state.offer.offer, order_state.owner, order_state.buyer]
+    ORDERED.emit(context, list(dict.fromkeys(topics)), OrderChanged(order_id, order_state.state))
 
 
 def _require_institution(context: OperationContext) -> None:

@@ -171,9 +171,11 @@ HOLDS: Final[dict[str, Callable[[RuleInput], bool]]] = {
 """For each modifier, whether a request satisfies it."""
 
 
-def decide(terms: Terms, request: Asked, met_conditions: Collection[str], within: Within) -> RequestDecision:
+def decide(
+    terms: Terms, request: Asked, met_conditions: Collection[str], is_subtype: Within
+) -> RequestDecision:
     """Evaluate a request against terms of use."""
-    code_decision = _decide_by_codes(terms, request, met_conditions, within)
+    code_decision = _decide_by_codes(terms, request, met_conditions, is_subtype)
     if not request.topics:
         return code_decision
     # Tell the reviewer which denial an approval would overrule.
@@ -182,23 +184,23 @@ def decide(terms: Terms, request: Asked, met_conditions: Collection[str], within
 
 
 def _decide_by_codes(
-    terms: Terms, request: Asked, met_conditions: Collection[str], within: Within
+    terms: Terms, request: Asked, met_conditions: Collection[str], is_subtype: Within
 ) -> RequestDecision:
-    case = RuleInput(
+    rule_input = RuleInput(
         terms,
         request,
         met_conditions,
-        _combine_matches([within(disease, terms.diseases) for disease in request.diseases]),
+        _combine_matches([is_subtype(disease, terms.diseases) for disease in request.diseases]),
     )
     permission, *modifiers = terms.codes
     if "care" in request.aims and permission != "NRES" and "CC" not in modifiers:
         return RequestDecision("no", permission, "research only")
-    is_unknown_disease = permission == "DS" and "disease" in request.aims and case.is_within is None
+    is_unknown_disease = permission == "DS" and "disease" in request.aims and rule_input.is_within is None
     if is_unknown_disease:  # a request that is denied for any disease does not need manual review
-        case = case._replace(is_within=True)
-    if not all(PERMITS[permission](case, aim) for aim in request.aims if aim != "care"):
+        rule_input = rule_input._replace(is_within=True)
+    if not all(PERMITS[permission](rule_input, aim) for aim in request.aims if aim != "care"):
         return RequestDecision("no", permission)
-    violated_code = next((code for code in modifiers if not HOLDS[code](case)), None)
+    violated_code = next((code for code in modifiers if not HOLDS[code](rule_input)), None)
     if violated_code is not None:
         return RequestDecision("no", violated_code)
     if is_unknown_disease:
@@ -209,8 +211,8 @@ def _decide_by_codes(
 def accepted(terms: Terms) -> tuple[str, ...]:
     """Return the purposes that the permission allows, ignoring the modifiers."""
     empty_request = Asked(["other"], [], [], None, None, None, False, False, False, [])
-    case = RuleInput(terms, empty_request, (), True)
-    return tuple(aim for aim in get_args(Aim) if aim != "care" and PERMITS[terms.codes[0]](case, aim))
+    rule_input = RuleInput(terms, empty_request, (), True)
+    return tuple(aim for aim in get_args(Aim) if aim != "care" and PERMITS[terms.codes[0]](rule_input, aim))
 
 
 # --- validation -------------------------------------------------------------------------------------------------------

@@ -35,13 +35,19 @@ PAYMENTS: Final = SCHEMA.table(
 )
 
 
-def add_members(transaction: DatabaseTransaction, order: bytes, patients: Iterable[bytes]) -> None:
+def add_members(transaction: DatabaseTransaction, order_id: bytes, patients: Iterable[bytes]) -> None:
     """Record the patients of a delivery. This is idempotent."""
-    key, rows = _sale_key(transaction, order), []
-    transaction.insert_new(SALES, {"key": key, "sale": transaction.pack(None, Sale(order))})
+    sale_key, rows = _sale_key(transaction, order_id), []
+    transaction.insert_new(SALES, {"key": sale_key, "sale": transaction.pack(None, Sale(order_id))})
     for patient in patients:
-        ref = transaction.database.patient_ref(patient)
-        rows.append({"sale": key, "patient": ref, "member": transaction.pack(ref, (patient, order))})
+        patient_ref = transaction.database.patient_ref(patient)
+        rows.append(
+            {
+                "sale": sale_key,
+                "patient": patient_ref,
+                "member": transaction.pack(patient_ref, (patient, order_id)),
+            }
+        )
     transaction.insert_new(MEMBERS, rows)
 
 
@@ -50,15 +56,15 @@ def sales(transaction: DatabaseTransaction) -> list[Sale]:
     return [transaction.unpack(row.sale, Sale) for page in transaction.pages(SALES) for row in page]
 
 
-def members_of(transaction: DatabaseTransaction, orders: Iterable[bytes]) -> dict[bytes, set[bytes]]:
+def members_of(transaction: DatabaseTransaction, order_ids: Iterable[bytes]) -> dict[bytes, set[bytes]]:
     """Return the patients of each order."""
     return {
-        order: {
+        order_id: {
             transaction.unpack(row.member, tuple[bytes, bytes])[0]
-            for page in transaction.pages(MEMBERS, MEMBERS.c.sale == _sale_key(transaction, order))
+            for page in transaction.pages(MEMBERS, MEMBERS.c.sale == _sale_key(transaction, order_id))
             for row in page
         }
-        for order in orders
+        for order_id in order_ids
     }
 
 
@@ -68,52 +74,57 @@ def orders_of(transaction: DatabaseTransaction, patient: bytes) -> list[bytes]:
     return [transaction.unpack(row.member, tuple[bytes, bytes])[1] for row in rows]
 
 
-def mark_collected(transaction: DatabaseTransaction, order: bytes, time_ms: int) -> bool:
+def mark_collected(transaction: DatabaseTransaction, order_id: bytes, time_ms: int) -> bool:
     """Reserve the patients' revenue share of an order for a payout. Return False if no delivery of the order was
     recorded.
     """
-    update = SALES.update().where(SALES.c.key == _sale_key(transaction, order))
+    update = SALES.update().where(SALES.c.key == _sale_key(transaction, order_id))
     return bool(
-        transaction.execute(update.values(sale=transaction.pack(None, Sale(order, time_ms)))).rowcount
+        transaction.execute(update.values(sale=transaction.pack(None, Sale(order_id, time_ms)))).rowcount
     )
 
 
-def require_unreserved(transaction: DatabaseTransaction, orders: Sequence[bytes]) -> None:
+def require_unreserved(transaction: DatabaseTransaction, order_ids: Sequence[bytes]) -> None:
     """Raise Refused `cli.bad_value` if an order's share is already reserved for a payout in the portal.
 
     Issuing voucher codes for that order would pay the share twice.
     """
     for sale in sales(transaction):
-        if sale.order in orders and sale.collected_ms is not None:
+        if sale.order in order_ids and sale.collected_ms is not None:
             raise Refused(
                 "cli.bad_value",
                 f"the share of order {sale.order.hex()} is reserved for the portal: leave out --vouchers",
             )
 
 
-def forget(transaction: DatabaseTransaction, orders: Iterable[bytes]) -> None:
+def forget(transaction: DatabaseTransaction, order_ids: Iterable[bytes]) -> None:
     """Delete sales and their lists of patients."""
-    for order in orders:
-        key = _sale_key(transaction, order)
-        transaction.execute(MEMBERS.delete().where(MEMBERS.c.sale == key))
-        transaction.execute(SALES.delete().where(SALES.c.key == key))
+    for order_id in order_ids:
+        sale_key = _sale_key(transaction, order_id)
+        transaction.execute(MEMBERS.delete().where(MEMBERS.c.sale == sale_key))
+        transaction.execute(SALES.delete().where(SALES.c.key == sale_key))
 
 
 def settle(
-    transaction: DatabaseTransaction, orders: Sequence[bytes], payments: Mapping[bytes, Payment]
+    transaction: DatabaseTransaction, order_ids: Sequence[bytes], payments_by_patient: Mapping[bytes, Payment]
 ) -> None:
     """Replace the sales with one unfunded payment per patient.
 
     Nothing changes if a concurrent payout has already settled one of the sales.
     """
-    if not {sale.order for sale in sales(transaction)}.issuperset(orders):
+    if not {sale.order for sale in sales(transaction)}.issuperset(order_ids):
         return
-    forget(transaction, orders)
+    forget(transaction, order_ids)
     rows = []
-    for patient, payment in payments.items():
-        ref, key = transaction.database.patient_ref(patient), _payment_key(transaction, payment)
+    for patient, payment in payments_by_patient.items():
+        patient_ref, key = transaction.database.patient_ref(patient), _payment_key(transaction, payment)
         rows.append(
-            {"key": key, "patient": ref, "is_funded": False, "payment": transaction.pack(ref, payment)}
+            {
+                "key": key,
+                "patient": patient_ref,
+                "is_funded": False,
+                "payment": transaction.pack(patient_ref, payment),
+            }
         )
     transaction.insert(PAYMENTS, rows)
 
@@ -137,8 +148,8 @@ def payments_of(transaction: DatabaseTransaction, patient: bytes) -> list[tuple[
     return sorted(payments, key=lambda pair: -pair[0].paid_ms)
 
 
-def _sale_key(transaction: DatabaseTransaction, order: bytes) -> bytes:
-    return transaction.database.lookup("datasets.sale", order.hex())
+def _sale_key(transaction: DatabaseTransaction, order_id: bytes) -> bytes:
+    return transaction.database.lookup("datasets.sale", order_id.hex())
 
 
 def _payment_key(transaction: DatabaseTransaction, payment: Payment) -> bytes:

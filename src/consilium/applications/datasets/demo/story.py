@@ -60,7 +60,9 @@ async def full_sale(stage: Stage, store: LazyStore) -> None:
     hospital, university, _, bank = stage.sessions
     await _fund(bank, university)
     patients = {name: await demo_actors.patient(hospital, name) for name in PATIENTS}
-    consent_ids = {name: await _permit(patient, hospital) for name, patient in patients.items()}
+    consent_ids = {
+        name: await _grant_research_consent(patient, hospital) for name, patient in patients.items()
+    }
 
     teller.heading("Every node enforces a dataset's terms of use")
     listed_offer = await client.offer(
@@ -81,7 +83,7 @@ async def full_sale(stage: Stage, store: LazyStore) -> None:
         teller.answer(str(decision), decision.verdict == "yes")
 
     teller.heading("The price is held in escrow, and a patient withdraws consent")
-    order = await _order(hospital, university, listed_offer)
+    order_id = await _order(hospital, university, listed_offer)
     await consent.revoke(patients[SECOND_PATIENT], consent_ids[SECOND_PATIENT])
     teller.tell(
         f"{INSTITUTIONS[UNIVERSITY]} orders, and its payment is held in escrow. Before delivery, "
@@ -92,15 +94,15 @@ async def full_sale(stage: Stage, store: LazyStore) -> None:
         Row(patient.identity, {"diagnosis": "melanoma", "age": str(40 + index)})
         for index, patient in enumerate(patients.values())
     ]
-    await stage.refused(client.deliver(hospital, order, rows), "datasets")
-    delivery = await client.deliver(hospital, order, rows, leave_out=True, store=store)
-    table = await client.accept(university, order, delivery.sealed)
+    await stage.refused(client.deliver(hospital, order_id, rows), "datasets")
+    delivery = await client.deliver(hospital, order_id, rows, leave_out=True, store=store)
+    table = await client.accept(university, order_id, delivery.sealed)
     teller.answer(f"The data of {delivery.people} patients is delivered under pseudonyms", True)
     for line in table.decode().splitlines()[:2]:
         teller.row(line)
 
     teller.heading("Patients get their share")
-    await _pay(stage, store, order, patients[PATIENT])
+    await _pay(stage, store, order_id, patients[PATIENT])
 
 
 async def short_sale(stage: Stage) -> str:
@@ -109,39 +111,42 @@ async def short_sale(stage: Stage) -> str:
     await _fund(bank, university)
     patients = [await demo_actors.patient(hospital, name) for name in PATIENTS[:2]]
     for patient in patients:
-        await _permit(patient, hospital)
+        await _grant_research_consent(patient, hospital)
     stage.teller.heading("Patients get their share when their data is licensed")
     stage.teller.tell(
         f"{PATIENT} and {SECOND_PATIENT} consent to research, and a university licenses their data."
     )
-    terms = documents.offer_of(OFFER_JSON | {"smallest": len(patients)})
-    order = await _order(
-        hospital, university, await client.offer(hospital, terms, await hospital.tip_ms() + MONTH_MS)
+    offer_description = documents.offer_of(OFFER_JSON | {"smallest": len(patients)})
+    order_id = await _order(
+        hospital,
+        university,
+        await client.offer(hospital, offer_description, await hospital.tip_ms() + MONTH_MS),
     )
     rows = [Row(patient.identity, {"diagnosis": "melanoma", "age": "52"}) for patient in patients]
     with TemporaryDirectory() as folder:
         store = _store_in(folder)
         await client.accept(
-            university, order, (await client.deliver(hospital, order, rows, store=store)).sealed
+            university, order_id, (await client.deliver(hospital, order_id, rows, store=store)).sealed
         )
-        return await _pay(stage, store, order, patients[0])
+        return await _pay(stage, store, order_id, patients[0])
 
 
 def _store_in(folder: str) -> LazyStore:
     return LazyStore(StoreLocation(Path(folder) / STORE_NAME), SCHEMA_MODULE)
 
 
-async def _pay(stage: Stage, store: LazyStore, order: bytes, patient: Session) -> str:
+async def _pay(stage: Stage, store: LazyStore, order_id: bytes, patient: Session) -> str:
     """Collect an order, pay its patients, and return one patient's voucher code."""
     hospital = stage.sessions[HOSPITAL]
-    units, payments = (
-        await client.collect(hospital, store, order),
+    hospital_units, payments = (
+        await client.collect(hospital, store, order_id),
         await client.pay(hospital, store, now=True),
     )
     (voucher, _), *_ = await store.run(lambda transaction: tables.payments_of(transaction, patient.identity))
-    currency = bytes.fromhex(voucher.currency)
+    currency_id = bytes.fromhex(voucher.currency)
     hospital_amount, voucher_amount = [
-        await queries.format_amount(hospital, currency, amount) for amount in (units, voucher.units)
+        await queries.format_amount(hospital, currency_id, amount)
+        for amount in (hospital_units, voucher.units)
     ]
     stage.teller.tell(
         f"The university has accepted the data, so the hospital receives {hospital_amount}. A separate payout creates "
@@ -157,7 +162,7 @@ async def _fund(bank: Session, university: Session) -> None:
     await hooks.PAYMENTS.provider()(bank, currency.id, [(university.identity, PAID_IN, new_id())])
 
 
-async def _permit(patient: Session, hospital: Session) -> bytes:
+async def _grant_research_consent(patient: Session, hospital: Session) -> bytes:
     consent_id, _ = await consent.grant(
         patient, hospital.identity, [research.RESEARCH], not_after_ms=consent.FOREVER
     )

@@ -153,7 +153,9 @@ class DataRequest:
 
 def read_offer(raw: bytes, ontology: Ontology | None = None) -> OfferDescription:
     """Parse an offer file. Raises `datasets.bad_offer` if it is invalid."""
-    with strict.reading(_object(raw, "the offer", OFFER_MEMBERS, BAD_OFFER), "offer", NOTES) as offer_json:
+    with strict.reading(
+        _parse_object(raw, "the offer", OFFER_MEMBERS, BAD_OFFER), "offer", NOTES
+    ) as offer_json:
         return offer_of(offer_json, ontology)
 
 
@@ -176,8 +178,8 @@ def offer_of(offer_json: Mapping[str, Any], ontology: Ontology | None = None) ->
         "months": reader.number("TS", 0, duo.MONTHS_MAX) or None,
     }
     if not codes:
-        raise BAD_OFFER(f"it has no codes. A permission is one of {', '.join(duo.PERMISSIONS)}")
-    terms = _wire(Terms, field_values, BAD_OFFER)
+        raise BAD_OFFER(f"the offer has no codes. A permission is one of {', '.join(duo.PERMISSIONS)}")
+    terms = _build_wire_struct(Terms, field_values, BAD_OFFER)
     if (fault := duo.validate_terms(terms)) is not None:
         raise BAD_OFFER(fault)
     approved_parties = {
@@ -191,7 +193,7 @@ def offer_of(offer_json: Mapping[str, Any], ontology: Ontology | None = None) ->
         )
     if not (days := reader.number("deliver_within_days", DAYS_DEFAULT, 366)):
         strict.note("deliver_within_days is 0, and was read as 1.")
-    view, fields = _table(offer_json.get("view"), reader.texts("fields"))
+    view, fields = _parse_view(offer_json.get("view"), reader.texts("fields"))
     return OfferDescription(
         terms=terms,
         title=reader.text("title"),
@@ -211,7 +213,7 @@ def offer_of(offer_json: Mapping[str, Any], ontology: Ontology | None = None) ->
 def read_request(raw: bytes, ontology: Ontology | None = None) -> DataRequest:
     """Parse a request file. Raises `datasets.bad_request` if it is invalid."""
     with strict.reading(
-        _object(raw, "the request", REQUEST_MEMBERS, BAD_REQUEST), "request", LABELS
+        _parse_object(raw, "the request", REQUEST_MEMBERS, BAD_REQUEST), "request", LABELS
     ) as request_json:
         return request_of(request_json, ontology)
 
@@ -244,7 +246,7 @@ def request_of(request_json: Mapping[str, Any], ontology: Ontology | None = None
         "agrees": sorted({duty.strip().upper() for duty in reader.texts("agrees_to")}),
     }
     return DataRequest(
-        _wire(Asked, field_values, BAD_REQUEST),
+        _build_wire_struct(Asked, field_values, BAD_REQUEST),
         user=reader.text("user"),
         institution=reader.text("institution"),
         project=reader.text("project"),
@@ -321,7 +323,9 @@ class _JsonFields:
         return choices[text]
 
 
-def _object(raw: bytes, description: str, members: Sequence[str], refusal: Refusal) -> dict[str, Any]:
+def _parse_object(
+    raw: bytes, description: str, allowed_keys: Sequence[str], refusal: Refusal
+) -> dict[str, Any]:
     recognition.refuse_other_formats(raw, expected=f"{description} as JSON")
     try:
         parsed_json = text_files.read_json(raw, description)
@@ -329,51 +333,51 @@ def _object(raw: bytes, description: str, members: Sequence[str], refusal: Refus
         raise refusal(str(error)) from None
     if not isinstance(parsed_json, dict):
         raise refusal("expected one object")
-    members_by_spelling = {allowed_name.casefold(): allowed_name for allowed_name in members} | {
+    members_by_spelling = {allowed_name.casefold(): allowed_name for allowed_name in allowed_keys} | {
         "organization": "organisation"
     }
     values_by_member: dict[str, Any] = {}
     for name, value in parsed_json.items():
         member = members_by_spelling.get(_folded(name))
         if member is None:
-            raise refusal(f"{name[:64]!r} is not one of {', '.join(members)}")
+            raise refusal(f"{name[:64]!r} is not one of {', '.join(allowed_keys)}")
         if member in values_by_member:
             raise refusal(f"the key {member} appears twice")
         values_by_member[member] = value
     return values_by_member
 
 
-def _wire(kind: type[_W], field_values: Mapping[str, Any], refusal: Refusal) -> _W:
+def _build_wire_struct(struct_type: type[_W], field_values: Mapping[str, Any], refusal: Refusal) -> _W:
     """Build a ledger value, validating each field against the bounds of its type."""
-    for struct_field in msgspec.structs.fields(kind):
+    for struct_field in msgspec.structs.fields(struct_type):
         try:
             msgspec.convert(field_values[struct_field.name], struct_field.type)
         except msgspec.ValidationError as error:
             raise refusal(
                 f"{EXPECTED.get(struct_field.name, error)}, not {str(field_values[struct_field.name])[:100]}"
             ) from None
-    return kind(**field_values)
+    return struct_type(**field_values)
 
 
-def _table(definition: Any, listed_fields: Sequence[str]) -> tuple[str, tuple[str, ...]]:
+def _parse_view(definition: Any, listed_fields: Sequence[str]) -> tuple[str, tuple[str, ...]]:
     """Return the JSON of an offer's view, which is empty if it has none, and the offer's fields."""
     if definition is None:
-        return "", _fields(listed_fields)
-    text = json.dumps(strict.use(definition), default=float)
+        return "", _validate_fields(listed_fields)
+    view_json = json.dumps(strict.use(definition), default=float)
     try:
-        view = views.read(text.encode())
+        view = views.read(view_json.encode())
         views.require_deidentified(view)
     except Refused as refusal:
         raise BAD_OFFER(f"view, {refusal.detail}") from None
-    fields = _fields(view.names)
+    fields = _validate_fields(view.names)
     if len(fields) < len(view.names):
         raise BAD_OFFER("view: two columns differ only in the case of their names")
     if listed_fields and tuple(listed_fields) != fields:
         raise BAD_OFFER("fields: omit them, because the view's columns are the fields")
-    return text, fields
+    return view_json, fields
 
 
-def _fields(listed_fields: Sequence[str]) -> tuple[str, ...]:
+def _validate_fields(listed_fields: Sequence[str]) -> tuple[str, ...]:
     names_by_folded = {name.casefold(): name for name in reversed(listed_fields)}
     if len(names_by_folded) > FIELDS_MAX or not names_by_folded.keys().isdisjoint((PATIENT, PERSON)):
         raise BAD_OFFER(

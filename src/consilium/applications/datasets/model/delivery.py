@@ -35,7 +35,7 @@ class Row:
 
 
 def read_table(raw: bytes, parse_patient: Callable[[str], bytes]) -> list[Row]:
-    """Parse a CSV file whose `parse_patient` column identifies each row's patient.
+    """Parse a CSV file whose `patient` column identifies each row's patient.
 
     Raises:
         Refused: `datasets.bad_data`, or any error from `parse_patient`, which parses that column.
@@ -45,7 +45,7 @@ def read_table(raw: bytes, parse_patient: Callable[[str], bytes]) -> list[Row]:
     except ValueError as error:
         raise BAD_DATA(str(error)) from None
     if not numbered_rows:
-        raise BAD_DATA("it has no rows")
+        raise BAD_DATA("the table has no rows")
     column = table.column(PATIENT)
     if column is None:
         raise BAD_DATA(f"the column {PATIENT} is missing; it has {', '.join(column_names)[:200]}")
@@ -79,7 +79,7 @@ def match_offered_columns(rows: Sequence[Row], fields: Sequence[str]) -> list[Ro
 def require_fields(rows: Sequence[Row], offered_fields: Sequence[str]) -> None:
     """Raise `datasets.bad_data` unless there is at least one row and every row has exactly the offered fields."""
     if not rows:
-        raise BAD_DATA("it has no rows")
+        raise BAD_DATA("the table has no rows")
     for row in rows:
         extra_field = next((name for name in row.values if name not in offered_fields), None)
         if extra_field is not None:
@@ -116,11 +116,11 @@ def content_of(table: bytes) -> Digest:
     return _CONTENT.digest(table)
 
 
-def encrypt_table(table: bytes, recipient: bytes) -> bytes:
+def encrypt_table(table: bytes, recipient_key: bytes) -> bytes:
     """Encrypt a table for the recipient's public key. Raises `datasets.bad_data` if it is too large."""
     if len(table) > DATA_BYTES_MAX:
         raise BAD_DATA(f"{len(table)} bytes; the limit is {DATA_BYTES_MAX}. Order it in several deliveries")
-    return boxes.seal_to(recipient, table)
+    return boxes.seal_to(recipient_key, table)
 
 
 def decrypt_table(ciphertext: bytes, key: boxes.BoxKey) -> bytes:

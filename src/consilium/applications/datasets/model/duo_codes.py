@@ -42,7 +42,9 @@ PUBLISHED: Final[Mapping[str, tuple[str, str]]] = {
 """The ontology id and label of each code."""
 
 _BY_NAME: Final = {
-    name.casefold(): code for code, (number, label) in PUBLISHED.items() for name in (code, number, label)
+    name.casefold(): code
+    for code, (ontology_id, label) in PUBLISHED.items()
+    for name in (code, ontology_id, label)
 }
 _ID: Final = re.compile(r"(?:.*[/#])?DUO[_:](\d{7})", re.IGNORECASE)
 

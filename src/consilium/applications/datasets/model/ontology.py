@@ -102,7 +102,7 @@ def read(raw: bytes) -> Ontology:
         if label:
             labels.setdefault(_folded(label), code)
     if not parents_by_code:
-        raise BAD_ONTOLOGY("it is empty")
+        raise BAD_ONTOLOGY("the file lists no diseases")
     return Ontology(
         {disease: tuple(known_parents) for disease, known_parents in parents_by_code.items()},
         labels,
@@ -132,11 +132,11 @@ def _clinical_code(text: str) -> terminology.Code:
 def _obo(text: str) -> Iterable[tuple[str, list[str], str]]:
     """Yield the id, parents and name of each term that is not obsolete."""
     parts = _TERM.split(text)
-    for kind, body in zip(parts[1::2], parts[2::2], strict=True):
+    for stanza_type, stanza in zip(parts[1::2], parts[2::2], strict=True):
         tags: dict[str, list[str]] = {}
-        for name, value in _TAG.findall(body):
+        for name, value in _TAG.findall(stanza):
             tags.setdefault(name, []).append(value)
-        if kind == "Term" and tags.get("is_obsolete") != ["true"] and code_of(tags.get("id", [""])[0]):
+        if stanza_type == "Term" and tags.get("is_obsolete") != ["true"] and code_of(tags.get("id", [""])[0]):
             yield tags["id"][0], tags.get("is_a", []), tags.get("name", [""])[0]
 
 
@@ -147,7 +147,7 @@ def _table(text: str) -> Iterable[tuple[str, list[str], str]]:
         raise BAD_ONTOLOGY(str(error)) from None
     column_indices = {column_name: table.column(*spellings) for column_name, spellings in COLUMNS.items()}
     if column_indices["id"] is None or column_indices["parent"] is None:
-        raise BAD_ONTOLOGY("it is neither an OBO file nor a table with the columns id and parent")
+        raise BAD_ONTOLOGY("the file is neither an OBO file nor a table with the columns id and parent")
     for _, cells in table.rows:
         code, parents, label = ("" if index is None else cells[index] for index in column_indices.values())
         if code:

@@ -36,12 +36,12 @@ class Earnings(msgspec.Struct, frozen=True):
     payments: list[Payment]
 
 
-def cover_needed(groups: Iterable[Collection[bytes]]) -> int:
+def decoys_needed(patient_groups: Iterable[Collection[bytes]]) -> int:
     """Return how many decoy patients must also be paid, so that no group makes up more than half of the payees.
 
     A group holds the patients of one offer, or of all orders about one disease.
     """
-    group_list = list(groups)
+    group_list = list(patient_groups)
     return max(
         0,
         2 * max(map(len, group_list), default=0)

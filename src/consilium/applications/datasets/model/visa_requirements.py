@@ -51,21 +51,23 @@ class VisaRequirement:
         )
 
 
-def is_valid(visa: Visa, visas: Sequence[Visa], now_s: float, seconds: float = 0) -> bool:
-    """Return whether a visa stays valid for `seconds` and the other visas satisfy one group of its conditions."""
-    if visa.trouble(now_s, seconds):
+def is_valid(visa: Visa, visas: Sequence[Visa], now_s: float, duration_s: float = 0) -> bool:
+    """Return whether a visa stays valid for `duration_s` and the other visas satisfy one group of its conditions."""
+    if visa.invalid_reason(now_s, duration_s):
         return False
     other_visas = [replace(other_visa, only_with=()) for other_visa in visas if other_visa is not visa]
-    groups = [[parse_requirement(condition, seconds) for condition in group] for group in visa.only_with]
-    return not groups or any(
-        all(requirement.is_met(other_visas, now_s) for requirement in group) for group in groups
+    requirement_groups = [
+        [parse_requirement(condition, duration_s) for condition in group] for group in visa.only_with
+    ]
+    return not requirement_groups or any(
+        all(requirement.is_met(other_visas, now_s) for requirement in group) for group in requirement_groups
     )
 
 
 def ends_s(visa: Visa, visas: Sequence[Visa], now_s: float) -> float:
     """Return when a valid visa expires, which is no later than the visas that satisfy its conditions."""
     other_visas = [
-        other_visa for other_visa in visas if other_visa is not visa and not other_visa.trouble(now_s)
+        other_visa for other_visa in visas if other_visa is not visa and not other_visa.invalid_reason(now_s)
     ]
     group_expiries_s = [
         min(
@@ -93,7 +95,7 @@ def verdicts(checked_visas: Sequence[CheckedVisa], now_s: float) -> list[str]:
     return [
         checked_visa.verdict(now_s)
         if checked_visa.fault
-        or checked_visa.visa.trouble(now_s)
+        or checked_visa.visa.invalid_reason(now_s)
         or is_valid(checked_visa.visa, verified_visas, now_s)
         else "no: no other visa meets its conditions"
         for checked_visa in checked_visas
@@ -186,13 +188,13 @@ class Policies:
             return requirement
         return replace(requirement, source=list(self._sources(requirement.source, requirement.type)))
 
-    def _sources(self, source_patterns: Iterable[str], kind: str) -> Iterable[str]:
-        for text in source_patterns:
-            for name in _choices(text):
+    def _sources(self, source_patterns: Iterable[str], visa_type: str) -> Iterable[str]:
+        for source_pattern in source_patterns:
+            for name in _choices(source_pattern):
                 group = self.trusted.get(name)
                 if group is None:
                     yield name
-                elif kind in (group.get("visaTypes") or [kind]):
+                elif visa_type in (group.get("visaTypes") or [visa_type]):
                     yield from group.get("sources") or ()
 
 
@@ -225,10 +227,10 @@ def _is_like(text: str, pattern: str) -> bool:
     return text == pattern.removeprefix(CONST)
 
 
-def _choices(text: str) -> list[str]:
-    if text.startswith(SPLIT):
-        return text.removeprefix(SPLIT).split(";")
-    return [text.removeprefix(PATTERN).removeprefix(CONST)]
+def _choices(pattern: str) -> list[str]:
+    if pattern.startswith(SPLIT):
+        return pattern.removeprefix(SPLIT).split(";")
+    return [pattern.removeprefix(PATTERN).removeprefix(CONST)]
 
 
 def _escape_brackets(pattern: str) -> str:

@@ -61,7 +61,7 @@ class Visa:
     issued_s: float | None = None
     only_with: tuple[tuple[Mapping[str, Any], ...], ...] = ()
 
-    def trouble(self, now_s: float, seconds: float = 0) -> str:
+    def invalid_reason(self, now_s: float, seconds: float = 0) -> str:
         """Return why the visa is not valid for the next `seconds`, or an empty string if it is."""
         if self.asserted_s > now_s:
             return FUTURE
@@ -94,8 +94,8 @@ class CheckedVisa:
 
     def verdict(self, now_s: float) -> str:
         """Return the word "counts" if the visa is valid now, or else "no: " followed by the reason."""
-        trouble = self.fault or self.visa.trouble(now_s)
-        return f"no: {trouble}" if trouble else "counts"
+        reason = self.fault or self.visa.invalid_reason(now_s)
+        return f"no: {reason}" if reason else "counts"
 
 
 # --- trusted issuers --------------------------------------------------------------------------------------------------
@@ -128,10 +128,10 @@ def issuer(address: str, keys: Sequence[Any], *, short_keys: bool = False) -> Is
     return Issuer(address, key_set)
 
 
-def _issuer(issuer_json: Any, number: int) -> Issuer:
+def _issuer(issuer_json: Any, position: int) -> Issuer:
     address = issuer_json.get("issuer") if isinstance(issuer_json, dict) else None
     if not isinstance(address, str) or not address:
-        raise BAD_KEYS(f"issuer {number} has no address")
+        raise BAD_KEYS(f"issuer {position} has no address")
     keys = issuer_json.get("keys")
     keys = keys.get("keys") if isinstance(keys, dict) else keys
     parsed_issuer = issuer(

@@ -45,10 +45,10 @@ class Attestation(msgspec.Struct, frozen=True):
 
     def ledger_form(self) -> contract.Word:
         """Return the attestation as an order carries it."""
-        order, checker, key, signature = map(
+        order_id, checker_id, key, signature = map(
             bytes.fromhex, (self.order, self.checker, self.key, self.signature)
         )
-        return contract.Word(order, checker, key, self.met, self.until_ms, signature)
+        return contract.Word(order_id, checker_id, key, self.met, self.until_ms, signature)
 
 
 class NewOrder(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -135,7 +135,7 @@ class Dataset(msgspec.Struct, frozen=True):
     rows: list[list[str]]
 
 
-async def offer_of(session: Session, settings: Settings, owner: bytes, offer: contract.Offer) -> Offer:
+async def offer_of(session: Session, settings: Settings, owner_id: bytes, offer: contract.Offer) -> Offer:
     """Describe an offer as the session's institution sees it."""
     description = await queries.fetch_description(session, offer)
     may_vouch = (
@@ -143,8 +143,8 @@ async def offer_of(session: Session, settings: Settings, owner: bytes, offer: co
     )
     return Offer(
         id=offer.offer.hex(),
-        owner=owner.hex(),
-        is_own=owner == session.identity,
+        owner=owner_id.hex(),
+        is_own=owner_id == session.identity,
         title=description.title,
         about=description.about,
         fields=list(description.fields),
@@ -160,10 +160,10 @@ async def offer_of(session: Session, settings: Settings, owner: bytes, offer: co
     )
 
 
-async def order_of(session: Session, settings: Settings, identifier: bytes, order: contract.Ordered) -> Order:
+async def order_of(session: Session, settings: Settings, order_id: bytes, order: contract.Ordered) -> Order:
     """Describe an order as the session's institution sees it."""
     return Order(
-        id=identifier.hex(),
+        id=order_id.hex(),
         offer=await offer_of(session, settings, order.owner, order.offer),
         buyer=order.buyer.hex(),
         is_own=order.buyer == session.identity,

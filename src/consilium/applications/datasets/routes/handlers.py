@@ -29,15 +29,15 @@ async def list_offers(context: Context, _request: Request) -> list[bodies.Offer]
 
 async def publish_offer(context: Context, request: Request) -> bodies.Offer:
     """Publish an offer."""
-    session, identifier = context.session, context.stable_secret("offer")[:ID_BYTES]
+    session, offer_id = context.session, context.stable_secret("offer")[:ID_BYTES]
     body: bodies.NewOffer = request.value
-    offer_state = await session.state(contract.OFFERS, identifier)
+    offer_state = await session.state(contract.OFFERS, offer_id)
     if offer_state is None:
         description = await asyncio.to_thread(documents.read_offer, msgspec.json.encode(body.offer))
         until_ms = await session.tip_ms() + body.days * DAY_MS
-        checkers = [bytes.fromhex(checker) for checker in body.checkers]
+        checker_ids = [bytes.fromhex(checker) for checker in body.checkers]
         offer_state = (
-            await client.offer(session, description, until_ms, identifier=identifier, checkers=checkers)
+            await client.offer(session, description, until_ms, identifier=offer_id, checkers=checker_ids)
         ).offered
     return await _offer(context, offer_state)
 
@@ -54,54 +54,54 @@ async def list_orders(context: Context, _request: Request) -> list[bodies.Order]
 async def place_order(context: Context, request: Request) -> bodies.Order:
     """Request a licence, and hold its price in escrow."""
     body: bodies.NewOrder = request.value
-    offer = bytes.fromhex(body.offer)
+    offer_id = bytes.fromhex(body.offer)
     intended_use = documents.read_request(msgspec.json.encode(body.request)).asked
-    attestation = body.attestation.ledger_form() if body.attestation else await _vouch(context, offer)
+    attestation = body.attestation.ledger_form() if body.attestation else await _vouch(context, offer_id)
     placed_order = await client.order(
-        context.session, offer, intended_use, attestation, price=body.price_units
+        context.session, offer_id, intended_use, attestation, price=body.price_units
     )
     return await _order(context, placed_order.id)
 
 
-async def _vouch(context: Context, offer: bytes) -> contract.Word:
+async def _vouch(context: Context, offer_id: bytes) -> contract.Word:
     """Sign an attestation for this institution's own researcher without a visa, if the offer and settings allow it."""
     session = context.session
-    offer_state = (await queries.offer(session, offer)).offered
+    offer_state = (await queries.offer(session, offer_id)).offered
     if (await _offer(context, offer_state)).needs_attestation:
         raise RouteError(
             NOT_MET("this offer needs an attestation from one of its checkers"), 422, field="attestation"
         )
     until_ms = await session.tip_ms() + offer_state.offer.deliver_ms
     return await client.vouch(
-        session, offer, session.identity, [], until_ms, context.stable_secret("order")[:ID_BYTES]
+        session, offer_id, session.identity, [], until_ms, context.stable_secret("order")[:ID_BYTES]
     )
 
 
 async def decide(context: Context, request: Request) -> bodies.Order:
     """Approve or refuse an order that needs manual review."""
-    identifier, approve = _path_id(request), request.value.approve
-    order = await queries.order(context.session, identifier)
-    if order.owner != context.session.identity or order.state != ("open" if approve else "denied"):
-        await client.decide(context.session, identifier, approve)
-    return await _order(context, identifier)
+    order_id, is_approved = _path_id(request), request.value.approve
+    order = await queries.order(context.session, order_id)
+    if order.owner != context.session.identity or order.state != ("open" if is_approved else "denied"):
+        await client.decide(context.session, order_id, is_approved)
+    return await _order(context, order_id)
 
 
 async def deliver(context: Context, request: Request) -> bytes:
     """Run the offer's view, record the delivery, and return the file, which only the buyer can decrypt."""
-    identifier = _path_id(request)
-    rows = await client.view_rows(context.session, identifier)
+    order_id = _path_id(request)
+    rows = await client.view_rows(context.session, order_id)
     return (
-        await client.deliver(context.session, identifier, rows, leave_out=True, store=_store(context))
+        await client.deliver(context.session, order_id, rows, leave_out=True, store=_store(context))
     ).sealed
 
 
 async def collect(context: Context, request: Request) -> bodies.Order:
     """Collect an order's price."""
-    identifier = _path_id(request)
-    order = await queries.order(context.session, identifier)
+    order_id = _path_id(request)
+    order = await queries.order(context.session, order_id)
     if order.owner != context.session.identity or order.state != "earned":
-        await client.collect(context.session, _store(context), identifier)
-    return await _order(context, identifier)
+        await client.collect(context.session, _store(context), order_id)
+    return await _order(context, order_id)
 
 
 async def pay_patients(context: JobContext) -> None:
@@ -115,24 +115,24 @@ def _store(context: JobContext) -> LazyStore:
 
 async def accept(context: Context, request: Request) -> bodies.Dataset:
     """Decrypt a delivery and accept it. A delivery that is already accepted is only decrypted."""
-    session, identifier = context.session, _path_id(request)
-    order = await queries.order(session, identifier)
+    session, order_id = context.session, _path_id(request)
+    order = await queries.order(session, order_id)
     if order.state in ("accepted", "earned") and order.buyer == session.identity:
         table = await asyncio.to_thread(delivery.decrypt_table, request.body, session.wallet.encryption)
         if delivery.content_of(table) != order.content:
             raise contract.OTHER_CONTENT()
     else:
-        table = await client.accept(session, identifier, request.body)
+        table = await client.accept(session, order_id, request.body)
     return await asyncio.to_thread(_dataset, table)
 
 
 async def dispute(context: Context, request: Request) -> bodies.Order:
     """Dispute a delivery."""
-    identifier = _path_id(request)
-    order = await queries.order(context.session, identifier)
+    order_id = _path_id(request)
+    order = await queries.order(context.session, order_id)
     if order.buyer != context.session.identity or order.state != "disputed":
-        await client.dispute(context.session, identifier)
-    return await _order(context, identifier)
+        await client.dispute(context.session, order_id)
+    return await _order(context, order_id)
 
 
 def _dataset(table: bytes) -> bodies.Dataset:
@@ -144,8 +144,8 @@ def _dataset(table: bytes) -> bodies.Dataset:
 
 def _path_id(request: Request) -> bytes:
     with suppress(ValueError):
-        if len(identifier := bytes.fromhex(request.path["id"])) == ID_BYTES:
-            return identifier
+        if len(order_id := bytes.fromhex(request.path["id"])) == ID_BYTES:
+            return order_id
     raise contract.UNKNOWN("an id has 32 hexadecimal digits")
 
 
@@ -153,6 +153,6 @@ async def _offer(context: Context, offer_state: contract.Offered) -> bodies.Offe
     return await bodies.offer_of(context.session, context.settings, offer_state.owner, offer_state.offer)
 
 
-async def _order(context: Context, identifier: bytes) -> bodies.Order:
-    order = await queries.order(context.session, identifier)
-    return await bodies.order_of(context.session, context.settings, identifier, order)
+async def _order(context: Context, order_id: bytes) -> bodies.Order:
+    order = await queries.order(context.session, order_id)
+    return await bodies.order_of(context.session, context.settings, order_id, order)

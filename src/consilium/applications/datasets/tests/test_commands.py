@@ -100,7 +100,7 @@ def test_an_offer_can_be_created_listed_and_shown() -> None:
     )
 
 
-def test_ask_reports_the_code_that_denies_a_request() -> None:
+def test_the_ask_command_reports_the_code_that_denies_a_request() -> None:
     node = after(offered)
     assert node.typed("ask", OFFER.hex(), "request.json")["verdict"] == "yes"
     Path("other.json").write_text(json.dumps({**ASKED, "purpose": "ancestry"}))
@@ -162,7 +162,7 @@ def test_orders_lists_an_order_for_both_provider_and_buyer() -> None:
     assert theirs["order"] == own["order"]
 
 
-def test_decide_applies_only_to_orders_that_need_manual_review() -> None:
+def test_the_decide_command_applies_only_to_orders_that_need_manual_review() -> None:
     assert after(unsure).typed("decide", ORDER.hex(), "--no")["allow"] is False
     assert after(unsure).typed("decide", ORDER.hex(), "--yes")["allow"] is True
     refused = after(ordered).typed("decide", ORDER.hex(), "--yes", status=1)
@@ -184,7 +184,7 @@ def test_the_buyer_can_dispute_rate_and_claim_a_refund() -> None:
     assert early["error"]["code"] == "accounts.hold_stands"
 
 
-def test_place_loads_only_the_selected_diseases() -> None:
+def test_the_place_command_loads_only_the_selected_diseases() -> None:
     Path("diseases.csv").write_text("id,parent\nMONDO:0005105,MONDO:0004992\nMONDO:0004992,\n")
     assert after().typed("place", "diseases.csv", "--below", "MONDO:0005105")["diseases"] == 1
 

@@ -34,7 +34,7 @@ id: part_of
 TABLE = "id\tparent\tlabel\r\nMONDO_0005105\tMONDO:0004992\tMelanoma\r\nmondo:0004992\t\tcancer\r\n"
 
 
-def test_diseases_are_read_as_a_table_and_as_obo() -> None:
+def test_a_disease_hierarchy_is_parsed_from_a_table_or_an_obo_file() -> None:
     read = [ontology.read(one) for one in (OBO.encode(), TABLE.encode("utf-8-sig"), TABLE.encode("utf-16"))]
     assert ontology.read(OBO.replace("\n", "\r\n").encode()) == read[0]
     assert read[0].parents == read[1].parents == read[2].parents
@@ -50,7 +50,7 @@ def test_diseases_are_read_as_a_table_and_as_obo() -> None:
             ontology.read(wrong)
 
 
-def test_an_offer_is_the_same_however_it_is_written() -> None:
+def test_equivalent_offer_files_parse_to_the_same_offer() -> None:
     plain = {**OFFERED, "codes": ["DS", "GS"], "DS": ["MONDO:0005105"], "GS": ["DE", "GB"]}
     other = {
         **OFFERED,
@@ -69,7 +69,7 @@ def test_an_offer_is_the_same_however_it_is_written() -> None:
 @pytest.mark.parametrize(
     ("change", "told"),
     [
-        ({"codes": []}, "it has no codes"),
+        ({"codes": []}, "the offer has no codes"),
         ({"codes": ["GRU", "XYZ"]}, "'XYZ' is not a Data Use Ontology code"),
         ({"codes": ["GRU", "US"]}, "US needs a list of approved names"),
         ({"codes": ["DS"]}, "DS and diseases must be given together"),
@@ -82,7 +82,7 @@ def test_an_offer_is_the_same_however_it_is_written() -> None:
         ({"fields": 7}, "fields: expected a string"),
     ],
 )
-def test_a_bad_offer_says_what_is_wrong(change: dict[str, Any], told: str) -> None:
+def test_an_invalid_offer_is_rejected_with_the_reason(change: dict[str, Any], told: str) -> None:
     with pytest.raises(Refused, match=told) as refused:
         documents.offer_of({**OFFERED, **change})
     assert refused.value.code == "datasets.bad_offer"

@@ -17,7 +17,7 @@ from consilium.applications.datasets import client
 from consilium.applications.datasets.client import paying
 from consilium.applications.datasets.database import store as tables
 from consilium.applications.datasets.formats.documents import offer_of
-from consilium.applications.datasets.model.payouts import SCHEMA_MODULE, Earnings, cover_needed
+from consilium.applications.datasets.model.payouts import SCHEMA_MODULE, Earnings, decoys_needed
 from consilium.applications.datasets.routes import bodies, declaration, handlers
 from consilium.applications.datasets.tests.market import OFFERED, Market, market
 from consilium.applications.datasets.workflows import calls
@@ -53,7 +53,7 @@ def amounts(town: Market, store: LazyStore) -> list[list[int]]:
 def test_decoys_are_needed_if_one_group_exceeds_half_of_the_payees() -> None:
     cases: list[tuple[list[str], int]] = [([], 0), (["abc"], 3), (["ab", "cd"], 0), (["abc", "cd"], 2)]
     for groups, needed in cases:
-        assert cover_needed([{one.encode() for one in group} for group in groups]) == needed
+        assert decoys_needed([{one.encode() for one in group} for group in groups]) == needed
 
 
 async def test_orders_about_different_diseases_are_paid_together(
@@ -66,7 +66,7 @@ async def test_orders_about_different_diseases_are_paid_together(
         assert earnings(store, people[0]).pending == 1
         second = await sell(town, store, people[2:4], "MONDO:0005015", 3000)
         assert await client.pay(hospital, store) == []  # The second order is not collected yet.
-        unreserved = partial(tables.require_unreserved, orders=[second])
+        unreserved = partial(tables.require_unreserved, order_ids=[second])
         await store.run(unreserved)
         assert await client.collect(hospital, store, second) == 2_400_00
         assert await code_of(store.run(unreserved)) == "cli.bad_value"

@@ -23,8 +23,8 @@ def earnings(transaction: DatabaseTransaction, request: PatientRequest) -> Earni
 
 def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
     """Yield the patient's unpaid sales and payments, without the vouchers' codes."""
-    for order in sorted(store.orders_of(transaction, patient)):
-        yield "unpaid sales", {"order": order}
+    for order_id in sorted(store.orders_of(transaction, patient)):
+        yield "unpaid sales", {"order": order_id}
     for payment, _ in store.payments_of(transaction, patient):
         yield (
             "payments",

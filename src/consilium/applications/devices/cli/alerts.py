@@ -92,17 +92,19 @@ async def plan(
         if not rules or not ask:
             raise Refused("cli.bad_value", "give at least one rule, and a responder with --ask")
         parsed_rules = read_rules(rules)
-        text = "\n".join(rule.text for rule in parsed_rules)
+        rules_text = "\n".join(rule.text for rule in parsed_rules)
         salt = token_bytes(SALT_BYTES)
         new_plan = Plan(
             name,
             new_id() if existing_plan is None else existing_plan.id,
             salt,
-            text,
+            rules_text,
             ask,
             within // contract.MINUTE_MS,
         )
-        await client.plan(session, new_plan.id, contract.rules_digest(salt, text), ask, new_plan.minutes)
+        await client.plan(
+            session, new_plan.id, contract.rules_digest(salt, rules_text), ask, new_plan.minutes
+        )
         await opened_db.store.change(partial(alerts.keep_plan, plan=new_plan))
         return output.plans([new_plan], await opened_db.store.ask(alerts.watched))
 
@@ -151,7 +153,7 @@ async def watch(
             await require_not_erased(session, patient_id)
         for patient_id in patient:
             await opened_db.store.change(
-                partial(alerts.watch, who=patient_id, plan=name, now_ms=now_ms, is_on=not ends)
+                partial(alerts.watch, who=patient_id, plan_name=name, now_ms=now_ms, is_on=not ends)
             )
     patient_label = patient[0].hex() if len(patient) == 1 else f"{len(patient)} patients"
     message = (

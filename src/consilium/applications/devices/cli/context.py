@@ -19,7 +19,7 @@ from consilium.client import Session
 from consilium.contracts.api import identity
 from consilium.ledger.api import Refused
 
-EMPLOYED: Final = (identity.APPLICATION, identity.PRACTITIONER)
+SPONSORED_KINDS: Final = (identity.APPLICATION, identity.PRACTITIONER)
 
 BookOption = Annotated[
     Path | None,
@@ -88,7 +88,7 @@ async def open_database(session: Session, node: Node, path: Path | None) -> Asyn
         Refused: `devices.anothers_book` if the database or node belongs to another institution.
     """
     signer = await session.identity_of(session.identity)
-    institution_id = signer.sponsor if signer.kind in EMPLOYED and signer.sponsor else session.identity
+    institution_id = signer.sponsor if signer.kind in SPONSORED_KINDS and signer.sponsor else session.identity
     async with DeviceDatabase(StoreLocation.of(session, node, DATABASE_FILE, path)) as store:
         database = store.database
         if (

@@ -117,8 +117,10 @@ async def gateway(
         tally, line_errors = listener.Tally(), []
         zone = strict.institution_zone() or opened_db.zone
         for path in files or ():
-            names = (device,) if device else ()
-            file_errors = await file_import.import_file(device_gateway, path, zone, names, tally, day_first)
+            device_names = (device,) if device else ()
+            file_errors = await file_import.import_file(
+                device_gateway, path, zone, device_names, tally, day_first
+            )
             line_errors += [{"file": str(path), **line_error} for line_error in file_errors]
             progress = output.gateway_summary(tally, line_errors, TickResult(0, 0, ()))
             report.stands(progress.value, partial(say, text=str(progress.shown)))
@@ -273,13 +275,14 @@ async def prove(
 ) -> Answer:
     """Write a proof of when a reading arrived and that it is unchanged. It reveals no other reading."""
     async with open_database(session, chosen, book) as opened_db:
-        entry = await opened_db.store.ask(
+        entry_number = await opened_db.store.ask(
             partial(assignments.entry_of, device=device, run=run, number=number)
         )
-        raw = await proofs.prove(session, opened_db.store, opened_db.owner, entry)
-    write_new(out, raw)
+        encoded_proof = await proofs.prove(session, opened_db.store, opened_db.owner, entry_number)
+    write_new(out, encoded_proof)
     return Answer(
-        {"file": str(out), "bytes": len(raw)}, f"{out}: check it at any node with `consilium devices verify`"
+        {"file": str(out), "bytes": len(encoded_proof)},
+        f"{out}: check it at any node with `consilium devices verify`",
     )
 
 
@@ -299,5 +302,5 @@ async def verify(
     ] = None,
 ) -> Answer:
     """Verify a proof and show the reading and its arrival time. Programs can call `proofs.verify` offline."""
-    raw = read_given(file, proofs.PROOF_BYTES_MAX)
-    return output.proved(proofs.verify(raw, session.genesis, trusted))
+    encoded_proof = read_given(file, proofs.PROOF_BYTES_MAX)
+    return output.proved(proofs.verify(encoded_proof, session.genesis, trusted))

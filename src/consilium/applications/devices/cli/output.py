@@ -38,9 +38,9 @@ def clock(time_ms: int, zone: ZoneInfo) -> str:
     return datetime.fromtimestamp(time_ms // 1000, zone).strftime("%Y-%m-%d %H:%M")
 
 
-def span(ms: int) -> str:
+def span(duration_ms: int) -> str:
     """Format a duration using its two largest non-zero units."""
-    minutes = max(0, ms) // 60_000
+    minutes = max(0, duration_ms) // 60_000
     days, hours, minutes = minutes // 1440, minutes // 60 % 24, minutes % 60
     parts = [(days, "d"), (hours, "h"), (minutes, "min")]
     unit_texts = [f"{count} {unit}" for count, unit in parts if count][:2]
@@ -56,7 +56,7 @@ def explain_rejection(code: str) -> str:
 # --- command results --------------------------------------------------------------------------------------------------
 
 
-def device_list(rows: Sequence[Row], count: int, now_ms: int, zone: ZoneInfo) -> Answer:
+def device_list(rows: Sequence[Row], device_count: int, now_ms: int, zone: ZoneInfo) -> Answer:
     """Format an overview with one row per device and its patient."""
     json_output = [
         {
@@ -83,10 +83,11 @@ def device_list(rows: Sequence[Row], count: int, now_ms: int, zone: ZoneInfo) ->
         )
         for row in rows
     ]
-    truncation_note = f", the first {len(rows)}" if count > len(rows) else ""
+    truncation_note = f", the first {len(rows)}" if device_count > len(rows) else ""
     columns = ("patient", "device", "silent for", "last reading", "today", "")
     return Answer(
-        json_output, table(f"{count} devices{truncation_note}, {clock(now_ms, zone)}", columns, table_rows)
+        json_output,
+        table(f"{device_count} devices{truncation_note}, {clock(now_ms, zone)}", columns, table_rows),
     )
 
 
@@ -106,27 +107,36 @@ def readings(
     zone: ZoneInfo,
 ) -> Answer:
     """Format readings in chronological order, with gaps and rejected readings."""
-    lines: list[tuple[tuple[int, int, int, int], tuple[str, str, str]]] = []
-    for stored in stored_readings:
-        remarks = [label for flag, label in _FLAG_LABELS.items() if flag in stored.marks]
-        remarks += [f"received {stored.times} times"] if stored.times > 1 else []
-        remarks += [f"clock corrected by {stored.moved_ms // 1000:+d} s"] if stored.moved_ms else []
-        remarks += [] if stored.reading.status in ("final", "unknown") else [stored.reading.status]
-        row = clock(stored.moment_ms, zone), measured(stored.reading), "; ".join(remarks)
-        lines.append(((stored.moment_ms, stored.device, stored.run, stored.number), row))
+    sortable_rows: list[tuple[tuple[int, int, int, int], tuple[str, str, str]]] = []
+    for stored_reading in stored_readings:
+        remarks = [label for flag, label in _FLAG_LABELS.items() if flag in stored_reading.marks]
+        remarks += [f"received {stored_reading.times} times"] if stored_reading.times > 1 else []
+        remarks += (
+            [f"clock corrected by {stored_reading.moved_ms // 1000:+d} s"] if stored_reading.moved_ms else []
+        )
+        remarks += (
+            [] if stored_reading.reading.status in ("final", "unknown") else [stored_reading.reading.status]
+        )
+        row = clock(stored_reading.moment_ms, zone), measured(stored_reading.reading), "; ".join(remarks)
+        sortable_rows.append(
+            (
+                (stored_reading.moment_ms, stored_reading.device, stored_reading.run, stored_reading.number),
+                row,
+            )
+        )
     for gap in gaps:
         number_range = f"number {gap.first}" if gap.missing == 1 else f"numbers {gap.first} to {gap.last}"
-        lines.append(
+        sortable_rows.append(
             ((gap.until_ms, gap.device, gap.run, gap.last), ("", f"{gap.missing} missing", number_range))
         )
     json_output = {
         "readings": [
             {
-                "taken_ms": None if ReadingFlag.UNTIMED in stored.marks else stored.moment_ms,
-                "arrived_ms": stored.reading.arrived_ms,
-                "device": stored.reading.device[0],
-                "run": device_run_number(stored.run),
-                "number": stored.number if stored.reading.number is not None else None,
+                "taken_ms": None if ReadingFlag.UNTIMED in stored_reading.marks else stored_reading.moment_ms,
+                "arrived_ms": stored_reading.reading.arrived_ms,
+                "device": stored_reading.reading.device[0],
+                "run": device_run_number(stored_reading.run),
+                "number": stored_reading.number if stored_reading.reading.number is not None else None,
                 "values": [
                     {
                         "kind": list(measurement.kind),
@@ -134,14 +144,14 @@ def readings(
                         "unit": measurement.unit,
                         "bound": measurement.bound,
                     }
-                    for measurement in stored.reading.values
+                    for measurement in stored_reading.reading.values
                 ],
-                "marks": [flag.name.lower().replace("_", "-") for flag in stored.marks if flag.name],
-                "times": stored.times,
-                "corrected_by_ms": stored.moved_ms,
-                "counts": stored.counts,
+                "marks": [flag.name.lower().replace("_", "-") for flag in stored_reading.marks if flag.name],
+                "times": stored_reading.times,
+                "corrected_by_ms": stored_reading.moved_ms,
+                "counts": stored_reading.counts,
             }
-            for stored in stored_readings
+            for stored_reading in stored_readings
         ],
         "missing": [
             {
@@ -155,7 +165,7 @@ def readings(
         ],
         "refused": [{"device": device, "why": code, "count": count} for device, code, count in rejections],
     }
-    rows = [line for _, line in sorted(lines, key=lambda sortable_line: sortable_line[0])]
+    rows = [line for _, line in sorted(sortable_rows, key=lambda sortable_line: sortable_line[0])]
     rows += [
         ("", f"{count} rejected", f"{device}: {explain_rejection(code)}")
         for device, code, count in rejections
@@ -187,7 +197,7 @@ def looks(
         (alert_id, None, "", ledger_alert.flagged_ms, ledger_alert)
         for alert_id, ledger_alert in external_alerts.items()
     ]
-    for alert_id, person, rule, last_ms, ledger_alert in alert_rows:
+    for alert_id, patient_id, rule, last_ms, ledger_alert in alert_rows:
         acknowledged_by = None if ledger_alert is None else ledger_alert.answered_by
         current_responder = (
             None
@@ -198,7 +208,7 @@ def looks(
         json_output.append(
             {
                 "look": alert_id.hex(),
-                "patient": None if person is None else person.hex(),
+                "patient": None if patient_id is None else patient_id.hex(),
                 "institution": None if ledger_alert is None else ledger_alert.institution.hex(),
                 "rule": rule,
                 "flagged_ms": since_ms,
@@ -215,9 +225,9 @@ def looks(
         )
         patient_label = (
             f"ask {ledger_alert.institution.hex()}"
-            if person is None and ledger_alert
-            else person.hex()
-            if person
+            if patient_id is None and ledger_alert
+            else patient_id.hex()
+            if patient_id
             else ""
         )
         rows.append(
@@ -368,15 +378,15 @@ def _describe_tick(tick_result: TickResult) -> str:
 
 def proved(verified_entry: VerifiedEntry) -> Answer:
     """Format the result of verifying a proof."""
-    first_ms, after_ms = (
+    start_ms, end_ms = (
         verified_entry.first_minute * contract.MINUTE_MS,
         (verified_entry.last_minute + 1) * contract.MINUTE_MS,
     )
     json_output = {
         "entry": to_builtins(verified_entry.entry),
         "gateway": verified_entry.gateway.hex(),
-        "came_after_ms": first_ms,
-        "came_before_ms": after_ms,
+        "came_after_ms": start_ms,
+        "came_before_ms": end_ms,
         "fixed_ms": verified_entry.anchored_ms,
     }
     entry = verified_entry.entry
@@ -389,7 +399,7 @@ def proved(verified_entry: VerifiedEntry) -> Answer:
         description = f"{printed(reading.device[0])} measured {taken_at}: {measured(reading)}"
     lines = [
         f"Proved: {description}.",
-        f"Gateway {verified_entry.gateway.hex()} received it between {when(first_ms)} and {when(after_ms)}.",
+        f"Gateway {verified_entry.gateway.hex()} received it between {when(start_ms)} and {when(end_ms)}.",
         f"It has not been changed since {when(verified_entry.anchored_ms)} at the latest.",
     ]
     return Answer(json_output, Whole("\n".join(lines)))

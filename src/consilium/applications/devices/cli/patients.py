@@ -67,10 +67,10 @@ async def list_(
     """
     async with open_database(session, chosen, book) as opened_db:
         now_ms = session.clock_ms
-        rows, count = await opened_db.store.ask(
+        rows, device_count = await opened_db.store.ask(
             partial(patients.rows, now_ms=now_ms, silent_ms=silent, limit=ROWS_MAX)
         )
-        return output.device_list(rows, count, now_ms, opened_db.zone)
+        return output.device_list(rows, device_count, now_ms, opened_db.zone)
 
 
 @app.command(
@@ -187,12 +187,12 @@ async def bind(
     Readings that were taken after the start time and have already arrived are included.
     """
     new_zone = zone_named(zone) if zone else None
-    code = assignment.category_code(sensitivity)
+    category_code = assignment.category_code(sensitivity)
     await assignment.require_patient(session, patient)
     now_ms = session.clock_ms
     async with open_database(session, chosen, book) as opened_db:
         since_ms = now_ms if since is None else since.ms(now_ms, opened_db.zone)
-        binding = Binding(patient, since_ms, is_cleared=cleared, sensitivity=code)
+        binding = Binding(patient, since_ms, is_cleared=cleared, sensitivity=category_code)
         device, similar_names, had_other_patient, included_count, device_zone = await assignment.assign(
             opened_db.store, device, binding, now_ms, new_zone
         )

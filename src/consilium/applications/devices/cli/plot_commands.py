@@ -164,7 +164,7 @@ def _write_plot(
 def _image_format(path: Path) -> Literal["png", "svg"]:
     formats_by_suffix: dict[str, Literal["png", "svg"]] = {".png": "png", ".svg": "svg"}
     if path.suffix.lower() not in formats_by_suffix:
-        raise Refused("cli.bad_value", f"--out {path}: end it with .png or .svg")
+        raise Refused("cli.bad_value", f"--out {path}: the file name must end in .png or .svg")
     return formats_by_suffix[path.suffix.lower()]
 
 
@@ -205,7 +205,7 @@ def _to_stored_readings(readings: Sequence[Reading]) -> list[StoredReading]:
     """Convert a file's readings to the database's form, skipping those without a time."""
     timed_readings = [(reading.moment_ms, reading) for reading in readings]
     return [
-        StoredReading(0, 0, number, ms, ReadingFlag(0), 0, 1, reading)
-        for number, (ms, reading) in enumerate(timed_readings)
-        if ms is not None
+        StoredReading(0, 0, number, time_ms, ReadingFlag(0), 0, 1, reading)
+        for number, (time_ms, reading) in enumerate(timed_readings)
+        if time_ms is not None
     ]

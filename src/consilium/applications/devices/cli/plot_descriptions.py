@@ -86,9 +86,9 @@ class Plot:
         )
         min_gap_ms = DAY_MS if self.by_day else 0
         return [
-            (since, until)
-            for since, until in _merged([*shared_gaps, *self.missing])
-            if until - since >= min_gap_ms
+            (since_ms, until_ms)
+            for since_ms, until_ms in _merged([*shared_gaps, *self.missing])
+            if until_ms - since_ms >= min_gap_ms
         ]
 
     def gaps_of(self, series: Series) -> list[tuple[int, int]]:
@@ -96,7 +96,10 @@ class Plot:
         times = sorted((*series.times_ms, *series.off_low, *series.off_high))
         max_interval_ms = GAP_INTERVALS * interval_ms(series)
         edges = [(self.since_ms, times[0]), (times[-1], self.until_ms)] if times and max_interval_ms else []
-        return [*gaps(series), *((since, until) for since, until in edges if until - since > max_interval_ms)]
+        return [
+            *gaps(series),
+            *((since_ms, until_ms) for since_ms, until_ms in edges if until_ms - since_ms > max_interval_ms),
+        ]
 
 
 def describe_plot(plot: Plot) -> str:
@@ -127,10 +130,10 @@ def _sentences(plot: Plot) -> Iterator[str]:
             yield f"No readings of {series.kind.title.lower() if series.kind else 'this kind'}."
             continue
         summary = overview(series, plot.zone, plot.target if series is plot.series[0] else None)
-        yield from _describe_series(series, summary, plot, is_alone=len(plot.series) == 1)
+        yield from _describe_series(series, summary, plot, is_only_series=len(plot.series) == 1)
     plot_gaps = plot.gaps()
-    for since, until in plot_gaps[:GAPS_LISTED_MAX]:
-        yield f"No readings from {_moment(since, plot)} to {_moment(until, plot)} ({length(until - since)})."
+    for since_ms, until_ms in plot_gaps[:GAPS_LISTED_MAX]:
+        yield f"No readings from {_moment(since_ms, plot)} to {_moment(until_ms, plot)} ({length(until_ms - since_ms)})."
     if len(plot_gaps) > GAPS_LISTED_MAX:
         yield f"{len(plot_gaps) - GAPS_LISTED_MAX} more gaps."
     if plot.late:
@@ -139,9 +142,9 @@ def _sentences(plot: Plot) -> Iterator[str]:
         yield f"The time of {_count_phrase(len(plot.corrected))} was corrected."
 
 
-def _describe_series(series: Series, summary: Overview, plot: Plot, *, is_alone: bool) -> Iterator[str]:
+def _describe_series(series: Series, summary: Overview, plot: Plot, *, is_only_series: bool) -> Iterator[str]:
     unit = f" {plot.unit}" if plot.unit not in ("", "%") else plot.unit
-    name = "" if is_alone or series.kind is None else f"{series.kind.title}: "
+    name = "" if is_only_series or series.kind is None else f"{series.kind.title}: "
     text = f"{name}{_count_phrase(summary.readings)} on {plural(summary.days, 'day')}"
     if summary.mean is not None and summary.lowest is not None and summary.highest is not None:
         low = f"{_format_number(summary.lowest)}{' or less' * summary.or_less}"
@@ -192,9 +195,9 @@ def _moment(time_ms: int, plot: Plot) -> str:
 def _merged(spans: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
     """Merge overlapping time spans."""
     merged_spans: list[tuple[int, int]] = []
-    for since, until in sorted(spans):
-        if merged_spans and since <= merged_spans[-1][1]:
-            merged_spans[-1] = (merged_spans[-1][0], max(merged_spans[-1][1], until))
+    for since_ms, until_ms in sorted(spans):
+        if merged_spans and since_ms <= merged_spans[-1][1]:
+            merged_spans[-1] = (merged_spans[-1][0], max(merged_spans[-1][1], until_ms))
         else:
-            merged_spans.append((since, until))
+            merged_spans.append((since_ms, until_ms))
     return merged_spans

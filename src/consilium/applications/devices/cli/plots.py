@@ -96,8 +96,8 @@ def draw(plot: Plot, form: Literal["png", "svg"] = "png", *, dark: bool = False)
         _Drawing(plot, theme, axes).draw()
         for index, (name, times) in enumerate(lanes):
             lane = figure.add_axes((LEFT, axes_bottom - LANE * (index + 1), RIGHT - LEFT, LANE), sharex=axes)
-            _lane(lane, name, times, plot, theme)
-        _time_axis(figure.axes, plot, theme)
+            _draw_marker_row(lane, name, times, plot, theme)
+        _label_time_axis(figure.axes, plot, theme)
         figure.text(0.02, 0.945, plot.title, size=13.5, weight="bold", color=theme.ink, va="center")
         bar_note = "; each day from lowest to highest, a line through the means" * plot.by_day
         figure.text(0.02, 0.885, plot.when + bar_note, size=9.5, color=theme.soft, va="center")
@@ -123,14 +123,14 @@ class _Drawing:
     def draw(self) -> None:
         """Draw every element of the main axes."""
         self.axes.set_xlim(_time(self.plot.since_ms), _time(self.plot.until_ms))
-        self._target()
+        self._draw_target()
         for index, series in enumerate(self.plot.series):
-            self._series(series, index)
-        self._scale()
-        self._gaps()
+            self._draw_series(series, index)
+        self._set_y_scale()
+        self._draw_gaps()
         self._write_labels()
 
-    def _target(self) -> None:
+    def _draw_target(self) -> None:
         if self.plot.target is None:
             return
         low, high = map(float, self.plot.target)
@@ -138,12 +138,12 @@ class _Drawing:
         for bound in (low, high):
             self.axes.axhline(bound, color=self.theme.soft, lw=0.7, ls=(0, (2, 3)), zorder=1)
         first_kind = self.plot.series[0].kind if len(self.plot.series) > 1 else None
-        series_label = f"\n{_short(first_kind)}" if first_kind else ""
+        series_label = f"\n{_short_label(first_kind)}" if first_kind else ""
         self.labels.append(
             (fmean((low, high)), f"target{series_label}\n{low:g} to {high:g}", self.theme.soft)
         )
 
-    def _series(self, series: Series, index: int) -> None:
+    def _draw_series(self, series: Series, index: int) -> None:
         colour, marker, dash = self.theme.lines[index % 3], MARKERS[index % 3], DASHES[index % 3]
         drawn_series = series
         if self.plot.by_day:
@@ -167,9 +167,9 @@ class _Drawing:
                 zorder=3,
             )
         if len(self.plot.series) > 1 and series.kind and drawn_series.numbers:
-            self.labels.append((float(drawn_series.numbers[-1]), _short(series.kind), colour))
+            self.labels.append((float(drawn_series.numbers[-1]), _short_label(series.kind), colour))
 
-    def _scale(self) -> None:
+    def _set_y_scale(self) -> None:
         """Set the y axis, and draw readings outside the device's range as arrows at the edge."""
         self.axes.margins(y=0.08)
         self.axes.autoscale_view(scalex=False)
@@ -187,18 +187,18 @@ class _Drawing:
         self.axes.tick_params(axis="y", length=0, labelcolor=self.theme.soft, pad=6)
         self.axes.spines[:].set_visible(False)
 
-    def _gaps(self) -> None:
+    def _draw_gaps(self) -> None:
         period_ms = self.plot.until_ms - self.plot.since_ms
-        for since, until in self.plot.gaps():
-            edges = _time(since), _time(until)
+        for since_ms, until_ms in self.plot.gaps():
+            edges = _time(since_ms), _time(until_ms)
             self.axes.axvspan(
                 *edges, facecolor="none", edgecolor=self.theme.hatch, hatch="////", lw=0, zorder=1
             )
-            if until - since > NAMED_GAP_SHARE * period_ms:
+            if until_ms - since_ms > NAMED_GAP_SHARE * period_ms:
                 self.axes.text(
-                    _time((since + until) // 2),
+                    _time((since_ms + until_ms) // 2),
                     0.5,
-                    f"no readings\n{length(until - since)}",
+                    f"no readings\n{length(until_ms - since_ms)}",
                     transform=self.axes.get_xaxis_transform(),
                     ha="center",
                     va="center",
@@ -226,11 +226,11 @@ class _Drawing:
             min_position = position + height / 2
 
 
-def _short(kind: MeasurementType) -> str:
-    return kind.title.split()[0].lower()
+def _short_label(measurement_type: MeasurementType) -> str:
+    return measurement_type.title.split()[0].lower()
 
 
-def _lane(axes: Any, name: str, times_ms: Sequence[int], plot: Plot, theme: ColourTheme) -> None:
+def _draw_marker_row(axes: Any, name: str, times_ms: Sequence[int], plot: Plot, theme: ColourTheme) -> None:
     """Draw a row of markers below the main axes."""
     axes.set_facecolor(theme.page)
     axes.vlines([_time(time_ms) for time_ms in times_ms], 0.25, 0.75, color=theme.ink, lw=1.2)
@@ -241,7 +241,7 @@ def _lane(axes: Any, name: str, times_ms: Sequence[int], plot: Plot, theme: Colo
     axes.text(1.012, 0.5, name, transform=axes.transAxes, color=theme.ink, size=9, va="center")
 
 
-def _time_axis(all_axes: Sequence[Any], plot: Plot, theme: ColourTheme) -> None:
+def _label_time_axis(all_axes: Sequence[Any], plot: Plot, theme: ColourTheme) -> None:
     """Label the lowest axis with the patient's local times."""
     ticks = _ticks(plot)
     for axes in all_axes:
@@ -303,7 +303,7 @@ def _days(series: Series, zone: tzinfo) -> tuple[Series, list[tuple[float, float
         )
     means = replace(
         series,
-        times_ms=[day for day, _, _ in daily_stats],
+        times_ms=[noon_ms for noon_ms, _, _ in daily_stats],
         numbers=[Decimal(mean) for _, mean, _ in daily_stats],
     )
     return means, [(float(low), float(high)) for _, _, (low, high) in daily_stats]
@@ -314,10 +314,10 @@ def _segments(series: Series, gaps: Sequence[tuple[int, int]]) -> Iterator[list[
     segment: list[tuple[int, float]] = []
     remaining_gaps = deque(sorted(gaps))
     for time_ms, number in zip(series.times_ms, series.numbers, strict=True):
-        middle = (segment[-1][0] + time_ms) / 2 if segment else 0
-        while remaining_gaps and remaining_gaps[0][1] < middle:
+        midpoint_ms = (segment[-1][0] + time_ms) / 2 if segment else 0
+        while remaining_gaps and remaining_gaps[0][1] < midpoint_ms:
             remaining_gaps.popleft()
-        if segment and remaining_gaps and remaining_gaps[0][0] < middle:
+        if segment and remaining_gaps and remaining_gaps[0][0] < midpoint_ms:
             yield _downsample(segment)
             segment = []
         segment.append((time_ms, float(number)))
@@ -327,21 +327,21 @@ def _segments(series: Series, gaps: Sequence[tuple[int, int]]) -> Iterator[list[
 
 def _downsample(points: list[tuple[int, float]]) -> list[tuple[int, float]]:
     """Downsample by keeping the minimum and maximum of each group of points, in time order."""
-    width = 2 * -(-len(points) // POINTS_DRAWN_MAX)
-    if width <= 2:
+    bucket_size = 2 * -(-len(points) // POINTS_DRAWN_MAX)
+    if bucket_size <= 2:
         return points
     sampled_points = []
-    for start in range(0, len(points), width):
-        bucket = points[start : start + width]
+    for start in range(0, len(points), bucket_size):
+        bucket = points[start : start + bucket_size]
         sampled_points += sorted(
             {min(bucket, key=lambda point: point[1]), max(bucket, key=lambda point: point[1])}
         )
     return sampled_points
 
 
-def _accessible(raw: bytes, title: str, description: str) -> bytes:
+def _accessible(svg: bytes, title: str, description: str) -> bytes:
     """Add a title and description to an SVG for screen readers."""
-    head, opening, rest = raw.partition(b"<svg ")
+    head, opening, rest = svg.partition(b"<svg ")
     attributes, _, content = rest.partition(b">")
     labels = f"<title>{escape(title)}</title><desc>{escape(description)}</desc>".encode()
     return head + opening + b'role="img" ' + attributes + b">" + labels + content

@@ -130,26 +130,30 @@ def plan_of(transaction: DatabaseTransaction, name: str) -> Plan:
 
 
 def watch(
-    transaction: DatabaseTransaction, who: bytes, plan: str, now_ms: int, *, is_on: bool = True
+    transaction: DatabaseTransaction, who: bytes, plan_name: str, now_ms: int, *, is_on: bool = True
 ) -> None:
     """Start or stop monitoring a patient under a plan."""
-    stored_plan, person, columns = plan_of(transaction, plan), person_of(transaction, who), tables.WATCHES.c
+    stored_plan, patient_ref, columns = (
+        plan_of(transaction, plan_name),
+        person_of(transaction, who),
+        tables.WATCHES.c,
+    )
     if is_on:
-        store_watch(transaction, who, plan, now_ms)
+        store_watch(transaction, who, plan_name, now_ms)
     else:
         transaction.execute(
             tables.WATCHES.delete().where(
-                columns.patient == person, columns.plan == _plan_hash(transaction, plan)
+                columns.patient == patient_ref, columns.plan == _plan_hash(transaction, plan_name)
             )
         )
-    append(transaction, Watched(who, stored_plan.id, is_on), person, now_ms)
+    append(transaction, Watched(who, stored_plan.id, is_on), patient_ref, now_ms)
 
 
-def store_watch(transaction: DatabaseTransaction, patient_id: bytes, plan: str, since_ms: int) -> None:
+def store_watch(transaction: DatabaseTransaction, patient_id: bytes, plan_name: str, since_ms: int) -> None:
     """Record that a patient is monitored, without a log entry. If they already are, the earlier start time is kept."""
     row = {
         "patient": register_patient(transaction, patient_id),
-        "plan": _plan_hash(transaction, plan),
+        "plan": _plan_hash(transaction, plan_name),
         "since_ms": since_ms,
     }
     transaction.insert_new(tables.WATCHES, row)
@@ -159,26 +163,26 @@ def watched(transaction: DatabaseTransaction) -> list[tuple[bytes, str]]:
     """Return every pair of monitored patient and plan name."""
     plans_by_hash, columns, pairs = _plans_by_hash(transaction), tables.PATIENTS.c, []
     for rows in transaction.pages(tables.WATCHES):
-        people = list({row.patient for row in rows})
-        transaction.load_keys(people)
-        query = tables.PATIENTS.select().where(columns.patient.in_(people))
+        patient_refs = list({row.patient for row in rows})
+        transaction.load_keys(patient_refs)
+        query = tables.PATIENTS.select().where(columns.patient.in_(patient_refs))
         identities = {row.patient: transaction.decrypt(row.identity) for row in transaction.execute(query)}
         pairs += [(identities[row.patient], plans_by_hash[row.plan].name) for row in rows]
     return sorted(pairs, key=lambda pair: pair[::-1])
 
 
 def rules_by_person(
-    transaction: DatabaseTransaction, people: Collection[PatientRef]
+    transaction: DatabaseTransaction, patient_refs: Collection[PatientRef]
 ) -> dict[PatientRef, list[tuple[str, Rule]]]:
     """Return the rules that apply to each of the patients, with their plan names."""
-    rows = transaction.execute(_select_watches(), {"people": list(people)}).all()
+    rows = transaction.execute(_select_watches(), {"people": list(patient_refs)}).all()
     rules = _rules_by_hash(transaction) if rows else {}
     rules_by_patient: dict[PatientRef, list[tuple[str, Rule]]] = {}
     for row in rows:
         rules_by_patient.setdefault(row.patient, []).extend(rules.get(row.plan, ()))
     return {
-        person: sorted(patient_rules, key=lambda pair: pair[0])
-        for person, patient_rules in rules_by_patient.items()
+        patient_ref: sorted(patient_rules, key=lambda pair: pair[0])
+        for patient_ref, patient_rules in rules_by_patient.items()
     }
 
 
@@ -199,8 +203,8 @@ def _plans_by_hash(transaction: DatabaseTransaction) -> dict[bytes, Plan]:
 
 def _rules_by_hash(transaction: DatabaseTransaction) -> dict[bytes, list[tuple[str, Rule]]]:
     return {
-        key: [(plan.name, rule) for rule in read_rules(plan.rules.splitlines())]
-        for key, plan in _plans_by_hash(transaction).items()
+        plan_hash: [(plan.name, rule) for rule in read_rules(plan.rules.splitlines())]
+        for plan_hash, plan in _plans_by_hash(transaction).items()
     }
 
 
@@ -209,21 +213,21 @@ def _rules_by_hash(transaction: DatabaseTransaction) -> dict[bytes, list[tuple[s
 
 def check_threshold(
     transaction: DatabaseTransaction,
-    person: PatientRef,
-    plan: str,
+    patient_ref: PatientRef,
+    plan_name: str,
     rule: ThresholdRule,
     position: ReadingPosition,
 ) -> None:
     """Create an alert if the reading at `position` completes enough consecutive readings beyond the threshold."""
-    after_ms = _alerted_until(transaction, person, plan, rule.text)
+    after_ms = _alerted_until(transaction, patient_ref, plan_name, rule.text)
     if after_ms is None:
         return
     before_ms = END.moment_ms
     if position.moment_ms <= after_ms:  # A late reading can belong to an episode before the last alert.
         columns = tables.ALERTS.c
-        is_same_rule = columns.rule == _rule_hash(transaction, person, plan, rule.text)
+        is_same_rule = columns.rule == _rule_hash(transaction, patient_ref, plan_name, rule.text)
         earlier_alerts = [
-            details.alert for details in _select(transaction, columns.patient == person, is_same_rule)
+            details.alert for details in _select(transaction, columns.patient == patient_ref, is_same_rule)
         ]
         after_ms = max(
             (alert.last_ms for alert in earlier_alerts if alert.first_ms <= position.moment_ms), default=0
@@ -237,7 +241,7 @@ def check_threshold(
     crossing_times_ms = [position.moment_ms]
     for is_later in (False, True):
         for reading_ms in _consecutive_crossings(
-            transaction, person, rule, position, after_ms, later=is_later
+            transaction, patient_ref, rule, position, after_ms, later=is_later
         ):
             if len(crossing_times_ms) >= rule.row or reading_ms >= before_ms:
                 break
@@ -245,8 +249,8 @@ def check_threshold(
     if len(crossing_times_ms) >= rule.row:
         _create_alert(
             transaction,
-            person,
-            plan,
+            patient_ref,
+            plan_name,
             rule.text,
             min(crossing_times_ms),
             max(crossing_times_ms),
@@ -264,8 +268,8 @@ def find_silent(
     """
     rules, columns = _rules_by_hash(transaction), tables.WATCHES.c
     relevant_plans = [
-        key
-        for key, plan_rules in rules.items()
+        plan_hash
+        for plan_hash, plan_rules in rules.items()
         if any(isinstance(rule, MissingDataRule) for _, rule in plan_rules)
     ]
     if not relevant_plans:
@@ -276,28 +280,34 @@ def find_silent(
         .where(columns.patient > after, columns.plan.in_(relevant_plans))
         .order_by(columns.patient)
     )
-    people = transaction.execute(query.limit(PATIENTS_PER_PAGE)).scalars().all()
-    transaction.load_keys(people)
-    silent_patients = [person for person, *_ in _silences(transaction, people, now_ms)]
-    return list(dict.fromkeys(silent_patients)), people[-1] if len(people) == PATIENTS_PER_PAGE else None
+    patient_refs = transaction.execute(query.limit(PATIENTS_PER_PAGE)).scalars().all()
+    transaction.load_keys(patient_refs)
+    silent_patients = [patient_ref for patient_ref, *_ in _silences(transaction, patient_refs, now_ms)]
+    return list(dict.fromkeys(silent_patients)), patient_refs[-1] if len(
+        patient_refs
+    ) == PATIENTS_PER_PAGE else None
 
 
-def check_missing_data(transaction: DatabaseTransaction, people: Collection[PatientRef], now_ms: int) -> None:
+def check_missing_data(
+    transaction: DatabaseTransaction, patient_refs: Collection[PatientRef], now_ms: int
+) -> None:
     """Create alerts for those of the patients whose devices have been silent for longer than a rule allows."""
-    for person, plan, rule, last_ms in _silences(transaction, people, now_ms):
+    for patient_ref, plan_name, rule, last_ms in _silences(transaction, patient_refs, now_ms):
         columns = tables.HOLDERS.c
         query = sa.select(columns.details).where(
-            columns.patient == person, is_holder(), tables.ASSIGNMENTS.c.until_ms.is_(None)
+            columns.patient == patient_ref, is_holder(), tables.ASSIGNMENTS.c.until_ms.is_(None)
         )
         categories = [
             transaction.unpack(packed_holder, Holder).sensitivity
             for packed_holder in transaction.execute(query).scalars()
         ]
-        _create_alert(transaction, person, plan, rule.text, last_ms, now_ms, max(categories, default=GENERAL))
+        _create_alert(
+            transaction, patient_ref, plan_name, rule.text, last_ms, now_ms, max(categories, default=GENERAL)
+        )
 
 
 def _silences(
-    transaction: DatabaseTransaction, people: Collection[PatientRef], now_ms: int
+    transaction: DatabaseTransaction, patient_refs: Collection[PatientRef], now_ms: int
 ) -> Iterator[tuple[PatientRef, str, MissingDataRule, int]]:
     """Yield the patient, plan, rule and start time of each period without readings that a rule considers too long.
 
@@ -310,36 +320,36 @@ def _silences(
     )
     erased_query = sa.select(tables.PATIENTS.c.patient).where(tables.PATIENTS.c.is_erased)
     query = sa.select(columns.patient, sa.func.min(columns.since_ms).label("since_ms")).where(
-        columns.patient.in_(people), columns.patient.not_in(erased_query), is_holder(), is_current
+        columns.patient.in_(patient_refs), columns.patient.not_in(erased_query), is_holder(), is_current
     )
     assigned_ms = {row.patient: row.since_ms for row in transaction.execute(query.group_by(columns.patient))}
     watches = tables.WATCHES.select().where(tables.WATCHES.c.patient.in_(list(assigned_ms)))
     for row in transaction.execute(watches).all():
-        person = row.patient
-        for plan, rule in rules.get(row.plan, ()):
-            last_ms = max(row.since_ms, assigned_ms[person])
+        patient_ref = row.patient
+        for plan_name, rule in rules.get(row.plan, ()):
+            last_ms = max(row.since_ms, assigned_ms[patient_ref])
             if not isinstance(rule, MissingDataRule) or now_ms - last_ms < rule.after_ms:
                 continue
-            last_ms = max(last_ms, next(_reading_times(transaction, person, rule), 0))
+            last_ms = max(last_ms, next(_reading_times(transaction, patient_ref, rule), 0))
             if now_ms - last_ms < rule.after_ms:
                 continue
-            alerted_ms = _alerted_until(transaction, person, plan, rule.text)
+            alerted_ms = _alerted_until(transaction, patient_ref, plan_name, rule.text)
             if alerted_ms is not None and now_ms - alerted_ms >= rule.after_ms:
-                yield person, plan, rule, max(last_ms, alerted_ms)
+                yield patient_ref, plan_name, rule, max(last_ms, alerted_ms)
 
 
 def _reading_times(
-    transaction: DatabaseTransaction, person: PatientRef, rule: MissingDataRule
+    transaction: DatabaseTransaction, patient_ref: PatientRef, rule: MissingDataRule
 ) -> Iterator[int]:
     """Yield the times of the patient's readings that match a missing-data rule, newest first."""
-    for moment_ms, reading in _neighbouring_readings(transaction, person, END, later=False):
+    for moment_ms, reading in _neighbouring_readings(transaction, patient_ref, END, later=False):
         if rule.kind is None or any(kind_of(measurement.kind) is rule.kind for measurement in reading.values):
             yield moment_ms
 
 
 def _consecutive_crossings(
     transaction: DatabaseTransaction,
-    person: PatientRef,
+    patient_ref: PatientRef,
     rule: ThresholdRule,
     position: ReadingPosition,
     after_ms: int,
@@ -347,7 +357,7 @@ def _consecutive_crossings(
     later: bool,
 ) -> Iterator[int]:
     """Yield the times of adjacent readings that also cross the threshold, stopping at the first that does not."""
-    for reading_ms, reading in _neighbouring_readings(transaction, person, position, later=later):
+    for reading_ms, reading in _neighbouring_readings(transaction, patient_ref, position, later=later):
         is_met = rule.is_met(reading)
         if is_met is False or reading_ms <= after_ms:
             return
@@ -356,7 +366,7 @@ def _consecutive_crossings(
 
 
 def _neighbouring_readings(
-    transaction: DatabaseTransaction, person: PatientRef, origin: ReadingPosition, *, later: bool
+    transaction: DatabaseTransaction, patient_ref: PatientRef, origin: ReadingPosition, *, later: bool
 ) -> Iterator[tuple[int, Reading]]:
     """Yield a patient's readings after or before a position, nearest first."""
     columns = tables.READINGS.c
@@ -366,31 +376,36 @@ def _neighbouring_readings(
         sa.tuple_(*(sa.literal(coordinate, sa.BigInteger) for coordinate in origin[:3])),
     )
     query = sa.select(columns.moment_ms, columns.details).where(
-        columns.patient == person, columns.nth == 0, position > start if later else position < start
+        columns.patient == patient_ref, columns.nth == 0, position > start if later else position < start
     )
     query = query.order_by(*(column if later else column.desc() for column in order))
-    for skipped, count in (
+    for offset, limit in (
         (0, NEIGHBOURS_PER_QUERY),
         (NEIGHBOURS_PER_QUERY, NEIGHBOURS_MAX - NEIGHBOURS_PER_QUERY),
     ):
-        rows = transaction.execute(query.offset(skipped).limit(count)).all()
+        rows = transaction.execute(query.offset(offset).limit(limit)).all()
         yield from ((row.moment_ms, details_of(transaction, row).reading) for row in rows)
-        if len(rows) < count:
+        if len(rows) < limit:
             return
 
 
-def _alerted_until(transaction: DatabaseTransaction, person: PatientRef, plan: str, rule: str) -> int | None:
+def _alerted_until(
+    transaction: DatabaseTransaction, patient_ref: PatientRef, plan_name: str, rule_text: str
+) -> int | None:
     """Return when the period covered by this patient's last alert for a rule ended, or None if an alert is open."""
     columns = tables.ALERTS.c
     query = sa.select(columns.last_ms, columns.state).where(
-        columns.patient == person, columns.rule == _rule_hash(transaction, person, plan, rule)
+        columns.patient == patient_ref,
+        columns.rule == _rule_hash(transaction, patient_ref, plan_name, rule_text),
     )
     rows = transaction.execute(query).all()
     return None if any(row.state in OPEN for row in rows) else max((row.last_ms for row in rows), default=0)
 
 
-def _rule_hash(transaction: DatabaseTransaction, person: PatientRef, plan: str, rule: str) -> bytes:
-    return transaction.database.lookup("devices.rule", person, plan, rule)
+def _rule_hash(
+    transaction: DatabaseTransaction, patient_ref: PatientRef, plan_name: str, rule_text: str
+) -> bytes:
+    return transaction.database.lookup("devices.rule", patient_ref, plan_name, rule_text)
 
 
 def create_manual_alert(transaction: DatabaseTransaction, patient_id: bytes, plan: str, now_ms: int) -> bytes:
@@ -402,16 +417,16 @@ def create_manual_alert(transaction: DatabaseTransaction, patient_id: bytes, pla
 
 def _create_alert(
     transaction: DatabaseTransaction,
-    person: PatientRef,
-    plan: str,
-    rule: str,
+    patient_ref: PatientRef,
+    plan_name: str,
+    rule_text: str,
     first_ms: int,
     last_ms: int,
     sensitivity: int,
 ) -> bytes:
-    alert_id, patient_id = token_bytes(ID_BYTES), identity_of(transaction, person)
+    alert_id, patient_id = token_bytes(ID_BYTES), identity_of(transaction, patient_ref)
     alert = StoredAlert(
-        alert_id, patient_id, plan, rule, first_ms, last_ms, "due", None, None, None, None, ""
+        alert_id, patient_id, plan_name, rule_text, first_ms, last_ms, "due", None, None, None, None, ""
     )
     store_alert(transaction, alert, sensitivity)
     return alert_id
@@ -449,7 +464,7 @@ def has_due(transaction: DatabaseTransaction) -> bool:
 
 def alerts_of(
     transaction: DatabaseTransaction,
-    person: PatientRef,
+    patient_ref: PatientRef,
     since_ms: int,
     until_ms: int,
     sensitivity: int | None = None,
@@ -457,7 +472,7 @@ def alerts_of(
     """Return a patient's alerts whose last reading falls in a period, oldest first."""
     columns = tables.ALERTS.c
     matches = _select(
-        transaction, columns.patient == person, columns.last_ms >= since_ms, columns.last_ms < until_ms
+        transaction, columns.patient == patient_ref, columns.last_ms >= since_ms, columns.last_ms < until_ms
     )
     return [details.alert for details in matches if sensitivity in (None, details.sensitivity)]
 
@@ -532,14 +547,14 @@ def _id_hash(transaction: DatabaseTransaction, alert_id: bytes) -> bytes:
 
 def _columns(transaction: DatabaseTransaction, details: _AlertDetails) -> dict[str, Any]:
     alert = details.alert
-    person = person_of(transaction, alert.person)
+    patient_ref = person_of(transaction, alert.person)
     return {
         "id": _id_hash(transaction, alert.id),
-        "patient": person,
-        "rule": _rule_hash(transaction, person, alert.plan, alert.rule),
+        "patient": patient_ref,
+        "rule": _rule_hash(transaction, patient_ref, alert.plan, alert.rule),
         "last_ms": alert.last_ms,
         "state": alert.state,
-        "details": transaction.pack(person, details),
+        "details": transaction.pack(patient_ref, details),
     }
 
 
@@ -565,22 +580,22 @@ def _update(
 # --- alerts from other institutions -----------------------------------------------------------------------------------
 
 
-def cursor_of(transaction: DatabaseTransaction, subject: bytes) -> str | None:
+def cursor_of(transaction: DatabaseTransaction, responder_id: bytes) -> str | None:
     """Return the stored event position up to which a responder's alerts have been read from the ledger."""
     columns = tables.CURSORS.c
     query = sa.select(columns.position).where(
-        columns.responder == transaction.database.lookup("devices.responder", subject)
+        columns.responder == transaction.database.lookup("devices.responder", responder_id)
     )
     return transaction.execute(query).scalar()
 
 
 def store_external_alerts(
-    transaction: DatabaseTransaction, subject: bytes, alert_ids: Sequence[bytes], cursor: str
+    transaction: DatabaseTransaction, responder_id: bytes, alert_ids: Sequence[bytes], cursor: str
 ) -> None:
     """Store the ids of other institutions' alerts for a responder, and the new event position."""
     transaction.upsert(
         tables.CURSORS,
-        {"responder": transaction.database.lookup("devices.responder", subject), "position": cursor},
+        {"responder": transaction.database.lookup("devices.responder", responder_id), "position": cursor},
     )
     add_external_alerts(transaction, alert_ids)
 
@@ -589,11 +604,11 @@ def add_external_alerts(transaction: DatabaseTransaction, alert_ids: Sequence[by
     """Store the ids of alerts that other institutions raised. This institution's own alerts are skipped."""
     last_number = transaction.execute(sa.select(sa.func.max(tables.EXTERNAL_ALERTS.c.number))).scalar() or 0
     for number, alert_id in enumerate(alert_ids, last_number + 1):
-        key, columns = _id_hash(transaction, alert_id), tables.ALERTS.c
-        if transaction.execute(sa.select(columns.number).where(columns.id == key)).first() is None:
+        alert_hash, columns = _id_hash(transaction, alert_id), tables.ALERTS.c
+        if transaction.execute(sa.select(columns.number).where(columns.id == alert_hash)).first() is None:
             transaction.insert_new(
                 tables.EXTERNAL_ALERTS,
-                {"id": key, "number": number, "details": transaction.encrypt(None, alert_id)},
+                {"id": alert_hash, "number": number, "details": transaction.encrypt(None, alert_id)},
             )
 
 

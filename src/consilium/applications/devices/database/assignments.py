@@ -71,34 +71,34 @@ def person_of(transaction: DatabaseTransaction, patient_id: bytes) -> PatientRef
 
 def register_patient(transaction: DatabaseTransaction, patient_id: bytes) -> PatientRef:
     """Store a patient's id, so that `identity_of` finds it, and return their reference."""
-    person = person_of(transaction, patient_id)
+    patient_ref = person_of(transaction, patient_id)
     transaction.insert_new(
-        tables.PATIENTS, {"patient": person, "identity": transaction.encrypt(person, patient_id)}
+        tables.PATIENTS, {"patient": patient_ref, "identity": transaction.encrypt(patient_ref, patient_id)}
     )
-    return person
+    return patient_ref
 
 
-def identity_of(transaction: DatabaseTransaction, person: PatientRef) -> bytes:
+def identity_of(transaction: DatabaseTransaction, patient_ref: PatientRef) -> bytes:
     """Return a registered patient's id on the ledger."""
     columns = tables.PATIENTS.c
     return transaction.decrypt(
-        transaction.execute(sa.select(columns.identity).where(columns.patient == person)).scalar_one()
+        transaction.execute(sa.select(columns.identity).where(columns.patient == patient_ref)).scalar_one()
     )
 
 
-def bindings_of(transaction: DatabaseTransaction, device: int) -> tuple[Binding, ...]:
+def bindings_of(transaction: DatabaseTransaction, device_id: int) -> tuple[Binding, ...]:
     """Return a device's assignments, oldest first."""
-    return tuple(bindings_by_device(transaction, [device])[device])
+    return tuple(bindings_by_device(transaction, [device_id])[device_id])
 
 
 def bindings_by_device(
-    transaction: DatabaseTransaction, devices: Collection[int]
+    transaction: DatabaseTransaction, device_ids: Collection[int]
 ) -> dict[int, list[Binding]]:
     """Return the assignments of each of the devices, oldest first."""
-    rows = transaction.execute(_select_bindings(), {"devices": list(devices)}).all()
+    rows = transaction.execute(_select_bindings(), {"devices": list(device_ids)}).all()
     if len(rows) > 1:
         transaction.load_keys(list({row.patient for row in rows if row.patient}))
-    bindings: dict[int, list[Binding]] = {device: [] for device in devices}
+    bindings: dict[int, list[Binding]] = {device_id: [] for device_id in device_ids}
     for row in rows:
         patient_id, sensitivity = (
             transaction.unpack(row.details, Holder) if row.details else (ERASED, GENERAL)
@@ -127,7 +127,7 @@ def is_holder() -> sa.ColumnElement[bool]:
 # --- changes ----------------------------------------------------------------------------------------------------------
 
 
-def bind(transaction: DatabaseTransaction, device: int, binding: Binding, now_ms: int) -> None:
+def bind(transaction: DatabaseTransaction, device_id: int, binding: Binding, now_ms: int) -> None:
     """Assign a device to a patient. Raises `devices.bound_already` if this overlaps another assignment.
 
     A backdated assignment removes readings that arrived since then from other patients' charts, until
@@ -135,36 +135,38 @@ def bind(transaction: DatabaseTransaction, device: int, binding: Binding, now_ms
     that the memory was cleared.
     """
     devices = tables.DEVICES
-    stopped_ms = transaction.execute(sa.select(devices.c.revoked_ms).where(devices.c.id == device)).scalar()
-    for existing_binding in bindings_of(transaction, device):
+    stopped_ms = transaction.execute(
+        sa.select(devices.c.revoked_ms).where(devices.c.id == device_id)
+    ).scalar()
+    for existing_binding in bindings_of(transaction, device_id):
         if existing_binding.until_ms is None and (
             stopped_ms is not None or existing_binding.person == ERASED
         ):
             until_ms = binding.since_ms if stopped_ms is None else stopped_ms
             _write(
                 transaction,
-                device,
+                device_id,
                 existing_binding._replace(until_ms=max(existing_binding.since_ms, until_ms)),
                 now_ms,
             )
-    binding = _merge_repeated(transaction, device, binding, now_ms)
-    existing_bindings = bindings_of(transaction, device)
+    binding = _merge_repeated(transaction, device_id, binding, now_ms)
+    existing_bindings = bindings_of(transaction, device_id)
     for existing_binding in existing_bindings:
         ends_before = existing_binding.until_ms is not None and existing_binding.until_ms <= binding.since_ms
         begins_after = binding.until_ms is not None and binding.until_ms <= existing_binding.since_ms
         if not (ends_before or begins_after):
             verb_phrase = "has it" if existing_binding.until_ms is None else "had it at that time"
             raise BOUND_ALREADY(
-                f"{label_of(transaction, device)}: {existing_binding.person.hex() or 'an erased patient'} {verb_phrase}"
+                f"{label_of(transaction, device_id)}: {existing_binding.person.hex() or 'an erased patient'} {verb_phrase}"
             )
     if stopped_ms is not None:
-        transaction.execute(devices.update().where(devices.c.id == device).values(revoked_ms=None))
-    _write(transaction, device, binding, now_ms)
+        transaction.execute(devices.update().where(devices.c.id == device_id).values(revoked_ms=None))
+    _write(transaction, device_id, binding, now_ms)
     if existing_bindings and binding.since_ms < now_ms:
         columns, entries = tables.READINGS.c, tables.ENTRIES.c
         _unassign_readings(
             transaction,
-            device,
+            device_id,
             now_ms,
             columns.patient != person_of(transaction, binding.person),
             columns.moment_ms < binding.since_ms,
@@ -173,11 +175,13 @@ def bind(transaction: DatabaseTransaction, device: int, binding: Binding, now_ms
         )
 
 
-def _merge_repeated(transaction: DatabaseTransaction, device: int, binding: Binding, now_ms: int) -> Binding:
+def _merge_repeated(
+    transaction: DatabaseTransaction, device_id: int, binding: Binding, now_ms: int
+) -> Binding:
     """Trim a new assignment so that it does not overlap the same patient's existing assignments of this device."""
     patient_bindings = [
         existing_binding
-        for existing_binding in bindings_of(transaction, device)
+        for existing_binding in bindings_of(transaction, device_id)
         if existing_binding.person == binding.person
     ]
     next_binding = next(
@@ -197,86 +201,86 @@ def _merge_repeated(transaction: DatabaseTransaction, device: int, binding: Bind
         and patient_bindings[-1].since_ms < binding.since_ms
         and binding.is_cleared
     ):
-        _write(transaction, device, patient_bindings[-1]._replace(until_ms=binding.since_ms), now_ms)
+        _write(transaction, device_id, patient_bindings[-1]._replace(until_ms=binding.since_ms), now_ms)
     return binding
 
 
-def release(transaction: DatabaseTransaction, device: int, until_ms: int, now_ms: int) -> Binding:
+def release(transaction: DatabaseTransaction, device_id: int, until_ms: int, now_ms: int) -> Binding:
     """End a device's current assignment and return it as it was. Raises `devices.not_bound` if there is none.
 
     Readings taken after a backdated end are removed from the patient's chart. If the end is in the minute in which
     the assignment began, all its readings are removed.
     """
-    for binding in bindings_of(transaction, device):
+    for binding in bindings_of(transaction, device_id):
         if (
             binding.since_ms // MINUTE_MS <= until_ms // MINUTE_MS
             and binding.until_ms is None
             and binding.person != ERASED
         ):
             until_ms, columns = max(until_ms, binding.since_ms), tables.READINGS.c
-            _write(transaction, device, binding._replace(until_ms=until_ms), now_ms)
-            person = person_of(transaction, binding.person)
+            _write(transaction, device_id, binding._replace(until_ms=until_ms), now_ms)
+            patient_ref = person_of(transaction, binding.person)
             _unassign_readings(
-                transaction, device, now_ms, columns.patient == person, columns.moment_ms >= until_ms
+                transaction, device_id, now_ms, columns.patient == patient_ref, columns.moment_ms >= until_ms
             )
             return binding
     raise NOT_BOUND()
 
 
-def revoke(transaction: DatabaseTransaction, device: int, since_ms: int, now_ms: int) -> None:
+def revoke(transaction: DatabaseTransaction, device_id: int, since_ms: int, now_ms: int) -> None:
     """Revoke a device, so that the readings it sends from `since_ms` are rejected."""
     devices = tables.DEVICES
-    transaction.execute(devices.update().where(devices.c.id == device).values(revoked_ms=since_ms))
-    append(transaction, Revoked(names_of(transaction, device), since_ms), None, now_ms)
+    transaction.execute(devices.update().where(devices.c.id == device_id).values(revoked_ms=since_ms))
+    append(transaction, Revoked(names_of(transaction, device_id), since_ms), None, now_ms)
 
 
-def store_binding(transaction: DatabaseTransaction, device: int, binding: Binding) -> PatientRef | None:
+def store_binding(transaction: DatabaseTransaction, device_id: int, binding: Binding) -> PatientRef | None:
     """Write an assignment's rows without a log entry. Return its patient's reference, or None if they were erased."""
-    key = {"device": device, "since_ms": binding.since_ms}
+    key = {"device": device_id, "since_ms": binding.since_ms}
     transaction.upsert(
         tables.ASSIGNMENTS, {**key, "until_ms": binding.until_ms, "is_cleared": binding.is_cleared}
     )
     if binding.person == ERASED:
         return None
-    person = register_patient(transaction, binding.person)
-    details = transaction.pack(person, Holder(binding.person, binding.sensitivity))
-    transaction.upsert(tables.HOLDERS, {**key, "patient": person, "details": details})
-    return person
+    patient_ref = register_patient(transaction, binding.person)
+    details = transaction.pack(patient_ref, Holder(binding.person, binding.sensitivity))
+    transaction.upsert(tables.HOLDERS, {**key, "patient": patient_ref, "details": details})
+    return patient_ref
 
 
-def _write(transaction: DatabaseTransaction, device: int, binding: Binding, now_ms: int) -> None:
-    if (person := store_binding(transaction, device, binding)) is not None:
-        append(transaction, Bound(names_of(transaction, device), *binding), person, now_ms)
+def _write(transaction: DatabaseTransaction, device_id: int, binding: Binding, now_ms: int) -> None:
+    if (patient_ref := store_binding(transaction, device_id, binding)) is not None:
+        append(transaction, Bound(names_of(transaction, device_id), *binding), patient_ref, now_ms)
 
 
 def _unassign_readings(
-    transaction: DatabaseTransaction, device: int, now_ms: int, *conditions: sa.ColumnElement[bool]
+    transaction: DatabaseTransaction, device_id: int, now_ms: int, *conditions: sa.ColumnElement[bool]
 ) -> None:
     """Remove the matching readings from their patients' charts, and mark them as taken by an unassigned device."""
     readings, runs, columns = tables.READINGS, tables.RUNS, tables.READINGS.c
     rows = transaction.execute(
-        readings.select().where(columns.device == device, columns.code.is_(None), *conditions)
+        readings.select().where(columns.device == device_id, columns.code.is_(None), *conditions)
     ).all()
     days, changed_days = Days.of(transaction), {}
     for row in rows:
         details = details_of(transaction, row)
         values: dict[str, Any] = {
-            "nth": next_rejected_index(transaction, device, row.run, row.number),
+            "nth": next_rejected_index(transaction, device_id, row.run, row.number),
             "patient": None,
             "code": BOUND_TO_NOBODY.code,
             "details": transaction.pack(None, details._replace(sensitivity=None)),
         }
         transaction.execute(readings.update().where(is_row(row)), values)
         changed_days[Day(row.patient, days.number(row.moment_ms), details.sensitivity or GENERAL)] = now_ms
-    for run in {row.run for row in rows}:
+    for run_id in {row.run for row in rows}:
         accepted_query = sa.select(columns.number, columns.moment_ms).where(
-            columns.device == device, columns.run == run, columns.nth == 0
+            columns.device == device_id, columns.run == run_id, columns.nth == 0
         )
         newest_row = transaction.execute(accepted_query.order_by(columns.number.desc()).limit(1)).first()
-        is_run = sa.and_(runs.c.device == device, runs.c.run == run)
+        is_run = sa.and_(runs.c.device == device_id, runs.c.run == run_id)
         if newest_row is None:
             transaction.execute(runs.delete().where(is_run))
-        elif run != UNCOUNTED:
+        elif run_id != UNCOUNTED:
             transaction.execute(
                 runs.update().where(is_run), {"newest": newest_row.number, "newest_ms": newest_row.moment_ms}
             )
@@ -303,14 +307,16 @@ def device_statuses(transaction: DatabaseTransaction, time_ms: int) -> Sequence[
     return sorted(statuses, key=lambda status: (status.quiet_ms, status.name))
 
 
-def is_stopped(transaction: DatabaseTransaction, device: int) -> bool:
+def is_stopped(transaction: DatabaseTransaction, device_id: int) -> bool:
     """Return whether a device has been reported as stolen, lost or broken."""
     columns = tables.DEVICES.c
-    return transaction.execute(sa.select(columns.revoked_ms).where(columns.id == device)).scalar() is not None
+    return (
+        transaction.execute(sa.select(columns.revoked_ms).where(columns.id == device_id)).scalar() is not None
+    )
 
 
 def rejection_counts(
-    transaction: DatabaseTransaction, devices: Sequence[int], since_ms: int
+    transaction: DatabaseTransaction, device_ids: Sequence[int], since_ms: int
 ) -> list[tuple[str, str, int]]:
     """Count these devices' rejected readings, as tuples of serial number, error code and count."""
     columns = tables.READINGS.c
@@ -318,10 +324,10 @@ def rejection_counts(
         columns.code.is_not(None), columns.moment_ms >= since_ms
     )
     return [
-        (label_of(transaction, device), row.code, row.total)
-        for device in devices
+        (label_of(transaction, device_id), row.code, row.total)
+        for device_id in device_ids
         for row in sorted(
-            transaction.execute(count_query.where(columns.device == device).group_by(columns.code))
+            transaction.execute(count_query.where(columns.device == device_id).group_by(columns.code))
         )
     ]
 
@@ -357,6 +363,6 @@ def entry_of(transaction: DatabaseTransaction, device: str, run: int | None, num
                 columns.number == stored_sequence_number,
                 columns.nth == 0,
             )
-            if (entry := transaction.execute(query).scalar()) is not None:
-                return int(entry)
+            if (entry_number := transaction.execute(query).scalar()) is not None:
+                return int(entry_number)
     raise NOT_KEPT(f"{device} has sent no reading {number}")

@@ -113,17 +113,17 @@ class Days:
             self._first_ms, self._end_ms = self.bounds(self._number)
         return self._number
 
-    def bounds(self, number: int) -> tuple[int, int]:
+    def bounds(self, day_number: int) -> tuple[int, int]:
         """Return the start and end of a day in Unix milliseconds."""
-        midnight = datetime.combine(date.fromordinal(number), time())
+        midnight = datetime.combine(date.fromordinal(day_number), time())
         return to_checked_ms(midnight, self.zone), to_checked_ms(midnight + timedelta(days=1), self.zone)
 
 
 def day_row(
-    transaction: DatabaseTransaction, day: Day, due_ms: int | None, record: bytes | None = None
+    transaction: DatabaseTransaction, day: Day, due_ms: int | None, record_id: bytes | None = None
 ) -> dict[str, Any]:
     """Return the row of a new day."""
-    details = transaction.pack(day.person, DayDetails(day.sensitivity, record))
+    details = transaction.pack(day.person, DayDetails(day.sensitivity, record_id))
     key = {"patient": day.person, "day": day.number, "category": _category(transaction, day)}
     return {**key, "due_ms": due_ms, "version": 0, "details": details}
 
@@ -142,20 +142,20 @@ def _category(transaction: DatabaseTransaction, day: Day) -> bytes:
     return transaction.database.lookup("devices.category", day.person, day.sensitivity)
 
 
-def mark_days(transaction: DatabaseTransaction, days: Mapping[Day, int], calendar: Days) -> None:
+def mark_days(transaction: DatabaseTransaction, arrival_ms_by_day: Mapping[Day, int], calendar: Days) -> None:
     """Schedule the daily records of these days to be written after each day ends.
 
-    `days` maps each day to the time at which its new data arrived.
+    `arrival_ms_by_day` maps each day to the time at which its new data arrived.
     """
     columns, days_by_number = tables.DAYS.c, defaultdict(list)
-    for day in days:
+    for day in arrival_ms_by_day:
         days_by_number[day.number].append(day)
-    for number, same_date_days in days_by_number.items():
-        over_ms = calendar.bounds(number)[1] + OVER_AFTER_MS
+    for day_number, same_date_days in days_by_number.items():
+        over_ms = calendar.bounds(day_number)[1] + OVER_AFTER_MS
         for start in range(0, len(same_date_days), DAYS_PER_QUERY):
             batch = same_date_days[start : start + DAYS_PER_QUERY]
             query = sa.select(columns.category, columns.due_ms, columns.version).where(
-                columns.patient.in_([day.person for day in batch]), columns.day == number
+                columns.patient.in_([day.person for day in batch]), columns.day == day_number
             )
             rows_by_category, new_rows = {row.category: row for row in transaction.execute(query)}, []
             for day in batch:
@@ -163,7 +163,7 @@ def mark_days(transaction: DatabaseTransaction, days: Mapping[Day, int], calenda
                     new_rows.append(day_row(transaction, day, over_ms))
                 elif row.due_ms is None:
                     delay_ms = CORRECTED_AFTER_MS << min(max(row.version, 1) - 1, DOUBLED_MAX)
-                    schedule(transaction, day, max(over_ms, days[day] + delay_ms))
+                    schedule(transaction, day, max(over_ms, arrival_ms_by_day[day] + delay_ms))
             transaction.insert(tables.DAYS, new_rows)
 
 
@@ -182,7 +182,7 @@ def schedule(transaction: DatabaseTransaction, day: Day, due_ms: int) -> None:
 
 def readings(
     transaction: DatabaseTransaction,
-    person: PatientRef,
+    patient_ref: PatientRef,
     since_ms: int,
     until_ms: int,
     sensitivity: int | None = None,
@@ -190,7 +190,7 @@ def readings(
     """Return a patient's readings from `since_ms` to before `until_ms`, in time order."""
     columns, stored_readings = tables.READINGS.c, []
     query = tables.READINGS.select().where(
-        columns.patient == person,
+        columns.patient == patient_ref,
         columns.code.is_(None),
         columns.moment_ms >= since_ms,
         columns.moment_ms < until_ms,
@@ -199,8 +199,8 @@ def readings(
         details = details_of(transaction, row)
         if sensitivity in (None, details.sensitivity):
             position = (row.device, row.run, details.number, row.moment_ms)
-            marks, moved_ms = ReadingFlag(row.marks), details.moved_ms or 0
-            stored_readings.append(StoredReading(*position, marks, moved_ms, row.times, details.reading))
+            flags, moved_ms = ReadingFlag(row.marks), details.moved_ms or 0
+            stored_readings.append(StoredReading(*position, flags, moved_ms, row.times, details.reading))
     return sorted(stored_readings, key=lambda reading: (reading.moment_ms, reading.run, reading.number))
 
 
@@ -211,10 +211,15 @@ def gaps(transaction: DatabaseTransaction, stored_readings: Sequence[StoredReadi
         if reading.run != UNCOUNTED:
             numbers_by_run[reading.device, reading.run].append(reading.number)
     columns, sequence_gaps = tables.READINGS.c, []
-    for (device, run), numbers in numbers_by_run.items():
-        first, last = _previous_number(transaction, device, run, min(numbers)), max(numbers)
+    for (device_id, run_id), numbers in numbers_by_run.items():
+        first_number, last_number = (
+            _previous_number(transaction, device_id, run_id, min(numbers)),
+            max(numbers),
+        )
         query = sa.select(columns.number, columns.moment_ms).where(
-            columns.device == device, columns.run == run, columns.number.between(first, last)
+            columns.device == device_id,
+            columns.run == run_id,
+            columns.number.between(first_number, last_number),
         )
         times_by_number = {
             row.number: row.moment_ms
@@ -222,21 +227,21 @@ def gaps(transaction: DatabaseTransaction, stored_readings: Sequence[StoredReadi
         }
         for (number, since_ms), (next_number, until_ms) in pairwise(times_by_number.items()):
             if next_number > number + 1:
-                sequence_gaps.append(Gap(device, run, number + 1, next_number - 1, since_ms, until_ms))
+                sequence_gaps.append(Gap(device_id, run_id, number + 1, next_number - 1, since_ms, until_ms))
     return sequence_gaps
 
 
-def _previous_number(transaction: DatabaseTransaction, device: int, run: int, number: int) -> int:
+def _previous_number(transaction: DatabaseTransaction, device_id: int, run_id: int, number: int) -> int:
     """Return the stored sequence number that precedes `number` if it has the same patient, or else `number` itself."""
     columns = tables.READINGS.c
-    in_run = (columns.device == device, columns.run == run)
-    previous = transaction.execute(
+    in_run = (columns.device == device_id, columns.run == run_id)
+    previous_number = transaction.execute(
         sa.select(sa.func.max(columns.number)).where(*in_run, columns.number < number)
     ).scalar()
-    if previous is None:
+    if previous_number is None:
         return number
     query = sa.select(columns.patient).where(
-        *in_run, columns.number.in_((previous, number)), columns.nth == 0
+        *in_run, columns.number.in_((previous_number, number)), columns.nth == 0
     )
     patients = transaction.execute(query).scalars().all()
-    return previous if patients[1:] and patients[0] == patients[1] else number
+    return previous_number if patients[1:] and patients[0] == patients[1] else number

@@ -57,40 +57,40 @@ def device_of(transaction: DatabaseTransaction, names: Names) -> int | None:
 
 def new_device(transaction: DatabaseTransaction, names: Names) -> int:
     """Register a new device under all its names and return its id."""
-    number: int = (transaction.execute(sa.select(sa.func.max(tables.DEVICES.c.id))).scalar() or 0) + 1
-    row = {"id": number, "name": transaction.pack(None, names[0]), "moved_ms": 0, "is_noted": False}
+    device_id: int = (transaction.execute(sa.select(sa.func.max(tables.DEVICES.c.id))).scalar() or 0) + 1
+    row = {"id": device_id, "name": transaction.pack(None, names[0]), "moved_ms": 0, "is_noted": False}
     transaction.insert(tables.DEVICES, row)
-    add_names(transaction, number, names)
-    return number
+    add_names(transaction, device_id, names)
+    return device_id
 
 
-def add_names(transaction: DatabaseTransaction, device: int, names: Iterable[str]) -> None:
+def add_names(transaction: DatabaseTransaction, device_id: int, names: Iterable[str]) -> None:
     """Register names of a device, none of which is registered yet."""
     lookup, rows, terms = transaction.database.lookup, [], []
     for name in dict.fromkeys(names):
-        key, serial = _hash(transaction, name), folded(printed(name))
-        rows.append({"hash": key, "device": device, "name": transaction.pack(None, name)})
+        name_hash, serial = _hash(transaction, name), folded(printed(name))
+        rows.append({"hash": name_hash, "device": device_id, "name": transaction.pack(None, name)})
         hashes = [lookup("devices.suffix", text) for text in {serial, *suffixes(name)}]
         hashes.append(lookup("devices.ending", serial[-NEAR_CHARS:]))
-        terms += [{"term": term, "hash": key} for term in hashes]
+        terms += [{"term": term, "hash": name_hash} for term in hashes]
     transaction.insert(tables.NAMES, rows)
     transaction.insert(tables.SEARCH_TERMS, terms)
 
 
-def recognise(transaction: DatabaseTransaction, names: Names, pending_devices: Container[int]) -> int:
+def recognise(transaction: DatabaseTransaction, names: Names, pending_device_ids: Container[int]) -> int:
     """Return the device that sends under these names, registering it if it is new.
 
     A device that was assigned by typed serial number is matched on its first transmission. The devices in
-    `pending_devices` have sent data that is not stored yet.
+    `pending_device_ids` have sent data that is not stored yet.
     """
-    known_device = device_of(transaction, names)
-    if known_device is not None:
-        return known_device
-    assigned_device = _assigned_by_serial(transaction, names, pending_devices)
-    if assigned_device is None:
+    known_device_id = device_of(transaction, names)
+    if known_device_id is not None:
+        return known_device_id
+    assigned_device_id = _assigned_by_serial(transaction, names, pending_device_ids)
+    if assigned_device_id is None:
         return new_device(transaction, names)
-    add_names(transaction, assigned_device, names)
-    return assigned_device
+    add_names(transaction, assigned_device_id, names)
+    return assigned_device_id
 
 
 def senders_of(transaction: DatabaseTransaction, senders: Collection[Names]) -> dict[Names, int]:
@@ -99,13 +99,13 @@ def senders_of(transaction: DatabaseTransaction, senders: Collection[Names]) -> 
     devices_by_sender = {}
     for names in senders:
         registered_name = min(devices_by_name.keys() & names, default=None)
-        device = (
+        device_id = (
             _assigned_by_serial(transaction, names, ())
             if registered_name is None
             else devices_by_name[registered_name]
         )
-        if device is not None:
-            devices_by_sender[names] = device
+        if device_id is not None:
+            devices_by_sender[names] = device_id
     return devices_by_sender
 
 
@@ -113,43 +113,48 @@ def _assigned_by_serial(
     transaction: DatabaseTransaction, names: Names, pending_devices: Container[int]
 ) -> int | None:
     """Return the device that a user registered by typing the serial number in one of these names."""
-    for system, _, value in (name.rpartition("|") for name in names):
-        manual_device = device_of(transaction, (value,)) if system else None
-        if manual_device is not None and _is_typed(transaction, manual_device):
-            return manual_device
+    for system, _, serial in (name.rpartition("|") for name in names):
+        manual_device_id = device_of(transaction, (serial,)) if system else None
+        if manual_device_id is not None and _is_manually_registered(transaction, manual_device_id):
+            return manual_device_id
     silent_devices = (_without_data(transaction, printed(name)) for name in names)
     return next(
-        (device for device in silent_devices if device is not None and device not in pending_devices), None
+        (
+            device_id
+            for device_id in silent_devices
+            if device_id is not None and device_id not in pending_devices
+        ),
+        None,
     )
 
 
-def find_device(transaction: DatabaseTransaction, text: str) -> int | None:
+def find_device(transaction: DatabaseTransaction, search_text: str) -> int | None:
     """Find a device by identifier, by serial number in any spelling, or by whole words at the end of an identifier.
 
     Return None if there is no match. Raises `devices.unknown_device` if there are several.
     """
-    exact_match = device_of(transaction, (text,))
-    if exact_match is not None or not folded(text):
+    exact_match = device_of(transaction, (search_text,))
+    if exact_match is not None or not folded(search_text):
         return exact_match
-    candidates = _search(transaction, "devices.suffix", folded(text))
+    candidates = _search(transaction, "devices.suffix", folded(search_text))
     for is_match in (is_same, matches_suffix):
-        names_by_device = {device: name for name, device in candidates if is_match(name, text)}
+        names_by_device = {device_id: name for name, device_id in candidates if is_match(name, search_text)}
         if len(names_by_device) > 1:
             name_list = ", ".join(sorted(names_by_device.values())[:NEAR_MAX])
-            raise UNKNOWN_DEVICE(f"{text[:100]}: several devices match: {name_list}")
+            raise UNKNOWN_DEVICE(f"{search_text[:100]}: several devices match: {name_list}")
         if names_by_device:
             return next(iter(names_by_device))
     return None
 
 
-def require_device(transaction: DatabaseTransaction, text: str) -> int:
+def require_device(transaction: DatabaseTransaction, search_text: str) -> int:
     """Find a device like `find_device`, but also raise `devices.unknown_device` if there is no match."""
-    device = find_device(transaction, text)
-    if device is None:
-        similar_names = similar_serials(transaction, text)
+    device_id = find_device(transaction, search_text)
+    if device_id is None:
+        similar_names = similar_serials(transaction, search_text)
         hint = f"; similar devices: {', '.join(similar_names)}" if similar_names else ""
-        raise UNKNOWN_DEVICE(f"{text[:100]}: it has sent nothing and is not assigned{hint}")
-    return device
+        raise UNKNOWN_DEVICE(f"{search_text[:100]}: it has sent nothing and is not assigned{hint}")
+    return device_id
 
 
 def similar_serials(transaction: DatabaseTransaction, text: str) -> list[str]:
@@ -163,17 +168,17 @@ def similar_serials(transaction: DatabaseTransaction, text: str) -> list[str]:
     return sorted(matches)[:NEAR_MAX]
 
 
-def label_of(transaction: DatabaseTransaction, device: int) -> str:
+def label_of(transaction: DatabaseTransaction, device_id: int) -> str:
     """Return a device's printed serial number."""
     columns = tables.DEVICES.c
-    name = transaction.execute(sa.select(columns.name).where(columns.id == device)).scalar_one()
+    name = transaction.execute(sa.select(columns.name).where(columns.id == device_id)).scalar_one()
     return printed(transaction.unpack(name, str))
 
 
-def names_of(transaction: DatabaseTransaction, device: int) -> Names:
+def names_of(transaction: DatabaseTransaction, device_id: int) -> Names:
     """Return all identifiers of a device."""
     columns = tables.NAMES.c
-    packed_names = transaction.execute(sa.select(columns.name).where(columns.device == device)).scalars()
+    packed_names = transaction.execute(sa.select(columns.name).where(columns.device == device_id)).scalars()
     return tuple(sorted(transaction.unpack(name, str) for name in packed_names))
 
 
@@ -190,14 +195,16 @@ def _search(transaction: DatabaseTransaction, purpose: str, text: str) -> list[t
     return sorted((transaction.unpack(row.name, str), row.device) for row in transaction.execute(query))
 
 
-def _is_typed(transaction: DatabaseTransaction, device: int) -> bool:
-    return not any("|" in name for name in names_of(transaction, device))
+def _is_manually_registered(transaction: DatabaseTransaction, device_id: int) -> bool:
+    return not any("|" in name for name in names_of(transaction, device_id))
 
 
 def _without_data(transaction: DatabaseTransaction, serial: str) -> int | None:
     """Return the only device that was registered by this typed serial number and has never sent data."""
     candidates = _search(transaction, "devices.suffix", folded(serial)) if folded(serial) else []
-    matching_devices = {device for name, device in candidates if "|" not in name and is_same(name, serial)}
+    matching_devices = {
+        device_id for name, device_id in candidates if "|" not in name and is_same(name, serial)
+    }
     if not matching_devices:
         return None
     columns = tables.DEVICES.c
@@ -208,5 +215,7 @@ def _without_data(transaction: DatabaseTransaction, serial: str) -> int | None:
         .scalars()
         .all()
     )
-    manual_devices = [device for device in silent_devices if _is_typed(transaction, device)]
+    manual_devices = [
+        device_id for device_id in silent_devices if _is_manually_registered(transaction, device_id)
+    ]
     return manual_devices[0] if len(manual_devices) == 1 else None

@@ -30,9 +30,9 @@ def unmarked_patients(transaction: DatabaseTransaction, senders: Collection[Name
 
 def erased_among(transaction: DatabaseTransaction, patients: Collection[bytes]) -> set[bytes]:
     """Return those of the patients who are marked as erased."""
-    by_reference = {person_of(transaction, patient_id): patient_id for patient_id in patients}
-    marked = transaction.execute(_select_erased(), {"people": list(by_reference)})
-    return {by_reference[reference] for reference in marked.scalars()}
+    patient_ids_by_ref = {person_of(transaction, patient_id): patient_id for patient_id in patients}
+    erased_rows = transaction.execute(_select_erased(), {"people": list(patient_ids_by_ref)})
+    return {patient_ids_by_ref[reference] for reference in erased_rows.scalars()}
 
 
 @cache
@@ -43,10 +43,10 @@ def _select_erased() -> sa.Executable:
     )
 
 
-def identities_of(transaction: DatabaseTransaction, people: Collection[PatientRef]) -> list[bytes]:
+def identities_of(transaction: DatabaseTransaction, patient_refs: Collection[PatientRef]) -> list[bytes]:
     """Return the ledger ids of registered patients."""
     columns = tables.PATIENTS.c
-    rows = transaction.execute(sa.select(columns.identity).where(columns.patient.in_(people)))
+    rows = transaction.execute(sa.select(columns.identity).where(columns.patient.in_(patient_refs)))
     return [transaction.decrypt(encrypted_id) for encrypted_id in rows.scalars()]
 
 

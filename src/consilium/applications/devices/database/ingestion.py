@@ -86,27 +86,27 @@ def take(
     return outcomes
 
 
-def unassigned_entries(transaction: DatabaseTransaction, device: int) -> list[int]:
+def unassigned_entries(transaction: DatabaseTransaction, device_id: int) -> list[int]:
     """Return the log entries of a device's readings that were rejected for lack of a known patient, oldest first."""
     columns = tables.READINGS.c
     query = sa.select(columns.entry).where(
-        columns.device == device, columns.code.is_not(None), columns.code.in_(_UNASSIGNED)
+        columns.device == device_id, columns.code.is_not(None), columns.code.in_(_UNASSIGNED)
     )
     return sorted(transaction.execute(query).scalars())
 
 
-def take_up(transaction: DatabaseTransaction, device: int, entries: Sequence[int]) -> int:
+def take_up(transaction: DatabaseTransaction, device_id: int, entry_numbers: Sequence[int]) -> int:
     """Re-evaluate readings from `unassigned_entries`, and return how many are accepted."""
-    batch, columns, log = _Batch(transaction, [device], 0), tables.READINGS.c, tables.ENTRIES.c
+    batch, columns, log = _Batch(transaction, [device_id], 0), tables.READINGS.c, tables.ENTRIES.c
     query = sa.select(tables.READINGS, log.minute).where(
         log.number == columns.entry, columns.code.in_(_UNASSIGNED)
     )
     accepted_count = 0
     for (
-        entry
-    ) in entries:  # Accepting one reading may delete a later one, so each is read when its turn comes.
-        if (row := transaction.execute(query.where(columns.entry == entry)).first()) is not None:
-            accepted_count += batch.reconsider(batch.devices[device], row)
+        entry_number
+    ) in entry_numbers:  # Accepting one reading may delete a later one, so each is read when its turn comes.
+        if (row := transaction.execute(query.where(columns.entry == entry_number)).first()) is not None:
+            accepted_count += batch.reconsider(batch.devices[device_id], row)
     batch.finish()
     return accepted_count
 
@@ -126,7 +126,7 @@ class _Device:
         self.changed_runs: dict[int, Run] = {}
 
     def run(self, run: int) -> Run | None:
-        """Implement `DeviceHistory.run`."""
+        """Return the state of one run of the device's sequence counter, or None if the run is unknown."""
         if run not in self.runs:
             columns = tables.RUNS.c
             query = tables.RUNS.select().where(columns.device == self.id, columns.run == run)
@@ -135,7 +135,7 @@ class _Device:
         return self.runs[run]
 
     def readings_at(self, position: SequencePosition) -> Sequence[Reading]:
-        """Implement `DeviceHistory.readings_at`."""
+        """Return the accepted readings that are stored at a sequence position."""
         run = self.run(position.run)
         if run is None or (position.run != UNCOUNTED and position.number > run.newest):
             return ()
@@ -143,12 +143,14 @@ class _Device:
         return [details_of(self._batch.transaction, row).reading for row in rows]
 
     def patient_at(self, position: SequencePosition) -> bytes | None:
-        """Implement `DeviceHistory.patient_at`."""
+        """Return the id of the patient whose accepted reading is at a sequence position, or None."""
         rows = self._batch.rows_at(self, position)
         return identity_of(self._batch.transaction, rows[0].patient) if rows and rows[0].nth == 0 else None
 
     def neighbour_times(self, position: SequencePosition, minute: int) -> tuple[int, int] | None:
-        """Implement `DeviceHistory.neighbour_times`."""
+        """Return the times of the accepted readings before and after a position, or None if no later one arrived by
+        `minute`.
+        """
         self._batch.flush()
         columns, log, execute = tables.READINGS.c, tables.ENTRIES.c, self._batch.transaction.execute
         time_query = (
@@ -171,16 +173,16 @@ class _Device:
 
     def advance(self, outcome: Outcome, run: Run | None) -> None:
         """Record the state of the device and its run after a reading."""
-        number = outcome.position.run
-        if run is not None and run is not self.runs.get(number):
-            self.runs[number] = self.changed_runs[number] = run
+        run_id = outcome.position.run
+        if run is not None and run is not self.runs.get(run_id):
+            self.runs[run_id] = self.changed_runs[run_id] = run
         self.state = acceptance.state_after(self.state, outcome)
 
 
 class _Batch:
     """The devices that one transaction concerns, and the rows that it has not written yet."""
 
-    def __init__(self, transaction: DatabaseTransaction, devices: Collection[int], now_ms: int) -> None:
+    def __init__(self, transaction: DatabaseTransaction, device_ids: Collection[int], now_ms: int) -> None:
         self.transaction = transaction
         self._log = LogWriter(transaction, now_ms)
         self._days = Days.of(transaction)
@@ -188,13 +190,15 @@ class _Batch:
         self._new_positions: set[tuple[int, SequencePosition]] = set()
         self._repeats: list[dict[str, int]] = []
         self._changed_days: dict[Day, int] = {}
-        bindings = bindings_by_device(transaction, devices)
-        people = {binding.person for device_bindings in bindings.values() for binding in device_bindings} - {
-            ERASED
+        bindings = bindings_by_device(transaction, device_ids)
+        patient_ids = {
+            binding.person for device_bindings in bindings.values() for binding in device_bindings
+        } - {ERASED}
+        self._patient_refs_by_id = {
+            patient_id: transaction.database.patient_ref(patient_id) for patient_id in patient_ids
         }
-        self._people = {patient_id: transaction.database.patient_ref(patient_id) for patient_id in people}
-        erased_patients = erased_among(transaction, people)
-        values = {"devices": list(devices)}
+        erased_patients = erased_among(transaction, patient_ids)
+        query_parameters = {"devices": list(device_ids)}
         self.devices = {
             row.id: _Device(
                 self,
@@ -204,14 +208,14 @@ class _Batch:
                     for binding in bindings[row.id]
                 ],
             )
-            for row in transaction.execute(_select_devices(), values)
+            for row in transaction.execute(_select_devices(), query_parameters)
         }
         self._rules: dict[PatientRef, list[tuple[str, Rule]]] = rules_by_person(
-            transaction, self._people.values()
+            transaction, self._patient_refs_by_id.values()
         )
-        for row in transaction.execute(_select_latest_runs(), values):
+        for row in transaction.execute(_select_latest_runs(), query_parameters):
             self.devices[row.device].runs[row.run] = _run_of(row)
-        for row in transaction.execute(_count_rejected(), values):
+        for row in transaction.execute(_count_rejected(), query_parameters):
             self.devices[row.device].rejected = row.total
 
     def receive(self, device: _Device, message: Reading | ClockNote, now_ms: int) -> Outcome | None:
@@ -244,16 +248,16 @@ class _Batch:
         arrived_ms = reading.arrived_ms or 0
         heard_ms = arrived_ms if arrived_ms // MINUTE_MS == row.minute else (row.minute + 1) * MINUTE_MS - 1
         outcome, run = acceptance.take(reading, arrived_ms, device, heard_ms)
-        person = self._likely_patient(device, outcome.moment_ms, arrived_ms)
+        patient_ref = self._likely_patient(device, outcome.moment_ms, arrived_ms)
         is_erased = _is_erased(device, outcome, arrived_ms)
         if outcome.refusal is not None and not is_erased:
             device.advance(outcome, run)
-            packed = self.transaction.pack(person, details)
-            values = {"code": outcome.refusal.code, "patient": person, "details": packed}
+            packed_details = self.transaction.pack(patient_ref, details)
+            values = {"code": outcome.refusal.code, "patient": patient_ref, "details": packed_details}
             self.transaction.execute(readings.update().where(is_row(row)), values)
             return False
         if outcome.verdict is Verdict.REPEATED:
-            self._retire(device, row, person)
+            self._retire(device, row, patient_ref)
             return False
         self.transaction.execute(readings.delete().where(is_row(row)))
         device.rejected -= 1
@@ -321,7 +325,7 @@ class _Batch:
 
         The reading is encrypted with that patient's key, so that erasing the patient also erases it.
         """
-        return self._people.get(device.holder(moment_ms) or device.holder(arrived_ms) or ERASED)
+        return self._patient_refs_by_id.get(device.holder(moment_ms) or device.holder(arrived_ms) or ERASED)
 
     def _was_rejected(self, device: _Device, reading: Reading, outcome: Outcome) -> bool:
         """Return whether an identical reading was already rejected, and if so increment its count."""
@@ -340,7 +344,7 @@ class _Batch:
         return False
 
     def _retire_rejections(
-        self, device: _Device, reading: Reading, position: SequencePosition, person: PatientRef
+        self, device: _Device, reading: Reading, position: SequencePosition, patient_ref: PatientRef
     ) -> None:
         """Delete the earlier rejected copies of a reading that is now accepted.
 
@@ -351,78 +355,92 @@ class _Batch:
             earlier_reading = details_of(self.transaction, row).reading
             is_same_time = earlier_reading.taken_ms == reading.taken_ms or row.code == IN_THE_FUTURE.code
             if is_same_time and acceptance.same_values(earlier_reading.values, reading.values):
-                self._retire(device, row, person)
+                self._retire(device, row, patient_ref)
 
-    def _retire(self, device: _Device, row: sa.Row[Any], person: PatientRef | None) -> None:
+    def _retire(self, device: _Device, row: sa.Row[Any], patient_ref: PatientRef | None) -> None:
         """Delete a rejected reading, and keep its content in the log."""
         content = details_of(self.transaction, row).content
         self.transaction.execute(tables.READINGS.delete().where(is_row(row)))
-        self.transaction.insert(tables.CONTENTS, content_row(self.transaction, row.entry, content, person))
+        self.transaction.insert(
+            tables.CONTENTS, content_row(self.transaction, row.entry, content, patient_ref)
+        )
         device.rejected -= 1
 
-    def _add(self, device: _Device, reading: Reading, outcome: Outcome, entry: int, content: Content) -> None:
+    def _add(
+        self, device: _Device, reading: Reading, outcome: Outcome, entry_number: int, content: Content
+    ) -> None:
         transaction, position, moment_ms = self.transaction, outcome.position, outcome.moment_ms
-        arrived_ms, number = reading.arrived_ms or moment_ms, stored_number(transaction, position)
-        marks = ReadingFlag.LATE * outcome.is_late | ReadingFlag.OUT_OF_ORDER * outcome.is_out_of_order
-        marks |= ReadingFlag.UNTIMED * (not outcome.is_timed)
-        person: PatientRef | None
+        arrived_ms, sequence_number = reading.arrived_ms or moment_ms, stored_number(transaction, position)
+        flags = ReadingFlag.LATE * outcome.is_late | ReadingFlag.OUT_OF_ORDER * outcome.is_out_of_order
+        flags |= ReadingFlag.UNTIMED * (not outcome.is_timed)
+        patient_ref: PatientRef | None
         sensitivity: int | None
         if outcome.holder is not None:
-            nth, person, sensitivity = 0, self._people[outcome.holder.person], outcome.holder.sensitivity
+            duplicate_index, patient_ref, sensitivity = (
+                0,
+                self._patient_refs_by_id[outcome.holder.person],
+                outcome.holder.sensitivity,
+            )
         elif outcome.verdict is Verdict.CONTRADICTING:  # It belongs to the same patient as the first reading.
-            marks |= ReadingFlag.CONTRADICTS
+            flags |= ReadingFlag.CONTRADICTS
             last_row = self.rows_at(device, position)[-1]
-            nth, person, sensitivity = (
+            duplicate_index, patient_ref, sensitivity = (
                 last_row.nth + 1,
                 last_row.patient,
                 details_of(transaction, last_row).sensitivity,
             )
         else:
             is_first = not self.rows_at(device, position, rejected=True)
-            nth = -1 if is_first else next_rejected_index(transaction, device.id, position.run, number)
-            person, sensitivity = self._likely_patient(device, moment_ms, arrived_ms), None
+            duplicate_index = (
+                -1 if is_first else next_rejected_index(transaction, device.id, position.run, sequence_number)
+            )
+            patient_ref, sensitivity = self._likely_patient(device, moment_ms, arrived_ms), None
             # A future time would otherwise count as rejected today on every day until then.
             moment_ms = min(moment_ms, arrived_ms)
             device.rejected += 1
-        if person is not None and outcome.refusal is None:
-            self._retire_rejections(device, reading, position, person)
-            self._changed_days[Day(person, self._days.number(moment_ms), sensitivity or GENERAL)] = arrived_ms
+        if patient_ref is not None and outcome.refusal is None:
+            self._retire_rejections(device, reading, position, patient_ref)
+            self._changed_days[Day(patient_ref, self._days.number(moment_ms), sensitivity or GENERAL)] = (
+                arrived_ms
+            )
         details = ReadingDetails(content, position.number, sensitivity, outcome.clock.moved_ms)
         self._new_positions.add((device.id, position))
         self._new_rows.append(
             {
                 "device": device.id,
                 "run": position.run,
-                "number": number,
-                "nth": nth,
-                "entry": entry,
+                "number": sequence_number,
+                "nth": duplicate_index,
+                "entry": entry_number,
                 "moment_ms": moment_ms,
-                "patient": person,
-                "marks": int(marks),
+                "patient": patient_ref,
+                "marks": int(flags),
                 "code": None if outcome.refusal is None else outcome.refusal.code,
                 "times": 1,
-                "details": transaction.pack(person, details),
+                "details": transaction.pack(patient_ref, details),
             }
         )
-        if person is not None and outcome.verdict is Verdict.KEPT:
+        if patient_ref is not None and outcome.verdict is Verdict.KEPT:
             self._check_rules(
-                person, reading, ReadingPosition(moment_ms, position.run, number, sensitivity or GENERAL)
+                patient_ref,
+                reading,
+                ReadingPosition(moment_ms, position.run, sequence_number, sensitivity or GENERAL),
             )
 
-    def _check_rules(self, person: PatientRef, reading: Reading, position: ReadingPosition) -> None:
+    def _check_rules(self, patient_ref: PatientRef, reading: Reading, position: ReadingPosition) -> None:
         """Check a reading against the patient's threshold rules and create any alerts."""
-        for plan, rule in self._rules.get(person, ()):
+        for plan_name, rule in self._rules.get(patient_ref, ()):
             if isinstance(rule, ThresholdRule) and rule.is_met(reading):
                 self.flush()
-                check_threshold(self.transaction, person, plan, rule, position)
+                check_threshold(self.transaction, patient_ref, plan_name, rule, position)
 
 
 def _is_erased(device: _Device, outcome: Outcome, arrived_ms: int) -> bool:
     """Return whether a new reading seems to be an erased patient's, in which case it must not be stored."""
-    holder = device.holder(outcome.moment_ms)
-    if holder is None:
-        holder = device.holder(arrived_ms)
-    return holder == ERASED and outcome.verdict is not Verdict.REPEATED
+    patient_id = device.holder(outcome.moment_ms)
+    if patient_id is None:
+        patient_id = device.holder(arrived_ms)
+    return patient_id == ERASED and outcome.verdict is not Verdict.REPEATED
 
 
 def _run_of(row: sa.Row[Any]) -> Run:

@@ -72,7 +72,9 @@ def _pages(connection: sqlite3.Connection, query: str) -> Iterator[list[sqlite3.
 
 
 def _load_devices(
-    transaction: DatabaseTransaction, connection: sqlite3.Connection, identities: Mapping[int, bytes]
+    transaction: DatabaseTransaction,
+    connection: sqlite3.Connection,
+    patient_ids_by_number: Mapping[int, bytes],
 ) -> None:
     for rows in _pages(connection, "SELECT * FROM devices"):
         new_rows = [
@@ -80,17 +82,19 @@ def _load_devices(
             for row in map(dict, rows)
         ]
         transaction.insert(schema.DEVICES, new_rows)
-    for name, device in connection.execute("SELECT name, device FROM called"):
-        add_names(transaction, device, (name,))
-    for device, since_ms, person, until_ms, is_cleared, sensitivity in connection.execute(
+    for name, device_id in connection.execute("SELECT name, device FROM called"):
+        add_names(transaction, device_id, (name,))
+    for device_id, since_ms, patient_number, until_ms, is_cleared, sensitivity in connection.execute(
         "SELECT * FROM bindings"
     ):
-        binding = Binding(identities[person], since_ms, until_ms, bool(is_cleared), sensitivity)
-        assignments.store_binding(transaction, device, binding)
+        binding = Binding(
+            patient_ids_by_number[patient_number], since_ms, until_ms, bool(is_cleared), sensitivity
+        )
+        assignments.store_binding(transaction, device_id, binding)
     for rows in _pages(connection, "SELECT * FROM runs"):
         new_rows = [
-            run_row(device, run, Run(newest, newest_ms, Clock(moved_ms, bool(is_noted)), bool(is_proven)))
-            for device, run, newest, newest_ms, moved_ms, is_noted, is_proven in rows
+            run_row(device_id, run, Run(newest, newest_ms, Clock(moved_ms, bool(is_noted)), bool(is_proven)))
+            for device_id, run, newest, newest_ms, moved_ms, is_noted, is_proven in rows
         ]
         transaction.insert(schema.RUNS, new_rows)
 
@@ -98,7 +102,7 @@ def _load_devices(
 def _load_readings(
     transaction: DatabaseTransaction,
     connection: sqlite3.Connection,
-    people: Mapping[int, PatientRef],
+    patient_refs_by_number: Mapping[int, PatientRef],
     secret: bytes,
 ) -> None:
     # A rejected reading is stored under the key of the patient who had the device, as `ingestion` stores it.
@@ -110,7 +114,7 @@ def _load_readings(
     for rows in _pages(connection, query):
         new_rows = []
         for row in rows:
-            person = None if row["holder"] is None else people[row["holder"]]
+            patient_ref = None if row["holder"] is None else patient_refs_by_number[row["holder"]]
             content = Content(row["raw"], entries.derived_salt(secret, row["entry"]))
             details = ReadingDetails(content, row["number"], row["sensitivity"], row["moved_ms"])
             copied_columns = ("device", "run", "nth", "entry", "moment_ms", "marks", "code", "times")
@@ -118,8 +122,8 @@ def _load_readings(
                 {
                     **{name: row[name] for name in copied_columns},
                     "number": stored_number(transaction, SequencePosition(row["run"], row["number"])),
-                    "patient": person,
-                    "details": transaction.pack(person, details),
+                    "patient": patient_ref,
+                    "details": transaction.pack(patient_ref, details),
                 }
             )
         transaction.insert(schema.READINGS, new_rows)
@@ -128,13 +132,13 @@ def _load_readings(
 def _load_log(transaction: DatabaseTransaction, connection: sqlite3.Connection, secret: bytes) -> None:
     for rows in _pages(connection, "SELECT *, number IN (SELECT entry FROM readings) FROM entries"):
         hashes, contents = [], []
-        for number, minute, raw, is_in_readings in rows:
-            content = Content(raw, entries.derived_salt(secret, number))
-            hashes.append({"number": number, "minute": minute, "leaf": entries.leaf_of(*content)})
+        for entry_number, minute, raw, is_in_readings in rows:
+            content = Content(raw, entries.derived_salt(secret, entry_number))
+            hashes.append({"number": entry_number, "minute": minute, "leaf": entries.leaf_of(*content)})
             if not is_in_readings:
                 patient_id = _patient_of(connection, entries.read_entry(raw))
-                person = None if patient_id is None else assignments.person_of(transaction, patient_id)
-                contents.append(content_row(transaction, number, content, person))
+                patient_ref = None if patient_id is None else assignments.person_of(transaction, patient_id)
+                contents.append(content_row(transaction, entry_number, content, patient_ref))
         transaction.insert(schema.ENTRIES, hashes)
         transaction.insert(schema.CONTENTS, contents)
     query = "SELECT id, since, last, count AS batches, peaks FROM gateways"
@@ -161,12 +165,14 @@ def _patient_of(connection: sqlite3.Connection, entry: entries.Entry) -> bytes |
 
 
 def _load_days(
-    transaction: DatabaseTransaction, connection: sqlite3.Connection, people: Mapping[int, PatientRef]
+    transaction: DatabaseTransaction,
+    connection: sqlite3.Connection,
+    patient_refs_by_number: Mapping[int, PatientRef],
 ) -> None:
     for rows in _pages(connection, "SELECT * FROM days"):
         new_rows = []
         for row in rows:
-            day = days.Day(people[row["person"]], row["day"], row["sensitivity"])
+            day = days.Day(patient_refs_by_number[row["person"]], row["day"], row["sensitivity"])
             pending_record = row["going"] and transaction.encrypt(day.person, row["going"])
             new_row = days.day_row(transaction, day, row["due_ms"], row["record"])
             new_rows.append({**new_row, "version": row["version"], "going": pending_record})
@@ -174,21 +180,23 @@ def _load_days(
 
 
 def _load_alerts(
-    transaction: DatabaseTransaction, connection: sqlite3.Connection, identities: Mapping[int, bytes]
+    transaction: DatabaseTransaction,
+    connection: sqlite3.Connection,
+    patient_ids_by_number: Mapping[int, bytes],
 ) -> None:
-    for name, plan, salt, rules, encoded_responders, minutes in connection.execute("SELECT * FROM plans"):
+    for name, plan_id, salt, rules, encoded_responders, minutes in connection.execute("SELECT * FROM plans"):
         responders = codec.decode(encoded_responders, list[codec.Bytes16], RESPONDERS_BYTES_MAX)
-        alerts.keep_plan(transaction, alerts.Plan(name, plan, salt, rules, responders, minutes))
-    for person, plan, since_ms in connection.execute("SELECT * FROM watches"):
-        alerts.store_watch(transaction, identities[person], plan, since_ms)
+        alerts.keep_plan(transaction, alerts.Plan(name, plan_id, salt, rules, responders, minutes))
+    for patient_number, plan_name, since_ms in connection.execute("SELECT * FROM watches"):
+        alerts.store_watch(transaction, patient_ids_by_number[patient_number], plan_name, since_ms)
     for row in connection.execute("SELECT * FROM looks ORDER BY rowid"):
         fields = {name: row[name] for name in alerts.StoredAlert._fields}
         alert = alerts.StoredAlert(
-            **{**fields, "person": identities[row["person"]], "note": row["note"] or ""}
+            **{**fields, "person": patient_ids_by_number[row["person"]], "note": row["note"] or ""}
         )
         alerts.store_alert(transaction, alert, row["sensitivity"])
     alerts.add_external_alerts(
         transaction, [alert_id for (alert_id,) in connection.execute("SELECT look FROM asked ORDER BY rowid")]
     )
-    for subject, cursor in connection.execute("SELECT subject, cursor FROM seen"):
-        alerts.store_external_alerts(transaction, subject, (), cursor)
+    for responder_id, cursor in connection.execute("SELECT subject, cursor FROM seen"):
+        alerts.store_external_alerts(transaction, responder_id, (), cursor)

@@ -64,10 +64,10 @@ def append(transaction: DatabaseTransaction, entry: Entry, patient: PatientRef |
 
 
 def content_row(
-    transaction: DatabaseTransaction, entry: int, content: Content, patient: PatientRef | None
+    transaction: DatabaseTransaction, entry_number: int, content: Content, patient: PatientRef | None
 ) -> dict[str, Any]:
     """Return the row that stores a log entry's encrypted content in the `contents` table."""
-    return {"entry": entry, "patient": patient, "content": transaction.pack(patient, content)}
+    return {"entry": entry_number, "patient": patient, "content": transaction.pack(patient, content)}
 
 
 def last_batched(transaction: DatabaseTransaction) -> int:

@@ -45,14 +45,14 @@ class MinuteBatch(NamedTuple):
         return Anchor(self.first, self.last, self.root, self.history)
 
 
-def begin(transaction: DatabaseTransaction, gateway: bytes, secret: bytes, minute: int) -> None:
+def begin(transaction: DatabaseTransaction, gateway_id: bytes, secret: bytes, minute: int) -> None:
     """Record that a gateway starts in this minute. Entries left from its previous run are first closed as a batch."""
-    gateway_row = _gateway(transaction, gateway)
+    gateway_row = _gateway(transaction, gateway_id)
     if gateway_row is None:
         peaks = codec.encode(merkle.MountainRange())
         transaction.insert(
             tables.GATEWAYS,
-            {"id": gateway, "since": minute, "last": minute - 1, "batches": 0, "peaks": peaks},
+            {"id": gateway_id, "since": minute, "last": minute - 1, "batches": 0, "peaks": peaks},
         )
         return
     columns, last_minute = tables.ENTRIES.c, gateway_row.last
@@ -62,15 +62,15 @@ def begin(transaction: DatabaseTransaction, gateway: bytes, secret: bytes, minut
     if (
         newest_minute is not None
         and last_minute < newest_minute < minute
-        and _close_batch(transaction, gateway, secret, newest_minute)
+        and _close_batch(transaction, gateway_id, secret, newest_minute)
     ):
         last_minute = newest_minute
-    _update_gateway(transaction, gateway, since=max(minute, last_minute + 1))
+    _update_gateway(transaction, gateway_id, since=max(minute, last_minute + 1))
 
 
-def has_begun(transaction: DatabaseTransaction, gateway: bytes) -> bool:
+def has_begun(transaction: DatabaseTransaction, gateway_id: bytes) -> bool:
     """Return whether a gateway has ever run on this database."""
-    return _gateway(transaction, gateway) is not None
+    return _gateway(transaction, gateway_id) is not None
 
 
 def reset_future_minutes(transaction: DatabaseTransaction, minute: int) -> None:
@@ -86,27 +86,27 @@ def reset_future_minutes(transaction: DatabaseTransaction, minute: int) -> None:
 
 
 def pending_batches(
-    transaction: DatabaseTransaction, gateway: bytes, secret: bytes, minute: int
+    transaction: DatabaseTransaction, gateway_id: bytes, secret: bytes, minute: int
 ) -> Sequence[MinuteBatch]:
     """Return the batches to anchor now: those still pending, or else a new one for all completed minutes."""
-    batches = _unanchored_batches(transaction, gateway)
+    batches = _unanchored_batches(transaction, gateway_id)
     if not batches:
-        _close_batch(transaction, gateway, secret, minute - 1)
-        batches = _unanchored_batches(transaction, gateway)
+        _close_batch(transaction, gateway_id, secret, minute - 1)
+        batches = _unanchored_batches(transaction, gateway_id)
     return batches
 
 
-def mark_anchored(transaction: DatabaseTransaction, gateway: bytes, place: int) -> None:
+def mark_anchored(transaction: DatabaseTransaction, gateway_id: bytes, batch_index: int) -> None:
     """Record that a batch is anchored on the ledger."""
     columns = tables.BATCHES.c
     transaction.execute(
-        tables.BATCHES.update().where(columns.gateway == gateway, columns.place == place),
+        tables.BATCHES.update().where(columns.gateway == gateway_id, columns.place == batch_index),
         {"is_anchored": True},
     )
 
 
 def prove_entry(
-    transaction: DatabaseTransaction, secret: bytes, entry: int
+    transaction: DatabaseTransaction, secret: bytes, entry_number: int
 ) -> tuple[bytes, MinuteBatch, Shown]:
     """Return the gateway, batch and inclusion proof for a log entry.
 
@@ -115,7 +115,7 @@ def prove_entry(
     """
     columns = tables.BATCHES.c
     query = tables.BATCHES.select().where(
-        columns.last_entry >= entry, columns.after_entry < entry, columns.is_anchored
+        columns.last_entry >= entry_number, columns.after_entry < entry_number, columns.is_anchored
     )
     row = transaction.execute(query.order_by(columns.last_entry).limit(1)).first()
     if row is None:
@@ -123,19 +123,19 @@ def prove_entry(
     batch = _batch_of(row)
     hashes = _hashes(transaction, batch.begin, batch.end)
     leaves = entries.leaves(secret, batch.first, batch.last, list(hashes.values()))
-    content = _content(transaction, entry)
+    content = _content(transaction, entry_number)
     if content is None or entries.root_of(leaves) != batch.root:
         raise NOT_KEPT("other entries of its batch have already been pruned")
-    path = merkle.inclusion_proof_of_hashes(leaves, list(hashes).index(entry) + 1)
+    path = merkle.inclusion_proof_of_hashes(leaves, list(hashes).index(entry_number) + 1)
     return row.gateway, batch, Shown(*content, path)
 
 
-def history(transaction: DatabaseTransaction, gateway: bytes, count: int) -> list[bytes]:
+def history(transaction: DatabaseTransaction, gateway_id: bytes, count: int) -> list[bytes]:
     """Return the leaf hashes of a gateway's first `count` batches."""
     columns = tables.BATCHES.c
     query = (
         sa.select(columns.first, columns.last, columns.root)
-        .where(columns.gateway == gateway, columns.place < count)
+        .where(columns.gateway == gateway_id, columns.place < count)
         .order_by(columns.place)
     )
     return [minute_leaf(row.first, row.last, row.root) for row in transaction.execute(query)]
@@ -144,43 +144,47 @@ def history(transaction: DatabaseTransaction, gateway: bytes, count: int) -> lis
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _content(transaction: DatabaseTransaction, entry: int) -> Content | None:
+def _content(transaction: DatabaseTransaction, entry_number: int) -> Content | None:
     reading_row = transaction.execute(
-        tables.READINGS.select().where(tables.READINGS.c.entry == entry)
+        tables.READINGS.select().where(tables.READINGS.c.entry == entry_number)
     ).first()
     if reading_row is not None:
         return details_of(transaction, reading_row).content
     content_row = transaction.execute(
-        tables.CONTENTS.select().where(tables.CONTENTS.c.entry == entry)
+        tables.CONTENTS.select().where(tables.CONTENTS.c.entry == entry_number)
     ).first()
     return None if content_row is None else transaction.unpack(content_row.content, Content)
 
 
-def _gateway(transaction: DatabaseTransaction, gateway: bytes) -> sa.Row[Any] | None:
-    return transaction.execute(tables.GATEWAYS.select().where(tables.GATEWAYS.c.id == gateway)).first()
+def _gateway(transaction: DatabaseTransaction, gateway_id: bytes) -> sa.Row[Any] | None:
+    return transaction.execute(tables.GATEWAYS.select().where(tables.GATEWAYS.c.id == gateway_id)).first()
 
 
-def _update_gateway(transaction: DatabaseTransaction, gateway: bytes, **values: object) -> None:
-    transaction.execute(tables.GATEWAYS.update().where(tables.GATEWAYS.c.id == gateway), values)
+def _update_gateway(transaction: DatabaseTransaction, gateway_id: bytes, **values: object) -> None:
+    transaction.execute(tables.GATEWAYS.update().where(tables.GATEWAYS.c.id == gateway_id), values)
 
 
 def _batch_of(row: sa.Row[Any]) -> MinuteBatch:
     return MinuteBatch(row.place, row.first, row.last, row.root, row.after_entry, row.last_entry, row.history)
 
 
-def _unanchored_batches(transaction: DatabaseTransaction, gateway: bytes) -> list[MinuteBatch]:
+def _unanchored_batches(transaction: DatabaseTransaction, gateway_id: bytes) -> list[MinuteBatch]:
     columns = tables.BATCHES.c
     query = (
         tables.BATCHES.select()
-        .where(columns.gateway == gateway, columns.is_anchored == sa.false())
+        .where(columns.gateway == gateway_id, columns.is_anchored == sa.false())
         .order_by(columns.place)
     )
     return [_batch_of(row) for row in transaction.execute(query)]
 
 
-def _close_batch(transaction: DatabaseTransaction, gateway: bytes, secret: bytes, last_minute: int) -> bool:
+def _close_batch(
+    transaction: DatabaseTransaction, gateway_id: bytes, secret: bytes, last_minute: int
+) -> bool:
     """Close one batch for all remaining minutes up to and including `last_minute`. Return False if none remains."""
-    gateway_row = transaction.execute(tables.GATEWAYS.select().where(tables.GATEWAYS.c.id == gateway)).one()
+    gateway_row = transaction.execute(
+        tables.GATEWAYS.select().where(tables.GATEWAYS.c.id == gateway_id)
+    ).one()
     first_minute = max(gateway_row.since, gateway_row.last + 1)
     if last_minute < first_minute:
         return False
@@ -201,7 +205,7 @@ def _close_batch(transaction: DatabaseTransaction, gateway: bytes, secret: bytes
     peaks = codec.decode(gateway_row.peaks, merkle.MountainRange, PEAKS_BYTES_MAX)
     new_tree = peaks.append(minute_leaf(first_minute, last_minute, root))
     row = {
-        "gateway": gateway,
+        "gateway": gateway_id,
         "place": gateway_row.batches,
         "first": first_minute,
         "last": last_minute,
@@ -215,7 +219,7 @@ def _close_batch(transaction: DatabaseTransaction, gateway: bytes, secret: bytes
     }
     transaction.insert(tables.BATCHES, row)
     _update_gateway(
-        transaction, gateway, last=last_minute, batches=new_tree.count, peaks=codec.encode(new_tree)
+        transaction, gateway_id, last=last_minute, batches=new_tree.count, peaks=codec.encode(new_tree)
     )
     return True
 

@@ -56,16 +56,16 @@ def _row(transaction: DatabaseTransaction, status: DeviceStatus, midnight_ms: in
     )
     if status.person is None:
         return Row(status, None, 0, 0, 0, rejected_count)
-    person = assignments.person_of(transaction, status.person)
+    patient_ref = assignments.person_of(transaction, status.person)
     columns = tables.READINGS.c
     time_query = sa.select(columns.moment_ms).where(
-        columns.patient == person, columns.device == status.device, columns.code.is_(None)
+        columns.patient == patient_ref, columns.device == status.device, columns.code.is_(None)
     )
     last_ms = transaction.execute(time_query.order_by(columns.moment_ms.desc()).limit(1)).scalar()
     since_ms = min(midnight_ms, midnight_ms if last_ms is None else last_ms)
     device_readings = [
         reading
-        for reading in readings(transaction, person, since_ms, codec.UINT_MAX)
+        for reading in readings(transaction, patient_ref, since_ms, codec.UINT_MAX)
         if reading.device == status.device
     ]
     valid_readings = [reading for reading in device_readings if ReadingFlag.CONTRADICTS not in reading.marks]

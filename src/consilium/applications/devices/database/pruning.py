@@ -22,9 +22,9 @@ KEPT_MS_MIN: Final = 35 * DAY_MS
 ROWS_AT_ONCE: Final = 50_000
 
 
-def prune(transaction: DatabaseTransaction, now_ms: int, kept_ms: int) -> None:
-    """Delete the next part of the data that is older than `kept_ms`."""
-    before_ms = now_ms - kept_ms
+def prune(transaction: DatabaseTransaction, now_ms: int, retention_ms: int) -> None:
+    """Delete the next part of the data that is older than `retention_ms`."""
+    before_ms = now_ms - retention_ms
     readings, entries, batches, days = tables.READINGS, tables.ENTRIES, tables.BATCHES.c, tables.DAYS
     expired_query = sa.select(readings.c.entry).where(readings.c.moment_ms < before_ms).limit(ROWS_AT_ONCE)
     transaction.execute(readings.delete().where(readings.c.entry.in_(expired_query)))

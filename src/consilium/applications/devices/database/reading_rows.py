@@ -45,10 +45,10 @@ def stored_number(transaction: DatabaseTransaction, position: SequencePosition) 
     return int.from_bytes(transaction.database.lookup("devices.number", position.number)[:8], "big") >> 1
 
 
-def run_row(device: int, run_id: int, run: Run) -> dict[str, Any]:
+def run_row(device_id: int, run_id: int, run: Run) -> dict[str, Any]:
     """Return the database row for a run. For readings without a counter, the row omits the newest reading's hash."""
     return {
-        "device": device,
+        "device": device_id,
         "run": run_id,
         "newest": codec.UINT_MAX if run_id == UNCOUNTED else run.newest,
         "newest_ms": run.newest_ms,
@@ -63,10 +63,12 @@ def is_row(row: sa.Row[Any]) -> sa.ColumnElement[bool]:
     return sa.and_(*(column == row._mapping[column] for column in tables.READINGS.primary_key))
 
 
-def next_rejected_index(transaction: DatabaseTransaction, device: int, run: int, number: int) -> int:
+def next_rejected_index(
+    transaction: DatabaseTransaction, device_id: int, run_id: int, sequence_number: int
+) -> int:
     """Return the next negative index for a rejected reading under a stored number. Accepted readings start at 0."""
     columns = tables.READINGS.c
     query = sa.select(sa.func.min(columns.nth)).where(
-        columns.device == device, columns.run == run, columns.number == number
+        columns.device == device_id, columns.run == run_id, columns.number == sequence_number
     )
     return min(0, transaction.execute(query).scalar() or 0) - 1

@@ -86,13 +86,15 @@ class DeviceDatabase:
             outcomes += await self.change(partial(ingestion.take, messages=batch, now_ms=now_ms))
         return outcomes
 
-    async def take_up(self, device: int) -> int:
+    async def take_up(self, device_id: int) -> int:
         """Re-evaluate a device's unassigned readings against its assignments. Return how many were accepted."""
-        entries = await self.ask(partial(ingestion.unassigned_entries, device=device))
+        entry_numbers = await self.ask(partial(ingestion.unassigned_entries, device_id=device_id))
         accepted_count = 0
-        for start in range(0, len(entries), READINGS_PER_TRANSACTION):
-            batch = entries[start : start + READINGS_PER_TRANSACTION]
-            accepted_count += await self.change(partial(ingestion.take_up, device=device, entries=batch))
+        for start in range(0, len(entry_numbers), READINGS_PER_TRANSACTION):
+            batch = entry_numbers[start : start + READINGS_PER_TRANSACTION]
+            accepted_count += await self.change(
+                partial(ingestion.take_up, device_id=device_id, entry_numbers=batch)
+            )
         return accepted_count
 
     async def ask(self, work: Callable[[DatabaseTransaction], _T]) -> _T:

@@ -89,7 +89,9 @@ async def seed(demo: DemoNetwork) -> None:
             await store.change(partial(alerts.keep_plan, plan=plan))
         for case, patient in zip(CASES, demo.patients, strict=False):
             await assignment.assign(store, case.serial, Binding(patient.account, since_ms), now_ms)
-            await store.change(partial(alerts.watch, who=patient.account, plan=case.plan, now_ms=since_ms))
+            await store.change(
+                partial(alerts.watch, who=patient.account, plan_name=case.plan, now_ms=since_ms)
+            )
             await store.take([_reading(case, days_ago, now_ms) for days_ago in reversed(range(DAYS))], now_ms)
         await gateway.submit_alerts()
         await gateway.begin()
@@ -103,13 +105,18 @@ def _reading(case: Case, days_ago: int, now_ms: int) -> Reading:
     taken_ms = now_ms - case.silent_hours * HOUR_MS - days_ago * DAY_MS
     values = tuple(
         Value(
-            kind=kind.names(kind.scale.default_unit),
+            kind=measurement_type.names(measurement_type.scale.default_unit),
             number=Decimal(round(number)),
-            unit=kind.scale.default_unit,
+            unit=measurement_type.scale.default_unit,
         )
-        for kind, number in case.values(days_ago).items()
+        for measurement_type, number in case.values(days_ago).items()
     )
-    number = DAYS - days_ago
+    sequence_number = DAYS - days_ago
     return Reading(
-        device=(case.serial,), run=1, number=number, taken_ms=taken_ms, arrived_ms=taken_ms, values=values
+        device=(case.serial,),
+        run=1,
+        number=sequence_number,
+        taken_ms=taken_ms,
+        arrived_ms=taken_ms,
+        values=values,
     )

@@ -49,14 +49,14 @@ class Ward:
     began_ms: int
 
     async def send(
-        self, number: int, saturation: int, after_minutes: int | None, ahead_ms: int = 0
+        self, sequence_number: int, saturation: int, after_minutes: int | None, ahead_ms: int = 0
     ) -> Outcome:
         """Send a reading from a sensor whose clock is `ahead_ms` fast. If `after_minutes` is None, it is taken now."""
         taken_ms = self.gateway.now_ms
         if after_minutes is not None:
             taken_ms = self.began_ms + after_minutes * MINUTE_MS + ahead_ms
         values = (Value(kind=OXYGEN.names("%"), number=Decimal(saturation), unit="%"),)
-        reading = Reading(device=(SENSOR,), run=1, number=number, taken_ms=taken_ms, values=values)
+        reading = Reading(device=(SENSOR,), run=1, number=sequence_number, taken_ms=taken_ms, values=values)
         (outcome,) = await self.gateway.ingest([reading])
         if outcome is None:
             raise Refused("demo.failed", "the gateway returned no outcome for a reading")
@@ -83,9 +83,11 @@ async def tell(stage: Stage) -> None:
     """Run the demo, printing each step after it has happened."""
     teller, clinic = stage.teller, stage.sessions[CLINIC]
     async with _ward(clinic) as ward:
-        ada, ben = [await demo_actors.patient(clinic, name) for name in (PATIENT, SECOND_PATIENT)]
+        first_patient, second_patient = [
+            await demo_actors.patient(clinic, name) for name in (PATIENT, SECOND_PATIENT)
+        ]
         nurse = await demo_actors.practitioner(clinic, NURSE)
-        await ward.assign_sensor(ada.identity, ward.began_ms)
+        await ward.assign_sensor(first_patient.identity, ward.began_ms)
 
         teller.heading(f"{PATIENT} measures at home")
         await _measure(ward)
@@ -93,10 +95,10 @@ async def tell(stage: Stage) -> None:
             f"{INSTITUTIONS[CLINIC]} gave her a pulse oximeter. Its clock is two hours fast, one reading "
             "arrived twice, and one never arrived. This is what a nurse sees:"
         )
-        await _show(teller, ward, ada.identity)
+        await _show(teller, ward, first_patient.identity)
 
         teller.heading("An alert is raised")
-        await _plan(ward, ada.identity, [nurse.identity, stage.sessions[NIGHT].identity])
+        await _plan(ward, first_patient.identity, [nurse.identity, stage.sessions[NIGHT].identity])
         for number, saturation in enumerate((89, 88, 87), 9):
             await ward.send(number, saturation, 5 * number)
         await ward.gateway.submit_alerts()
@@ -113,7 +115,7 @@ async def tell(stage: Stage) -> None:
         teller.answer(f"{NURSE} has acknowledged and closed the alert", allowed=True)
 
         teller.heading(f"The sensor goes to {SECOND_PATIENT}")
-        await ward.assign_sensor(ben.identity, ward.gateway.now_ms)
+        await ward.assign_sensor(second_patient.identity, ward.gateway.now_ms)
         new_outcome, late_outcome = await ward.send(12, 97, None), await ward.send(8, 92, 40)
         if (
             late_outcome.holder is None
@@ -127,17 +129,19 @@ async def tell(stage: Stage) -> None:
         )
 
         teller.heading("Her daily record is added to her chart")
-        await _record(teller, ward, ada)
+        await _record(teller, ward, first_patient)
 
 
 async def _measure(ward: Ward) -> None:
     ahead_ms = 120 * MINUTE_MS
-    note = ClockNote(device=(SENSOR,), device_ms=ward.began_ms + ahead_ms, gateway_ms=ward.began_ms)
-    await ward.gateway.ingest([note])
+    clock_comparison = ClockNote(
+        device=(SENSOR,), device_ms=ward.began_ms + ahead_ms, gateway_ms=ward.began_ms
+    )
+    await ward.gateway.ingest([clock_comparison])
     for number in (1, 2, 2, 3, 5, 6, 7):
         await ward.send(number, 95 - number % 3, 5 * number, ahead_ms)
-    corrected_note = ClockNote(device=(SENSOR,), device_ms=ward.began_ms, gateway_ms=ward.began_ms)
-    await ward.gateway.ingest([corrected_note])  # she corrects the clock
+    corrected_comparison = ClockNote(device=(SENSOR,), device_ms=ward.began_ms, gateway_ms=ward.began_ms)
+    await ward.gateway.ingest([corrected_comparison])  # she corrects the clock
 
 
 async def _show(teller: Teller, ward: Ward, patient_id: bytes) -> None:
@@ -150,28 +154,32 @@ async def _show(teller: Teller, ward: Ward, patient_id: bytes) -> None:
     stored_readings, reading_gaps = await ward.store.ask(load_readings)
     if [gap.first for gap in reading_gaps] != [4]:
         raise Refused("demo.failed", "the missing reading does not show")
-    for stored in stored_readings:
-        preceding_gap = next((gap for gap in reading_gaps if gap.last + 1 == stored.number), None)
+    for stored_reading in stored_readings:
+        preceding_gap = next((gap for gap in reading_gaps if gap.last + 1 == stored_reading.number), None)
         if preceding_gap is not None:
             teller.row(f"             reading {preceding_gap.first} is missing")
-        repeat_note = f", received {stored.times} times" if stored.times > 1 else ""
-        teller.row(f"{output.clock(stored.moment_ms, ZONE)[11:]}  {measured(stored.reading)}{repeat_note}")
+        repeat_note = f", received {stored_reading.times} times" if stored_reading.times > 1 else ""
+        teller.row(
+            f"{output.clock(stored_reading.moment_ms, ZONE)[11:]}  {measured(stored_reading.reading)}{repeat_note}"
+        )
 
 
 async def _plan(ward: Ward, patient_id: bytes, responders: list[bytes]) -> None:
     plan = Plan("oxygen", new_id(), bytes(ID_BYTES), RULE, responders, 15)
     await client.plan(ward.session, plan.id, contract.rules_digest(plan.salt, RULE), responders, plan.minutes)
     await ward.store.change(partial(alerts.keep_plan, plan=plan))
-    await ward.store.change(partial(alerts.watch, who=patient_id, plan=plan.name, now_ms=ward.began_ms))
+    await ward.store.change(partial(alerts.watch, who=patient_id, plan_name=plan.name, now_ms=ward.began_ms))
 
 
-async def _record(teller: Teller, ward: Ward, ada: Session) -> None:
+async def _record(teller: Teller, ward: Ward, patient_session: Session) -> None:
     """Write the daily records now, as the gateway would after midnight."""
     recorded_days = await record_due(ward.session, ward.store, ward.owner, ward.gateway.now_ms + 2 * DAY_MS)
     if any(recorded_day.refusal is not None for recorded_day in recorded_days):
         raise Refused("demo.failed", "a daily record was rejected")
     await ward.gateway.tick(is_last=True)
-    chart_records = await charts.read_chart(ada, [ward.session.rpc], "PATRQT", ada.identity)
+    chart_records = await charts.read_chart(
+        patient_session, [ward.session.rpc], "PATRQT", patient_session.identity
+    )
     teller.tell(
         f"After midnight the day's readings become one encrypted record, which {PATIENT} can read like any "
         "other. The network received one hash per minute for all patients together. That is enough to prove "

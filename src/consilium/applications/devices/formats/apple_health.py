@@ -65,10 +65,10 @@ class AppleHealthExport:
     `bundle.not_xml`.
     """
 
-    def __init__(self, file: IO[bytes], zone: tzinfo, device: Names) -> None:
+    def __init__(self, file: IO[bytes], zone: tzinfo, device_names: Names) -> None:
         self._file = file
         self._zone = zone
-        self._device = device
+        self._device = device_names
         self._correlated: set[int] = set()
         self.skipped: Counter[str] = Counter()
         """The number of records and other entries that are not readings, by type."""
@@ -94,12 +94,12 @@ class AppleHealthExport:
 
 
 class _Pass:
-    """One pass over the file. It adds the values of each correlation to `correlated`, and skips their copies."""
+    """One pass over the file. It adds the values of each correlation to `correlated_hashes`, and skips their copies."""
 
-    def __init__(self, zone: tzinfo, device: Names, correlated: set[int]) -> None:
+    def __init__(self, zone: tzinfo, device_names: Names, correlated_hashes: set[int]) -> None:
         self._zone = zone
-        self._device = device
-        self._correlated = correlated
+        self._device = device_names
+        self._correlated = correlated_hashes
         self._parser = xml_parser_for(self._begin, self._end)
         self._open_elements: list[str] = []
         self._readings: list[Reading] = []
@@ -179,29 +179,32 @@ class _Pass:
             )
 
     def _record(self, attributes: dict[str, str], *, is_correlated: bool) -> None:
-        kind = KINDS.get(attributes.get("type", ""))
-        self._is_in_reading = kind is not None
-        if kind is None:
+        measurement_type = KINDS.get(attributes.get("type", ""))
+        self._is_in_reading = measurement_type is not None
+        if measurement_type is None:
             self.skipped[attributes.get("type", "Record")[:NAME_CHARS_MAX]] += not is_correlated
             return
         location = f"line {self._parser.CurrentLineNumber}"
         if not KNOWN_ATTRIBUTES.issuperset(attributes):
             self.unread.update(f"Record/{name}" for name in attributes.keys() - KNOWN_ATTRIBUTES)
-        if kind is measurements.STEPS and len(self.step_sources) < 2:
+        if measurement_type is measurements.STEPS and len(self.step_sources) < 2:
             self.step_sources.add(attributes.get("sourceName", ""))
-        value, start_ms = _value(kind, attributes, location), self._time(attributes, "startDate", location)
+        value, start_ms = (
+            _value(measurement_type, attributes, location),
+            self._time(attributes, "startDate", location),
+        )
         is_period = attributes.get("endDate") not in (None, attributes["startDate"])
         end_ms = self._time(attributes, "endDate", location) if is_period else None
         if end_ms is not None and end_ms < start_ms:
             raise BAD_MEMBER(f"{location}: endDate is before startDate")
         reading = Reading(device=self._device, taken_ms=start_ms, until_ms=end_ms, values=(value,))
-        key = hash((kind.name, start_ms, str(value.number), value.unit))
+        value_hash = hash((measurement_type.name, start_ms, str(value.number), value.unit))
         if is_correlated:
             if len(self._correlation_parts) == VALUES_MAX:
                 raise BAD_MEMBER(f"{location}: a correlation has more than {VALUES_MAX} values")
-            self._correlated.add(key)
+            self._correlated.add(value_hash)
             self._correlation_parts.append(reading)
-        elif key not in self._correlated:
+        elif value_hash not in self._correlated:
             self._readings.append(reading)
 
     def _time(self, attributes: dict[str, str], name: str, location: str) -> int:
@@ -214,14 +217,16 @@ class _Pass:
             ) from None
 
 
-def _value(kind: measurements.MeasurementType, attributes: dict[str, str], location: str) -> Value:
-    text, unit = attributes.get("value", ""), attributes.get("unit", "")
-    if not _NUMBER.fullmatch(text):
-        raise BAD_MEMBER(f"{location}: value {text[:40]!r} is not a number")
-    number = Decimal(text)
-    if kind is measurements.OXYGEN and unit == "%" and number <= 1:
+def _value(
+    measurement_type: measurements.MeasurementType, attributes: dict[str, str], location: str
+) -> Value:
+    value_text, unit = attributes.get("value", ""), attributes.get("unit", "")
+    if not _NUMBER.fullmatch(value_text):
+        raise BAD_MEMBER(f"{location}: value {value_text[:40]!r} is not a number")
+    number = Decimal(value_text)
+    if measurement_type is measurements.OXYGEN and unit == "%" and number <= 1:
         number = percent(number)  # HealthKit's percentages run from 0 to 1.
-    if unit == "count" and kind in (measurements.STEPS, measurements.MASS_INDEX):
-        unit = kind.scale.default_unit
+    if unit == "count" and measurement_type in (measurements.STEPS, measurements.MASS_INDEX):
+        unit = measurement_type.scale.default_unit
     unit = ucum(_MOLAR_MASS.sub("", unit).replace("count/", "/"))
-    return measured(kind.names(unit), number, unit, where=location)
+    return measured(measurement_type.names(unit), number, unit, where=location)

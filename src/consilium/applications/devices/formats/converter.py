@@ -73,16 +73,16 @@ def convert(path: Path) -> dict[str, Any] | None:
     try:
         if not _is_device_file(path):
             return None
-        zone, skipped = AssumedZone(strict.institution_zone() or local_zone()), Counter[str]()
-        description = _describe(_readings(path, zone, skipped))
+        zone, skipped_counts = AssumedZone(strict.institution_zone() or local_zone()), Counter[str]()
+        description = _describe(_readings(path, zone, skipped_counts))
     except Refused as refusal:
         raise Refused(refusal.code, f"{path}: {refusal.detail.removeprefix(f'{path}: ')}") from None
     if zone.was_used:
         strict.zone()
-    return {**description, "not_read": dict(skipped)} if skipped else description
+    return {**description, "not_read": dict(skipped_counts)} if skipped_counts else description
 
 
-def _readings(path: Path, zone: tzinfo, skipped: Counter[str]) -> Iterator[Reading]:
+def _readings(path: Path, zone: tzinfo, skipped_counts: Counter[str]) -> Iterator[Reading]:
     with open_readings(path) as source:
         if isinstance(source, list):
             for part in source:
@@ -90,7 +90,7 @@ def _readings(path: Path, zone: tzinfo, skipped: Counter[str]) -> Iterator[Readi
             return
         export = AppleHealthExport(source, zone, ())
         export.check()
-        skipped.update(export.skipped)
+        skipped_counts.update(export.skipped)
         for batch in export.readings():
             yield from batch
 
@@ -101,11 +101,11 @@ def _read_part(part: Part, zone: tzinfo) -> Iterator[Reading]:
         readers.report_unstored(contents)
         yield from contents.readings
         return
-    for number, line in enumerate(part.raw.splitlines(), 1):
+    for line_number, line in enumerate(part.raw.splitlines(), 1):
         try:
             messages = read_line(line, zone, 0) if line.strip() else []
         except Refused as refusal:
-            raise Refused(refusal.code, f"line {number}: {refusal.detail}") from None
+            raise Refused(refusal.code, f"line {line_number}: {refusal.detail}") from None
         yield from (message for message in messages if isinstance(message, Reading))
 
 
@@ -148,8 +148,8 @@ def _describe(readings: Iterable[Reading]) -> dict[str, Any]:
 
 
 def _name(value: Value) -> str:
-    kind = kind_of(value.kind)
-    return kind.name if kind else next(iter(value.kind), "").rpartition("|")[2]
+    measurement_type = kind_of(value.kind)
+    return measurement_type.name if measurement_type else next(iter(value.kind), "").rpartition("|")[2]
 
 
 def _text(number: Decimal | None) -> str | None:

@@ -31,7 +31,7 @@ HARMLESS: Final = frozenset(("index", "source device id", "transmitter id", "tra
 _ISO_TIME: Final = re.compile(r"\(\w{4}-\w\w-\w\w[T ]\w\w:mm:ss\)", re.IGNORECASE)
 
 
-def read_dexcom(sheet: Table, zone: tzinfo, device: Names) -> tuple[Reading, ...] | None:
+def read_dexcom(sheet: Table, zone: tzinfo, device_names: Names) -> tuple[Reading, ...] | None:
     """Read the sensor's values, or return None if the sheet is not a Clarity export. Raises `devices.bad_table`."""
     (_, headings), *rows = sheet.rows
     event_type_index, glucose_indexes = (
@@ -50,14 +50,14 @@ def read_dexcom(sheet: Table, zone: tzinfo, device: Names) -> tuple[Reading, ...
     time_index, value_index = TIME_AT if is_translated else time_index, glucose_indexes[0]
     subtype_index = type_index + 1 if is_translated else index_of(headings, frozenset(("event subtype",)))
     sensor_rows: list[Row] = []
-    for line, row in rows:
-        event = cell_at(row, type_index)
-        if event.casefold() == "egv" or (is_translated and _is_sensor_row(row, value_index)):
-            sensor_rows.append((line, row))
-        elif event:
-            strict.skipped(f"rows of the event type {event[:40]}")
+    for line_number, row in rows:
+        event_type = cell_at(row, type_index)
+        if event_type.casefold() == "egv" or (is_translated and _is_sensor_row(row, value_index)):
+            sensor_rows.append((line_number, row))
+        elif event_type:
+            strict.skipped(f"rows of the event type {event_type[:40]}")
         else:
-            raise BAD_TABLE(f"line {line} has no event type")
+            raise BAD_TABLE(f"line {line_number} has no event type")
     if not sensor_rows:
         raise BAD_TABLE("this Dexcom export has no sensor readings (event type EGV): export another period")
     ignored_indexes = {index for index, name in enumerate(headings) if index_of([name], HARMLESS) is not None}
@@ -65,10 +65,10 @@ def read_dexcom(sheet: Table, zone: tzinfo, device: Names) -> tuple[Reading, ...
         headings, sensor_rows, {time_index, type_index, subtype_index, value_index, *ignored_indexes}
     )
     values = [
-        (line, [cell_at(row, time_index), _value(row, value_index, subtype_index)])
-        for line, row in sensor_rows
+        (line_number, [cell_at(row, time_index), _value(row, value_index, subtype_index)])
+        for line_number, row in sensor_rows
     ]
-    return readings_of(glucose_table(sheet, headings[value_index], values), zone, device)
+    return readings_of(glucose_table(sheet, headings[value_index], values), zone, device_names)
 
 
 def _is_translated_header(names: Sequence[str]) -> bool:

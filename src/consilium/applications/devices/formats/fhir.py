@@ -78,10 +78,10 @@ def read_fhir(raw: bytes, zone: tzinfo) -> DeviceFileContents:
                     raise TOO_MANY(f"more than {READINGS_MAX} readings")
                 readings.append(reading)
             remarks += observation.remarks()
-    for kind in sorted(
+    for resource_type in sorted(
         {resource.kind for resource in document.found} - {*SUPPORTED_TYPES, "Bundle", "Patient"}
     ):
-        strict.skipped(kind)
+        strict.skipped(resource_type)
     return DeviceFileContents(
         readings=tuple(readings),
         clocks=tuple(clocks),
@@ -92,10 +92,10 @@ def read_fhir(raw: bytes, zone: tzinfo) -> DeviceFileContents:
     )
 
 
-def _read_each(document: Document, kind: str, read: Callable[[Found, Member], _T]) -> tuple[_T, ...]:
+def _read_each(document: Document, resource_type: str, read: Callable[[Found, Member], _T]) -> tuple[_T, ...]:
     results = []
-    for resource in document.of(kind):
-        with read_resource(resource.value, BAD_MEMBER, HARMLESS[kind]) as fields:
+    for resource in document.of(resource_type):
+        with read_resource(resource.value, BAD_MEMBER, HARMLESS[resource_type]) as fields:
             results.append(read(resource, fields))
     return tuple(results)
 

@@ -46,14 +46,16 @@ BLOOD_PRESSURE: Final = (f"{LOINC}|85354-9", f"{IEEE}|150020")
 def write_observation(reading: Reading, zone: tzinfo = UTC) -> bytes:
     """Serialise a reading as a FHIR Observation, with times in `zone`."""
     values = reading.values
-    kinds = [kind_of(value.kind) for value in values]
+    measurement_types = [kind_of(value.kind) for value in values]
     components = [_component(value) for value in values]
     if len(components) == 1:
         value_elements = components[0]
     else:
-        is_pressure = measurements.SYSTOLIC in kinds and measurements.DIASTOLIC in kinds
-        names = BLOOD_PRESSURE if is_pressure else ("|several values",)
-        value_elements = {"code": concept(names), "component": components}
+        is_pressure = (
+            measurements.SYSTOLIC in measurement_types and measurements.DIASTOLIC in measurement_types
+        )
+        codes = BLOOD_PRESSURE if is_pressure else ("|several values",)
+        value_elements = {"code": concept(codes), "component": components}
     sequence_names = [f"{NUMBER_SYSTEM}|{reading.run}/{reading.number}"] * (reading.number is not None)
     is_trial = reading.status == "trial"
     vital_signs = coded(f"{HL7}observation-category", "vital-signs")
@@ -65,7 +67,8 @@ def write_observation(reading: Reading, zone: tzinfo = UTC) -> bytes:
             "extension": [{"url": GATEWAY, "valueReference": reference(reading.gateway)}]
             * bool(reading.gateway),
             "status": "final" if is_trial else reading.status,
-            "category": [vital_signs] * any(kind in VITAL_SIGNS for kind in kinds),
+            "category": [vital_signs]
+            * any(measurement_type in VITAL_SIGNS for measurement_type in measurement_types),
             "subject": reference(reading.person),
             **_time(reading, zone),
             "issued": None if reading.arrived_ms is None else format_instant(reading.arrived_ms, zone),
@@ -111,11 +114,11 @@ def _time(reading: Reading, zone: tzinfo) -> Json:
 
 def _component(value: Value) -> Json:
     """Build the code and the value of a measurement, or the reason why the value is absent."""
-    kind = kind_of(value.kind)
-    names = value.kind
-    if kind is not None and not any(name.startswith(LOINC) for name in names):
-        names = (*kind.names(value.unit), *names)  # other systems search by LOINC code
-    component: Json = {"code": concept(names)}
+    measurement_type = kind_of(value.kind)
+    codes = value.kind
+    if measurement_type is not None and not any(code.startswith(LOINC) for code in codes):
+        codes = (*measurement_type.names(value.unit), *codes)  # other systems search by LOINC code
+    component: Json = {"code": concept(codes)}
     if value.number is None:
         component["dataAbsentReason"] = coded(f"{HL7}data-absent-reason", "unknown")
         component["interpretation"] = [coded(f"{HL7}v3-ObservationInterpretation", value.bound)] * bool(
@@ -133,7 +136,7 @@ def _component(value: Value) -> Json:
     return component
 
 
-def _identity(kind: str, names: Sequence[str]) -> Json:
+def _identity(resource_type: str, names: Sequence[str]) -> Json:
     """Build `id` and `identifier`, but omit an id that FHIR does not allow."""
-    elements = identity(kind, names)
+    elements = identity(resource_type, names)
     return elements if REASON["id"](elements["id"]) is None else {**elements, "id": None}

@@ -118,8 +118,8 @@ class Observation:
     def _clock_known(self) -> bool:
         """Return False if a referenced clock comparison says that the device lost its time."""
         for reference in self._clock_notes:
-            note = self.document.follow(reference.value, self.resource)
-            if note is not None and "dataAbsentReason" in note.value:
+            clock_comparison = self.document.follow(reference.value, self.resource)
+            if clock_comparison is not None and "dataAbsentReason" in clock_comparison.value:
                 return False
         return True
 

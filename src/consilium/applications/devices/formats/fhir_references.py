@@ -49,13 +49,13 @@ def target_names(document: Document, source: Found, reference: Member) -> Names:
     return bounded(collected_names)
 
 
-def refers_to_type(document: Document, source: Found, reference: Member, kind: str) -> bool:
+def refers_to_type(document: Document, source: Found, reference: Member, resource_type: str) -> bool:
     """Return whether a Reference points to a resource of this type."""
     target = document.follow(reference.value, source)
     if target is not None:
-        return target.kind == kind
+        return target.kind == resource_type
     match = _TYPED.fullmatch(reference["reference"].text())
-    return kind in (reference["type"].text(), match and match[1])
+    return resource_type in (reference["type"].text(), match and match[1])
 
 
 def bounded(all_names: Iterable[str]) -> Names:

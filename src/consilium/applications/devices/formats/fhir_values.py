@@ -57,34 +57,37 @@ def non_numeric_values(observation: Member, code: Names) -> Iterator[tuple[Names
             yield part_code, bounded([f"|{'true' if value.value is True else value.text()}"])
 
 
-def samples(sampled: Member, code: Names) -> Iterator[tuple[int, tuple[Value, ...]]]:
+def samples(sampled_data: Member, code: Names) -> Iterator[tuple[int, tuple[Value, ...]]]:
     """Yield each sample of a SampledData as its offset in milliseconds and its values.
 
     Raises:
         Refused: `devices.bad_member`, `devices.too_many` or `devices.wrong_unit`.
     """
-    interval = _interval(sampled)
-    origin, factor = decimal(sampled["origin"]["value"]), decimal(sampled["factor"])
+    interval = _interval(sampled_data)
+    origin, factor = decimal(sampled_data["origin"]["value"]), decimal(sampled_data["factor"])
     factor = Decimal(1) if factor is None else factor
     origin_value = measured(
-        code, origin or Decimal(0), _unit(sampled["origin"]), where=sampled["origin"].path
+        code, origin or Decimal(0), _unit(sampled_data["origin"]), where=sampled_data["origin"].path
     )
-    limits_by_token = {"L": ("<", decimal(sampled["lowerLimit"])), "U": (">", decimal(sampled["upperLimit"]))}
-    dimensions = sampled["dimensions"].whole(VALUES_MAX) or 1
-    sample_text = str(sampled["data"].value or "")
+    limits_by_token = {
+        "L": ("<", decimal(sampled_data["lowerLimit"])),
+        "U": (">", decimal(sampled_data["upperLimit"])),
+    }
+    dimensions = sampled_data["dimensions"].whole(VALUES_MAX) or 1
+    sample_text = str(sampled_data["data"].value or "")
     if sample_text.count(" ") >= READINGS_MAX * dimensions:
-        raise TOO_MANY(f"{sampled.path}: more than {READINGS_MAX} samples")
+        raise TOO_MANY(f"{sampled_data.path}: more than {READINGS_MAX} samples")
     values: list[Value] = []
     for index, token in enumerate(re.finditer(r"\S+", sample_text)):
         bound, number = limits_by_token.get(token[0], ("", None))
         if not bound and token[0] != "E":
             number = _decimal(token[0])
             if number is None:
-                raise sampled["data"].refuse(f"{token[0][:40]!r} is not a number")
+                raise sampled_data["data"].refuse(f"{token[0][:40]!r} is not a number")
         if number is not None:
             number = number * factor + (origin_value.number or 0)
             if not is_measurable(number):
-                raise sampled["factor"].refuse(f"the sample value {number} is out of range")
+                raise sampled_data["factor"].refuse(f"the sample value {number} is out of range")
         values.append(Value(kind=code, number=number, unit=origin_value.unit, bound=bound))
         if len(values) == dimensions:
             yield int(index // dimensions * interval), tuple(values)
@@ -120,7 +123,7 @@ def _number(element: Member, code: Names) -> Value | None:
     if element["valueInteger"]:
         return measured(code, decimal(element["valueInteger"]), "", where=element["valueInteger"].path)
     if quantity or element["dataAbsentReason"]:
-        kind = kind_of(code)
+        measurement_type = kind_of(code)
         unit = units.ucum(_unit(quantity)) if quantity else ""
         bound = bound or BOUNDS[quantity["comparator"].word(BOUNDS)]
         absent_bounds = [
@@ -130,7 +133,10 @@ def _number(element: Member, code: Names) -> Value | None:
         ]
         bound = bound or next(iter(absent_bounds), "")
         return Value(
-            kind=code, number=None, unit=unit or (kind.scale.default_unit if kind else ""), bound=bound
+            kind=code,
+            number=None,
+            unit=unit or (measurement_type.scale.default_unit if measurement_type else ""),
+            bound=bound,
         )
     return None
 
@@ -145,10 +151,10 @@ def _bare_codes(concept: Member) -> list[str]:
     return [name.rpartition("|")[2] for name in concept.names()]
 
 
-def _interval(sampled: Member) -> Decimal:
+def _interval(sampled_data: Member) -> Decimal:
     """Return the milliseconds between samples, from `period` in R4 or `interval` in later versions."""
-    element = sampled["period"] or sampled["interval"]
-    unit = sampled["intervalUnit"].text() if not sampled["period"] else "ms"
+    element = sampled_data["period"] or sampled_data["interval"]
+    unit = sampled_data["intervalUnit"].text() if not sampled_data["period"] else "ms"
     length = decimal(element)
     if length is None or length <= 0 or unit not in INTERVAL_MS:
         raise element.refuse("the sampling interval must be a positive number of milliseconds")

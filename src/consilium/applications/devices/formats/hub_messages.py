@@ -152,13 +152,13 @@ def _explain_error(error: str) -> str:
     if match := _MEMBER.match(error):
         return f"`{match[2]}` must be {_EXPECTED_CONTENT.get(match[2], 'a short text')}"
     if "missing required field" in error:
-        return "it does not name its `device`"
+        return "the line does not name its `device`"
     if "unknown field" in error:
         field_list = ", ".join(
             field_name for field_name in Line.__struct_fields__ if field_name != "use_clock"
         )
         return f"{error.partition('field ')[2]} is not a known field; the fields are {field_list}"
-    return f"it is not a JSON object on one line: {error}"
+    return f"the input is not a JSON object on one line: {error}"
 
 
 # --- numbers ----------------------------------------------------------------------------------------------------------
@@ -168,12 +168,12 @@ def _values(line: Line) -> tuple[Value, ...]:
     values_by_kind = line.value if isinstance(line.value, dict) else line.values
     kind, unit = line.kind or "", line.unit or ""
     if values_by_kind and line.values and line.value not in (None, msgspec.UNSET):
-        raise BAD_LINE("it has both `value` and `values`: give one of them")
+        raise BAD_LINE("the line has both `value` and `values`: give one of them")
     if values_by_kind:
         _report_unused(line, ("kind",), "a reading with several values")
         return tuple(_value(name, number, unit) for name, number in values_by_kind.items())
     if line.value is msgspec.UNSET or isinstance(line.value, dict):
-        raise BAD_LINE("it has neither a value nor a clock")
+        raise BAD_LINE("the line has neither a value nor a clock")
     if isinstance(line.value, str) and (
         is_called(kind, BOTH_PRESSURES) or (not kind and is_pair(line.value))
     ):
@@ -194,56 +194,61 @@ def _pressures(text: str, unit: str) -> tuple[Value, ...]:
     parts = zip((SYSTOLIC, DIASTOLIC, PULSE), numbers, strict=False)
     return tuple(
         measured(
-            kind.names(""), number, "" if kind is PULSE else unit or kind.scale.default_unit, where="value"
+            measurement_type.names(""),
+            number,
+            "" if measurement_type is PULSE else unit or measurement_type.scale.default_unit,
+            where="value",
         )
-        for kind, number in parts
+        for measurement_type, number in parts
     )
 
 
-def _value(name: str, raw_value: RawValue, unit: str) -> Value:
-    number, bound, inline_unit = _number(name or "value", raw_value)
+def _value(kind_name: str, raw_value: RawValue, unit: str) -> Value:
+    number, bound, inline_unit = _number(kind_name or "value", raw_value)
     unit = inline_unit or unit
-    code = ucum(unit)
-    kind = kind_called(name) if name else _kind_for_unit(code)
-    if kind is not None:
-        return measured(kind.names(code), number, unit, where=name or "value", bound=bound)
-    if code and not name and code not in UNITS:
+    unit_code = ucum(unit)
+    measurement_type = kind_called(kind_name) if kind_name else _kind_for_unit(unit_code)
+    if measurement_type is not None:
+        return measured(
+            measurement_type.names(unit_code), number, unit, where=kind_name or "value", bound=bound
+        )
+    if unit_code and not kind_name and unit_code not in UNITS:
         raise WRONG_UNIT(f"{unit[:40]!r} is not a known unit: correct it, or give the `kind`")
-    strict.note(f"The kind {name[:40] or 'of a reading'} is not known, so no alert rule evaluates it.")
-    return Value(kind=(f"|{name or 'unknown'}",), number=number, unit=code, bound=bound)
+    strict.note(f"The kind {kind_name[:40] or 'of a reading'} is not known, so no alert rule evaluates it.")
+    return Value(kind=(f"|{kind_name or 'unknown'}",), number=number, unit=unit_code, bound=bound)
 
 
-def _number(member: str, raw_value: RawValue) -> tuple[Decimal | None, str, str]:
+def _number(field_name: str, raw_value: RawValue) -> tuple[Decimal | None, str, str]:
     """Parse a value like `number_in`. A string may have a decimal comma or an out-of-range word such as HI."""
     if raw_value is None:
         return None, "", ""
     if isinstance(raw_value, int | Decimal) and not isinstance(raw_value, bool):
         return Decimal(raw_value), "", ""
     if not isinstance(raw_value, str):
-        raise BAD_LINE(f"`{member[:40]}` must be a number")
+        raise BAD_LINE(f"`{field_name[:40]}` must be a number")
     try:
         return number_in(raw_value, decimal_sign((raw_value,), ","))
     except ValueError as error:
-        raise BAD_LINE(f"`{member[:40]}`: {error}") from None
+        raise BAD_LINE(f"`{field_name[:40]}`: {error}") from None
 
 
-def _kind_for_unit(code: str) -> MeasurementType | None:
+def _kind_for_unit(unit_code: str) -> MeasurementType | None:
     """Return the measurement type that uses this unit, or None unless exactly one does."""
-    kinds = [kind for kind in KINDS if code and code in kind.scale.units]
+    kinds = [kind for kind in KINDS if unit_code and unit_code in kind.scale.units]
     return kinds[0] if len(kinds) == 1 else None
 
 
 # --- times ------------------------------------------------------------------------------------------------------------
 
 
-def _device_time(member: str, raw_value: RawValue, zone: tzinfo) -> tuple[int | None, int | None]:
+def _device_time(field_name: str, raw_value: RawValue, zone: tzinfo) -> tuple[int | None, int | None]:
     """Return the time shown by the device's clock and, for a date without a time, the end of that day."""
-    parsed_time = _moment(member, raw_value)
+    parsed_time = _moment(field_name, raw_value)
     start_ms = None if parsed_time is None else device_clock_ms(parsed_time[0], zone)
     if parsed_time is None or start_ms is None:
         return None, None
     moment, is_day = parsed_time
-    if is_day and member == "clock":
+    if is_day and field_name == "clock":
         raise BAD_LINE("`clock` must include the time of day, because it is used to correct readings")
     has_next = is_day and moment.year < MAXYEAR
     return start_ms, device_clock_ms(moment + timedelta(days=1), zone) if has_next else None
@@ -257,12 +262,12 @@ def _arrival_ms(raw_value: RawValue, zone: tzinfo) -> int | None:
         raise BAD_LINE(f"`arrived`: {error}") from None
 
 
-def _moment(member: str, raw_value: RawValue) -> tuple[datetime, bool] | None:
+def _moment(field_name: str, raw_value: RawValue) -> tuple[datetime, bool] | None:
     """Return a time and whether it is only a date, or None if there is no time."""
     if raw_value is None or raw_value == "":
         return None
     if isinstance(raw_value, bool) or not isinstance(raw_value, str | int | Decimal):
-        raise BAD_LINE(f"`{member}` must be a time such as 2026-03-02T08:00:00Z")
+        raise BAD_LINE(f"`{field_name}` must be a time such as 2026-03-02T08:00:00Z")
     text = str(raw_value)
     if text.startswith("0000"):  # many devices write year 0000 when they have no time
         return None
@@ -272,7 +277,7 @@ def _moment(member: str, raw_value: RawValue) -> tuple[datetime, bool] | None:
         parsed_time = time_in(text)
     except ValueError as error:
         if not _COUNT.fullmatch(text):
-            raise BAD_LINE(f"`{member}`: {error}") from None
+            raise BAD_LINE(f"`{field_name}`: {error}") from None
         return _from_unix_time(Decimal(text))
     return (
         (parsed_time, False)

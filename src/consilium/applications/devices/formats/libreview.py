@@ -45,11 +45,11 @@ def read_libreview(sheet: Table, zone: tzinfo, device: Names) -> tuple[Reading, 
     header_index, type_index = header_position
     headings, rows = sheet.rows[header_index][1], sheet.rows[header_index + 1 :]
     require_named(headings, rows)
-    columns = dict(zip(GLUCOSE_TYPES, glucose_columns(headings), strict=False))
-    series = _series(rows, type_index, columns)
+    columns_by_type = dict(zip(GLUCOSE_TYPES, glucose_columns(headings), strict=False))
+    series = _series(rows, type_index, columns_by_type)
     if not series:
         raise BAD_TABLE("this LibreView export has no glucose readings")
-    report_columns(headings, rows, {*range(type_index + 1), *columns.values()})
+    report_columns(headings, rows, {*range(type_index + 1), *columns_by_type.values()})
     if len({serial for serial, _ in series}) > 1:
         strict.note("The export has several serial numbers. All their readings count as those of one device.")
     if sheet.day_first is None:
@@ -58,9 +58,11 @@ def read_libreview(sheet: Table, zone: tzinfo, device: Names) -> tuple[Reading, 
             sheet, day_first=_is_day_first(titles, [cell_at(row, type_index - 1) for _, row in rows])
         )
     readings: list[Reading] = []
-    for (serial, kind), series_rows in series.items():
-        table = glucose_table(sheet, headings[columns[kind]], series_rows)
-        readings += identified_by_time(readings_of(table, zone, device), f"libreview/{serial[:60]}/{kind}")
+    for (serial, record_type), series_rows in series.items():
+        table = glucose_table(sheet, headings[columns_by_type[record_type]], series_rows)
+        readings += identified_by_time(
+            readings_of(table, zone, device), f"libreview/{serial[:60]}/{record_type}"
+        )
     return tuple(sorted(readings, key=lambda reading: reading.taken_ms or 0))
 
 
@@ -80,19 +82,27 @@ def _header(rows: Sequence[Row]) -> tuple[int, int] | None:
 
 
 def _series(
-    rows: Sequence[Row], type_index: int, columns: dict[str, int]
+    rows: Sequence[Row], type_index: int, columns_by_type: dict[str, int]
 ) -> dict[tuple[str, str], list[Row]]:
     """Group the times and values by serial number and record type, because only such a group is in order of time."""
     series: dict[tuple[str, str], list[Row]] = defaultdict(list)
-    for line, row in rows:
-        kind = cell_at(row, type_index)
-        if any(cell_at(row, index) for other_kind, index in columns.items() if other_kind != kind):
-            raise BAD_TABLE(f"line {line}: a glucose value is not in the column of record type {kind[:40]!r}")
-        if kind in columns:
+    for line_number, row in rows:
+        record_type = cell_at(row, type_index)
+        if any(
+            cell_at(row, index) for other_type, index in columns_by_type.items() if other_type != record_type
+        ):
+            raise BAD_TABLE(
+                f"line {line_number}: a glucose value is not in the column of record type {record_type[:40]!r}"
+            )
+        if record_type in columns_by_type:
             serial = row[1] if type_index == TYPE_AT else ""
-            series[serial, kind].append((line, [row[type_index - 1], cell_at(row, columns[kind])]))
+            series[serial, record_type].append(
+                (line_number, [row[type_index - 1], cell_at(row, columns_by_type[record_type])])
+            )
         else:
-            strict.skipped(f"rows of record type {kind[:40]} ({OTHER_TYPES.get(kind, 'unknown')})")
+            strict.skipped(
+                f"rows of record type {record_type[:40]} ({OTHER_TYPES.get(record_type, 'unknown')})"
+            )
     return series
 
 

@@ -67,10 +67,10 @@ def read_open_mhealth(raw: bytes, zone: tzinfo, schema: str = "") -> DeviceFileC
         raise BAD_DOCUMENT(f"{len(raw)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
     readings: list[Reading] = []
     remarks: list[Remark] = []
-    for location, point in _points(as_utf8(raw)):
+    for location, point_json in _points(as_utf8(raw)):
         if len(readings) == READINGS_MAX:
             raise TOO_MANY(f"more than {READINGS_MAX} readings")
-        data_point = _Point(point, location, zone, schema)
+        data_point = _Point(point_json, location, zone, schema)
         readings += data_point.readings()
         remarks += data_point.remarks()
         data_point.report_unread()
@@ -80,16 +80,16 @@ def read_open_mhealth(raw: bytes, zone: tzinfo, schema: str = "") -> DeviceFileC
 class _Point:
     """A validated data point. The constructor raises `devices.bad_document` or `devices.bad_member`."""
 
-    def __init__(self, point: Any, location: str, zone: tzinfo, schema_name: str) -> None:
-        if not isinstance(point, dict):
+    def __init__(self, point_json: Any, location: str, zone: tzinfo, schema_name: str) -> None:
+        if not isinstance(point_json, dict):
             raise BAD_DOCUMENT(f"{location}not a JSON object")
         self.zone = zone
         self.location = location
         self.header: Mapping[str, Any] = {}
-        self.body: Mapping[str, Any] = point
-        if "header" in point or "body" in point:
-            self._refuse(_header_faults(point))
-            self.header, self.body = point["header"], point["body"]
+        self.body: Mapping[str, Any] = point_json
+        if "header" in point_json or "body" in point_json:
+            self._refuse(_header_faults(point_json))
+            self.header, self.body = point_json["header"], point_json["body"]
             schema_name = "{name}-{version}".format(**self.header["schema_id"])
         is_empty = bool(self.header) and not self.body  # the data point schema allows an empty body
         self.schema = None if is_empty else schema_of(self.body, schema_name)
@@ -100,7 +100,9 @@ class _Point:
             )
         if self.schema is not None:
             self._refuse(schema_violations(self.body, self.schema))
-        self._tracked = strict.track(point)  # Validation looks at every field, so tracking starts after it.
+        self._tracked = strict.track(
+            point_json
+        )  # Validation looks at every field, so tracking starts after it.
         if self.header:
             self.header, self.body = self._tracked["header"], self._tracked["body"]
         else:
@@ -223,15 +225,15 @@ def _lines(lines: Sequence[tuple[int, bytes]]) -> Iterator[tuple[str, Any]]:
             raise Refused(refusal.code, f"line {number}: {refusal.words}") from None
 
 
-def _header_faults(point: Mapping[str, Any]) -> list[str]:
+def _header_faults(point_json: Mapping[str, Any]) -> list[str]:
     """List the violations of the data point and header schemas."""
-    violations = missing(point, ("header", "body"))
+    violations = missing(point_json, ("header", "body"))
     for name in ("header", "body"):
-        if name in point and not isinstance(point[name], dict):
+        if name in point_json and not isinstance(point_json[name], dict):
             return [f"{name}: not of type 'object'"]
-    if "header" not in point:
+    if "header" not in point_json:
         return violations
-    header = point["header"]
+    header = point_json["header"]
     if "creation_date_time" in header and not is_moment(header["creation_date_time"]):
         violations.append("header.creation_date_time: the time is not a time")
     violations += missing(header, HEADER, "header: ")

@@ -100,13 +100,13 @@ def schema_violations(body: Mapping[str, Any], schema: Schema) -> list[str]:
     words = {**schema.words, STATISTIC: "statistic"}
     for name in sorted(body):
         if name in units:
-            violations += _number(body[name], name, load_schemas().units[units[name]])
+            violations += _quantity_violations(body[name], name, load_schemas().units[units[name]])
         elif name in words:
-            violations += _word(body[name], name, load_schemas().words[words[name]])
+            violations += _string_violations(body[name], name, load_schemas().words[words[name]])
         elif name == TIME:
-            violations += _frame(body[name], schema)
+            violations += _time_frame_violations(body[name], schema)
         elif schema.closed:
-            violations.append(f"{_shown(name)} is not a property of this schema")
+            violations.append(f"{_short_repr(name)} is not a property of this schema")
     return violations + missing(body, (*schema.numbers, *schema.needed, *[TIME] * (schema.time != "any")))
 
 
@@ -131,59 +131,59 @@ def moment_in_utc(text: str) -> int | None:
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _shown(value: Any) -> str:
+def _short_repr(value: Any) -> str:
     return repr(str(value) if isinstance(value, Decimal) else value)[:SHOWN_CHARS_MAX]
 
 
-def _word(value: Any, path: str, allowed_values: Sequence[str]) -> Iterator[str]:
+def _string_violations(value: Any, path: str, allowed_values: Sequence[str]) -> Iterator[str]:
     if not isinstance(value, str):
-        yield f"{path}: {_shown(value)} is not of type 'string'"
+        yield f"{path}: {_short_repr(value)} is not of type 'string'"
     elif allowed_values and value not in allowed_values:
-        yield f"{path}: {_shown(value)} is not one of {list(allowed_values)}"
+        yield f"{path}: {_short_repr(value)} is not one of {list(allowed_values)}"
 
 
-def _number(value: Any, path: str, units: Sequence[str]) -> Iterator[str]:
+def _quantity_violations(value: Any, path: str, units: Sequence[str]) -> Iterator[str]:
     if not units:
-        yield from _plain_number(value, path)
+        yield from _number_violations(value, path)
     elif not isinstance(value, dict):
-        yield f"{path}: {_shown(value)} is not of type 'object'"
+        yield f"{path}: {_short_repr(value)} is not of type 'object'"
     else:
         if "unit" in value:
-            yield from _word(value["unit"], f"{path}.unit", units)
+            yield from _string_violations(value["unit"], f"{path}.unit", units)
         if "value" in value:
-            yield from _plain_number(value["value"], f"{path}.value")
+            yield from _number_violations(value["value"], f"{path}.value")
         yield from missing(value, ("value", "unit"), f"{path}: ")
 
 
-def _plain_number(value: Any, path: str) -> Iterator[str]:
+def _number_violations(value: Any, path: str) -> Iterator[str]:
     if isinstance(value, bool) or not isinstance(value, int | Decimal):
-        yield f"{path}: {_shown(value)} is not of type 'number'"
+        yield f"{path}: {_short_repr(value)} is not of type 'number'"
 
 
-def _frame(value: Any, schema: Schema) -> Iterator[str]:
+def _time_frame_violations(value: Any, schema: Schema) -> Iterator[str]:
     if not isinstance(value, dict):
-        yield f"{TIME}: {_shown(value)} is not of type 'object'"
+        yield f"{TIME}: {_short_repr(value)} is not of type 'object'"
     elif "time_interval" in value and "date_time" in value:
         yield f"{TIME}: give either a point in time or an interval, not both"
     elif "time_interval" in value:
-        yield from _interval(value["time_interval"], f"{TIME}.time_interval", schema)
+        yield from _interval_violations(value["time_interval"], f"{TIME}.time_interval", schema)
     elif schema.time.endswith("interval"):
         yield f"{TIME}: 'time_interval' is a required property"
     elif "date_time" not in value:
         yield f"{TIME}: 'date_time' or 'time_interval' is a required property"
     elif not is_moment(value["date_time"]):
-        yield f"{TIME}.date_time: the time is not a time: {_shown(value['date_time'])}"
+        yield f"{TIME}.date_time: the time is not a time: {_short_repr(value['date_time'])}"
 
 
-def _interval(value: Any, path: str, schema: Schema) -> Iterator[str]:
+def _interval_violations(value: Any, path: str, schema: Schema) -> Iterator[str]:
     if not isinstance(value, dict):
-        yield f"{path}: {_shown(value)} is not of type 'object'"
+        yield f"{path}: {_short_repr(value)} is not of type 'object'"
         return
     for name in ("start_date_time", "end_date_time"):
         if name in value and not is_moment(value[name]):
-            yield f"{path}.{name}: the time is not a time: {_shown(value[name])}"
+            yield f"{path}.{name}: the time is not a time: {_short_repr(value[name])}"
     if "duration" in value:
-        yield from _number(value["duration"], f"{path}.duration", tuple(DURATION_MS))
+        yield from _quantity_violations(value["duration"], f"{path}.duration", tuple(DURATION_MS))
     present_fields = [name for name in ("start_date_time", "end_date_time", "duration") if name in value]
     if len(present_fields) == 3:
         yield f"{path}: give only two of start, end and duration"

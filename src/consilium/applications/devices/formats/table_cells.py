@@ -93,9 +93,9 @@ def decimal_sign(cells: Sequence[str], separator: str) -> str:
     return next(iter(examples_by_sign), ".")
 
 
-def number_in(cell: str, sign: str) -> tuple[Decimal | None, str, str]:
+def number_in(cell: str, decimal_separator: str) -> tuple[Decimal | None, str, str]:
     """Parse a cell into its number (None if absent), its bound (`<`, `>` or empty) and its unit, if any."""
-    if _PLAIN.fullmatch(cell) and (sign == "." or "." not in cell):
+    if _PLAIN.fullmatch(cell) and (decimal_separator == "." or "." not in cell):
         return Decimal(cell), "", ""
     text = unicodedata.normalize("NFKC", cell).strip()
     word = text.casefold()
@@ -106,7 +106,9 @@ def number_in(cell: str, sign: str) -> tuple[Decimal | None, str, str]:
     match = _number(text)
     if match is None:
         raise ValueError(f"{text[:40]!r} is not a number")
-    digits = re.sub(r"[' ]|" + re.escape("," if sign == "." else "."), "", match[2]).replace(sign, ".")
+    digits = re.sub(r"[' ]|" + re.escape("," if decimal_separator == "." else "."), "", match[2]).replace(
+        decimal_separator, "."
+    )
     if digits.count(".") > 1 or len(digits) > DIGITS_MAX:
         raise ValueError(f"{text[:40]!r} is not a number of at most {DIGITS_MAX} digits")
     return Decimal(digits), match[1], match[3].strip()

@@ -144,55 +144,61 @@ def _words(name: str) -> list[str]:
     return _WORD.findall(unicodedata.normalize("NFKC", name).casefold())
 
 
-def column_of(index: int, name: str, unit: str) -> Column:
+def column_of(index: int, heading: str, unit: str) -> Column:
     """Infer a column's measurement and unit from its heading. `unit` comes from a units row and may be empty."""
-    words, bracketed = _words(name), _IN_BRACKETS.search(name)
+    words, bracket_match = _words(heading), _IN_BRACKETS.search(heading)
     units = [
         unit,
-        bracketed[1] if bracketed else "",
+        bracket_match[1] if bracket_match else "",
         *("".join(words[start:]) for start in range(1, len(words))),
     ]
     unit_code = next((code for code in map(ucum, units) if code in UNITS), "")
     if words[:1] == ["min"] or any(word_set.issubset(words) for word_set in _OTHER_WORD_SETS):
-        return Column(index, name, None, unit_code)
+        return Column(index, heading, None, unit_code)
     pressure_words = BOTH_PRESSURES.intersection(words)
-    kind = next((_KINDS_BY_WORD[word] for word in words if word in _KINDS_BY_WORD), None)
-    if kind is None:
-        kind = next((pair_kind for pair, pair_kind in PAIRS.items() if pair <= set(words)), None)
-    return Column(index, name, kind, unit_code, is_both=kind is None and bool(pressure_words))
+    measurement_type = next((_KINDS_BY_WORD[word] for word in words if word in _KINDS_BY_WORD), None)
+    if measurement_type is None:
+        measurement_type = next((pair_kind for pair, pair_kind in PAIRS.items() if pair <= set(words)), None)
+    return Column(
+        index, heading, measurement_type, unit_code, is_both=measurement_type is None and bool(pressure_words)
+    )
 
 
-def index_of(names: Sequence[str], headings: frozenset[str]) -> int | None:
+def index_of(column_names: Sequence[str], headings: frozenset[str]) -> int | None:
     """Return the index of the first column whose whole heading is one of these, or None."""
-    return next((index for index, name in enumerate(names) if " ".join(_words(name)) in headings), None)
+    return next(
+        (index for index, name in enumerate(column_names) if " ".join(_words(name)) in headings), None
+    )
 
 
-def glucose_columns(names: Sequence[str]) -> list[int]:
+def glucose_columns(column_names: Sequence[str]) -> list[int]:
     """Return the columns of a glucose sensor's export that have a unit of glucose, whatever their language."""
     return [
-        index for index, name in enumerate(names) if _GLUCOSE_UNIT.search(name) and not _KETONE.search(name)
+        index
+        for index, name in enumerate(column_names)
+        if _GLUCOSE_UNIT.search(name) and not _KETONE.search(name)
     ]
 
 
-def names_no_measurement(name: str) -> bool:
+def names_no_measurement(heading: str) -> bool:
     """Return whether a heading is only a unit or a word such as `value`."""
-    heading_text = " ".join(_words(_IN_BRACKETS.sub("", name)))
-    return heading_text in VALUE_HEADINGS or ("/" in name and ucum(name) in UNITS)
+    heading_text = " ".join(_words(_IN_BRACKETS.sub("", heading)))
+    return heading_text in VALUE_HEADINGS or ("/" in heading and ucum(heading) in UNITS)
 
 
-def is_called(name: str, words: frozenset[str]) -> bool:
+def is_called(heading: str, words: frozenset[str]) -> bool:
     """Return whether a column heading contains one of the words."""
-    return not words.isdisjoint(_words(name))
+    return not words.isdisjoint(_words(heading))
 
 
-def unit_by_numbers(kind: MeasurementType, numbers: Sequence[Decimal]) -> str:
+def unit_by_numbers(measurement_type: MeasurementType, numbers: Sequence[Decimal]) -> str:
     """Return the only unit in which these readings are physiologically plausible, or an empty string if unclear."""
-    if len(kind.scale.units.keys() - {"1"}) < 2 or not numbers:
-        return kind.scale.default_unit
+    if len(measurement_type.scale.units.keys() - {"1"}) < 2 or not numbers:
+        return measurement_type.scale.default_unit
     median_value = median(numbers)
     plausible_units = [
         unit
-        for unit in kind.scale.units
+        for unit in measurement_type.scale.units
         if unit in PLAUSIBLE_RANGES and PLAUSIBLE_RANGES[unit][0] <= median_value <= PLAUSIBLE_RANGES[unit][1]
     ]
     return plausible_units[0] if len(plausible_units) == 1 else ""

@@ -71,11 +71,11 @@ def sheet_of(raw: bytes) -> tuple[str, list[Row]]:
         raise BAD_TABLE(str(error)) from None
 
 
-def require_named(names: Sequence[str], rows: Sequence[Row]) -> None:
+def require_named(column_names: Sequence[str], rows: Sequence[Row]) -> None:
     """Raise `devices.bad_table` if a row has more values than the header has names."""
-    for line, cells in rows:
-        if any(cells[len(names) :]):  # An unquoted decimal comma would otherwise turn 71,5 into 71.
-            raise BAD_TABLE(f"line {line} has {csv_reader.UNNAMED_VALUE}")
+    for line_number, cells in rows:
+        if any(cells[len(column_names) :]):  # An unquoted decimal comma would otherwise turn 71,5 into 71.
+            raise BAD_TABLE(f"line {line_number} has {csv_reader.UNNAMED_VALUE}")
 
 
 def table_of(separator: str, rows: Sequence[Row], day_first: bool | None = None) -> Table:
@@ -85,15 +85,17 @@ def table_of(separator: str, rows: Sequence[Row], day_first: bool | None = None)
     data_rows = rows[header_index + 1 :]
     if not any(map(parts_of_time, data_rows[0][1])):
         units, data_rows = data_rows[0][1], data_rows[1:]
-    (line, names), reading_rows = rows[header_index], _without_totals(data_rows)
-    if any(is_number(name) and not any(map(str.isalpha, name)) for name in names):
-        raise BAD_TABLE(f"line {line} has a number but no time, so it is neither the header nor a reading")
-    require_named(names, reading_rows)
+    (line_number, column_names), reading_rows = rows[header_index], _without_totals(data_rows)
+    if any(is_number(name) and not any(map(str.isalpha, name)) for name in column_names):
+        raise BAD_TABLE(
+            f"line {line_number} has a number but no time, so it is neither the header nor a reading"
+        )
+    require_named(column_names, reading_rows)
     if header_index:
-        strict.skipped(f"the lines above the header on line {line}")
+        strict.skipped(f"the lines above the header on line {line_number}")
     if len(reading_rows) < len(data_rows):
         strict.skipped(f"the totals from line {data_rows[len(reading_rows)][0]}")
-    return Table(names, units, reading_rows, separator, day_first)
+    return Table(column_names, units, reading_rows, separator, day_first)
 
 
 def _header(rows: Sequence[Row]) -> int:

@@ -47,7 +47,7 @@ def times_in(
     is_newest_first = len(parsed_times) > 1 and _naive(parsed_times[0]) > _naive(parsed_times[-1])
     previous_ms, parse_zone = 0, cache(_zone)
     rows = list(zip(table.rows, parsed_times, strict=True))
-    for (line, row), moment in reversed(rows) if is_newest_first else rows:
+    for (line_number, row), moment in reversed(rows) if is_newest_first else rows:
         try:
             zone_name = "" if getattr(moment, "tzinfo", None) else cell_at(row, zone_index)
             row_zone = parse_zone(zone_name) if zone_name else zone
@@ -62,7 +62,7 @@ def times_in(
                 start = datetime.combine(moment, time())
                 times.append((to_checked_ms(start, row_zone), to_checked_ms(start + SPAN, row_zone)))
         except ValueError as error:
-            raise BAD_TABLE(f"line {line}: {error}") from None
+            raise BAD_TABLE(f"line {line_number}: {error}") from None
     return times[::-1] if is_newest_first else times
 
 
@@ -88,14 +88,14 @@ def _read(table: Table, date_index: int, time_index: int | None) -> Iterator[dat
             return
     day_first = typed_dates.is_day_first(cells) if table.day_first is None else table.day_first
     parse_day = cache(partial(typed_dates.parse_day, day_first=day_first, window=typed_dates.THIS_CENTURY))
-    for (line, row), cell in zip(table.rows, cells, strict=True):
+    for (line_number, row), cell in zip(table.rows, cells, strict=True):
         try:
-            day, clock = _parts(cell)
+            day_text, time_text = _parts(cell)
             if time_index is not None and time_index < len(row):
-                clock = row[time_index]
-            yield _combine(parse_day(day), clock)
+                time_text = row[time_index]
+            yield _combine(parse_day(day_text), time_text)
         except ValueError as error:
-            raise BAD_TABLE(f"line {line}: {error}") from None
+            raise BAD_TABLE(f"line {line_number}: {error}") from None
 
 
 def _parts(cell: str) -> tuple[str, str]:
@@ -105,8 +105,8 @@ def _parts(cell: str) -> tuple[str, str]:
     return parts
 
 
-def _combine(day: date, clock: str) -> date | datetime:
-    return datetime.combine(day, _clock(clock)) if clock else day
+def _combine(day: date, time_text: str) -> date | datetime:
+    return datetime.combine(day, _clock(time_text)) if time_text else day
 
 
 def _clock(text: str) -> time:

@@ -123,9 +123,11 @@ def glucose_table(sheet: Table, heading: str, rows: Sequence[Row]) -> Table:
     return replace(sheet, names=("Time", name), rows=rows)
 
 
-def report_columns(names: Sequence[str], rows: Sequence[Row], used_indexes: Container[int | None]) -> None:
+def report_columns(
+    column_names: Sequence[str], rows: Sequence[Row], used_indexes: Container[int | None]
+) -> None:
     """Report each column that has a value and is not in `used_indexes`."""
-    for index, name in enumerate(names):
+    for index, name in enumerate(column_names):
         if index not in used_indexes and any(cell_at(row, index) not in ("", "-") for _, row in rows):
             strict.skipped(f"column {name[:WORD_CHARS_MAX] or index + 1}")
 
@@ -193,11 +195,11 @@ def _row_units(table: Table, unit_index: int | None, column: Column, columns: Se
     if unit_index is None:
         return [""] * len(table.rows)
     units = []
-    for line, row in table.rows:
+    for line_number, row in table.rows:
         unit_text = cell_at(row, unit_index)
         unit = "" if unit_text.casefold() in NO_UNIT else ucum(unit_text)
         if unit and not any(_suits(unit, other_column) for other_column in columns):
-            raise WRONG_UNIT(f"line {line}: {unit_text[:40]!r} is not the unit of any column")
+            raise WRONG_UNIT(f"line {line_number}: {unit_text[:40]!r} is not the unit of any column")
         units.append(unit if _suits(unit, column) else "")
     return units
 
@@ -254,12 +256,13 @@ def _cells(table: Table, column: Column, row_units: Sequence[str]) -> list[Cell]
     """Return a column's values row by row, with none for an empty cell. Each distinct text is parsed once."""
     texts = _texts(table, column)
     try:
-        sign = decimal_sign(texts, table.separator)
+        decimal_separator = decimal_sign(texts, table.separator)
     except ValueError as error:
         raise BAD_TABLE(f"column {column.name!r}: {error}") from None
     cell_keys = list(zip(texts, row_units, strict=True))
     lines_by_key = {
-        cell_key: line for (line, _), cell_key in zip(reversed(table.rows), reversed(cell_keys), strict=True)
+        cell_key: line_number
+        for (line_number, _), cell_key in zip(reversed(table.rows), reversed(cell_keys), strict=True)
     }
     values_by_key: dict[tuple[str, str], Cell] = {}
     numbers_by_key: dict[tuple[str, str], tuple[Decimal | None, str, str]] = {}
@@ -273,7 +276,7 @@ def _cells(table: Table, column: Column, row_units: Sequence[str]) -> list[Cell]
                     column, pressures_in(text), unit or column.unit, location
                 )
             else:
-                number, bound, inline_unit = number_in(text, sign)
+                number, bound, inline_unit = number_in(text, decimal_separator)
                 numbers_by_key[text, unit] = number, bound, inline_unit or unit or column.unit
         except ValueError as error:
             raise BAD_TABLE(f"{location}: {error}") from None
@@ -342,11 +345,11 @@ def _pressures(column: Column, numbers: Sequence[Decimal], unit: str, location: 
     unit = unit or _infer_unit(replace(column, kind=systolic), numbers[:1])
     return tuple(
         _value(
-            replace(column, kind=kind),
+            replace(column, kind=measurement_type),
             number,
-            pulse.scale.default_unit if kind is pulse else unit,
+            pulse.scale.default_unit if measurement_type is pulse else unit,
             "",
             location,
         )
-        for kind, number in zip((systolic, diastolic, pulse), numbers, strict=False)
+        for measurement_type, number in zip((systolic, diastolic, pulse), numbers, strict=False)
     )

@@ -35,16 +35,16 @@ DURATION_DIGITS_MAX: Final = 6
 
 def read_withings(sheet: Table, zone: tzinfo, device: Names, file_name: str) -> tuple[Reading, ...] | None:
     """Read a watch's file or `bp.csv`, or return None for any other sheet. Raises `devices.bad_table`."""
-    (_, names), *rows = sheet.rows
-    header = [name.casefold() for name in names]
+    (_, column_names), *rows = sheet.rows
+    header = [name.casefold() for name in column_names]
     if header == ["date", "heart rate", "systolic", "diastolic", "comments"]:
         return _pressures(table_of(sheet.separator, sheet.rows, sheet.day_first), zone, device)
     heading = HEADINGS.get(file_name.casefold())
     if heading == "Temperature" and header[-1].startswith("value ("):
-        heading, header[-1] = f"{heading}{names[-1][len('value') :]}", "value"
+        heading, header[-1] = f"{heading}{column_names[-1][len('value') :]}", "value"
     if heading is None or header not in (["start", "duration", "value"], ["date", "value"]):
         return None
-    require_named(names, rows)
+    require_named(column_names, rows)
     samples: list[Row] = []
     for row in rows:
         samples += _samples(*row) if "duration" in header else [row]
@@ -69,16 +69,16 @@ def _pressures(table: Table, zone: tzinfo, device: Names) -> tuple[Reading, ...]
     return (*identified_by_time(cuff_readings), *identified_by_time(scale_readings, "withings/pulse"))
 
 
-def _samples(line: int, row: Sequence[str]) -> Iterator[Row]:
+def _samples(line_number: int, row: Sequence[str]) -> Iterator[Row]:
     durations, values = (cell_at(row, index).strip("[]").split(",") for index in (1, 2))
     if len(durations) != len(values):
-        raise BAD_TABLE(f"line {line} has {len(durations)} durations for {len(values)} values")
+        raise BAD_TABLE(f"line {line_number} has {len(durations)} durations for {len(values)} values")
     try:
         moment = dates.parse_datetime(row[0])
         for duration, value in zip(durations, values, strict=True):
-            yield line, [moment.isoformat(), value.strip()]
+            yield line_number, [moment.isoformat(), value.strip()]
             if not duration.strip().isdecimal() or len(duration) > DURATION_DIGITS_MAX:
                 raise ValueError(f"{duration[:40]!r} is not a duration in seconds")
             moment += timedelta(seconds=int(duration))
     except (ValueError, OverflowError) as error:
-        raise BAD_TABLE(f"line {line}: {error}") from None
+        raise BAD_TABLE(f"line {line_number}: {error}") from None

@@ -151,28 +151,28 @@ class Outcome(NamedTuple):
     is_clock_reset: bool = False
 
 
-def clock_of(note: ClockNote) -> Clock:
+def clock_of(comparison: ClockNote) -> Clock:
     """Derive the clock correction from a gateway's clock comparison."""
-    moved_ms = None if note.device_ms is None else note.gateway_ms - note.device_ms
-    return Clock(moved_ms, is_noted=True)
+    correction_ms = None if comparison.device_ms is None else comparison.gateway_ms - comparison.device_ms
+    return Clock(correction_ms, is_noted=True)
 
 
-def device_run_number(run: int) -> int:
+def device_run_number(run_id: int) -> int:
     """Return the device's own run number, without the offset that is added when its memory is cleared."""
-    return run if run == UNCOUNTED else run % RUNS_OF_A_MEMORY
+    return run_id if run_id == UNCOUNTED else run_id % RUNS_OF_A_MEMORY
 
 
 def take(
-    reading: Reading, arrived_ms: int, history: DeviceHistory, heard_ms: int | None = None
+    reading: Reading, arrived_ms: int, history: DeviceHistory, received_ms: int | None = None
 ) -> tuple[Outcome, Run | None]:
     """Process a reading, and return its outcome and the new state of its run.
 
-    `heard_ms` is when this gateway received it. `arrived_ms` is the sender's claim, which may just repeat the
+    `received_ms` is when this gateway received it. `arrived_ms` is the sender's claim, which may just repeat the
     device's clock, so it is not trusted to establish the patient or the clock's accuracy.
     """
-    heard_ms = arrived_ms if heard_ms is None else heard_ms
+    received_ms = arrived_ms if received_ms is None else received_ms
     state = history.state
-    position = _position_of(reading, heard_ms, state)
+    position = _position_of(reading, received_ms, state)
     run, stored_readings = history.run(position.run), history.readings_at(position)
     if _counter_restarted(reading, arrived_ms, state, run, stored_readings):
         position, run, stored_readings = SequencePosition(position.run + 1, position.number), None, ()
@@ -185,8 +185,8 @@ def take(
         clock, is_reset = Clock(), True
     moment_ms, is_timed = _moment(reading, arrived_ms, clock)
     timed_outcome = Outcome(Verdict.REFUSED, position, moment_ms, clock, is_timed, is_clock_reset=is_reset)
-    outcome = _decide(reading, arrived_ms, heard_ms, timed_outcome, history, run, stored_readings)
-    return outcome, _run_after(outcome, heard_ms, run)
+    outcome = _decide(reading, arrived_ms, received_ms, timed_outcome, history, run, stored_readings)
+    return outcome, _run_after(outcome, received_ms, run)
 
 
 def state_after(state: DeviceState, outcome: Outcome) -> DeviceState:
@@ -222,7 +222,7 @@ def _is_clock_reset(reading: Reading, position: SequencePosition, history: Devic
 def _decide(
     reading: Reading,
     arrived_ms: int,
-    heard_ms: int,
+    received_ms: int,
     outcome: Outcome,
     history: DeviceHistory,
     run: Run | None,
@@ -238,7 +238,7 @@ def _decide(
         outcome.moment_ms,
         outcome.is_timed,
     )
-    holder = next((binding for binding in state.bindings if binding.holds(moment_ms)), None)
+    assignment = next((binding for binding in state.bindings if binding.holds(moment_ms)), None)
     same_value_readings = [
         stored_reading
         for stored_reading in stored_readings
@@ -250,33 +250,33 @@ def _decide(
     ):
         return outcome._replace(verdict=Verdict.REPEATED)
     is_same_patient = not stored_readings or (
-        holder is not None and holder.person == history.patient_at(position)
+        assignment is not None and assignment.person == history.patient_at(position)
     )
     if same_value_readings and is_same_patient:
         return outcome._replace(verdict=Verdict.REPEATED)
-    if state.revoked_ms is not None and heard_ms >= state.revoked_ms:
+    if state.revoked_ms is not None and received_ms >= state.revoked_ms:
         return _refused(outcome, REVOKED_DEVICE)
     if moment_ms > arrived_ms + AHEAD_MS:
         return _refused(outcome, IN_THE_FUTURE)
-    if holder is None:
+    if assignment is None:
         return _refused(outcome, BOUND_TO_NOBODY)
-    if not is_same_patient or not _is_certain(outcome, heard_ms, holder, history, run):
+    if not is_same_patient or not _is_certain(outcome, received_ms, assignment, history, run):
         return _refused(outcome, WHOSE_IS_UNKNOWN)
     if stored_readings:
         return outcome._replace(verdict=Verdict.CONTRADICTING)
     return outcome._replace(
         verdict=Verdict.KEPT,
-        holder=holder,
+        holder=assignment,
         is_late=arrived_ms - moment_ms > LATE_MS,
         is_out_of_order=position.run != UNCOUNTED and run is not None and position.number < run.newest,
     )
 
 
-def _run_after(outcome: Outcome, heard_ms: int, run: Run | None) -> Run | None:
+def _run_after(outcome: Outcome, received_ms: int, run: Run | None) -> Run | None:
     """Return a run's state after this reading. A rejected reading changes nothing."""
     if outcome.verdict is Verdict.REFUSED:
         return run
-    is_prompt = _is_prompt(outcome, heard_ms)
+    is_prompt = _is_prompt(outcome, received_ms)
     if run is None or outcome.position.number > run.newest:
         went_back = run is not None and _went_back(outcome, run)
         is_proven = is_prompt or (run is not None and run.is_proven and not went_back)
@@ -284,7 +284,7 @@ def _run_after(outcome: Outcome, heard_ms: int, run: Run | None) -> Run | None:
     return run._replace(is_proven=True) if is_prompt else run
 
 
-def _position_of(reading: Reading, heard_ms: int, state: DeviceState) -> SequencePosition:
+def _position_of(reading: Reading, received_ms: int, state: DeviceState) -> SequencePosition:
     """Return a reading's position, assuming that its counter has not restarted.
 
     A reading without a number gets a position from its hash. Clearing the memory starts a new range of runs,
@@ -295,11 +295,13 @@ def _position_of(reading: Reading, heard_ms: int, state: DeviceState) -> Sequenc
         digest = _NAMED.digest(codec.encode(identifying_fields))
         return SequencePosition(UNCOUNTED, int.from_bytes(digest[:8], "big") >> 1)
     cleared_times_ms = [
-        binding.since_ms for binding in state.bindings if binding.is_cleared and binding.since_ms <= heard_ms
+        binding.since_ms
+        for binding in state.bindings
+        if binding.is_cleared and binding.since_ms <= received_ms
     ]
     first_run = max(cleared_times_ms, default=0) // MINUTE_MS * RUNS_OF_A_MEMORY
-    run = first_run + reading.run % RUNS_OF_A_MEMORY if reading.run else max(first_run, state.run or 0)
-    return SequencePosition(run, reading.number)
+    run_id = first_run + reading.run % RUNS_OF_A_MEMORY if reading.run else max(first_run, state.run or 0)
+    return SequencePosition(run_id, reading.number)
 
 
 def _counter_restarted(
@@ -324,7 +326,7 @@ def same_values(first: Sequence[Value], second: Sequence[Value]) -> bool:
     """Return whether two readings have the same values, allowing for different units."""
     return first == second or (
         # a device always sends its values in the same order
-        len(first) == len(second) and all(map(_same, first, second))
+        len(first) == len(second) and all(map(_is_same_value, first, second))
     )
 
 
@@ -334,9 +336,9 @@ def _refused(outcome: Outcome, refusal: Refusal) -> Outcome:
 
 
 def _is_certain(
-    outcome: Outcome, heard_ms: int, holder: Binding, history: DeviceHistory, run: Run | None
+    outcome: Outcome, received_ms: int, assignment: Binding, history: DeviceHistory, run: Run | None
 ) -> bool:
-    """Return whether the reading can only belong to `holder`.
+    """Return whether the reading can only belong to `assignment`.
 
     Without this check, a reassigned device could write the new patient's readings into the previous patient's
     chart, or the reverse.
@@ -344,7 +346,7 @@ def _is_certain(
     other_bindings = [
         binding
         for binding in history.state.bindings
-        if binding.person != holder.person and binding.since_ms <= heard_ms
+        if binding.person != assignment.person and binding.since_ms <= received_ms
     ]
     if not other_bindings:
         return True
@@ -358,15 +360,18 @@ def _is_certain(
             and not was_cleared
             and _precedes_reassignment(outcome, reassigned_ms, history, run)
         )
-    if holder.is_cleared:
+    if assignment.is_cleared:
         return True
     if not outcome.is_timed:
         return False
     is_older = run is not None and outcome.position.run != UNCOUNTED and outcome.position.number < run.newest
-    if is_older and history.neighbour_times(outcome.position, holder.since_ms // MINUTE_MS - 1) is not None:
+    if (
+        is_older
+        and history.neighbour_times(outcome.position, assignment.since_ms // MINUTE_MS - 1) is not None
+    ):
         return False  # a later number had already arrived before this assignment began
     is_proven = run is not None and run.is_proven and not _went_back(outcome, run)
-    return outcome.clock.is_noted or is_proven or _is_prompt(outcome, heard_ms)
+    return outcome.clock.is_noted or is_proven or _is_prompt(outcome, received_ms)
 
 
 def _precedes_reassignment(
@@ -387,9 +392,9 @@ def _precedes_reassignment(
     )
 
 
-def _is_prompt(outcome: Outcome, heard_ms: int) -> bool:
+def _is_prompt(outcome: Outcome, received_ms: int) -> bool:
     """Return whether the reading arrived within PROMPT_MS of its timestamp."""
-    return outcome.is_timed and abs(heard_ms - outcome.moment_ms) <= PROMPT_MS
+    return outcome.is_timed and abs(received_ms - outcome.moment_ms) <= PROMPT_MS
 
 
 def _went_back(outcome: Outcome, run: Run) -> bool:
@@ -397,18 +402,18 @@ def _went_back(outcome: Outcome, run: Run) -> bool:
     return outcome.position.number > run.newest and outcome.moment_ms < run.newest_ms - AHEAD_MS
 
 
-def _same(first: Value, second: Value) -> bool:
+def _is_same_value(first: Value, second: Value) -> bool:
     if first.bound != second.bound or first.number is None or second.number is None:
         return first == second
-    kind = kind_of(first.kind)
-    if kind is None or kind is not kind_of(second.kind):
+    measurement_type = kind_of(first.kind)
+    if measurement_type is None or measurement_type is not kind_of(second.kind):
         return first == second
-    if not {first.unit, second.unit} <= kind.scale.units.keys():
+    if not {first.unit, second.unit} <= measurement_type.scale.units.keys():
         return first == second
-    converted_number = kind.scale.convert(first.number, first.unit, second.unit)
+    converted_number = measurement_type.scale.convert(first.number, first.unit, second.unit)
     return (
         converted_number == second.number
-        or kind.scale.convert(second.number, second.unit, first.unit) == first.number
+        or measurement_type.scale.convert(second.number, second.unit, first.unit) == first.number
     )
 
 

@@ -91,8 +91,8 @@ class ThresholdRule:
     def is_met(self, reading: Reading) -> bool | None:
         """Return whether any value of a reading crosses the threshold, or None if none is comparable."""
         values = () if reading.status in VOID else reading.values
-        verdicts = {self._is_beyond(value) for value in values if kind_of(value.kind) is self.kind} - {None}
-        return any(verdicts) if verdicts else None
+        crossings = {self._is_beyond(value) for value in values if kind_of(value.kind) is self.kind} - {None}
+        return any(crossings) if crossings else None
 
     def _is_beyond(self, value: Value) -> bool | None:
         if value.bound == ("<" if self.is_below else ">"):
@@ -129,7 +129,7 @@ def read_rules(texts: Sequence[str]) -> list[Rule]:
 @lru_cache(maxsize=RULES_KEPT_MAX)
 def _read(text: str) -> tuple[Rule, ...]:
     if len(text) > RULE_CHARS_MAX:
-        raise BAD_RULE(f"it has {len(text)} characters; at most {RULE_CHARS_MAX}")
+        raise BAD_RULE(f"the rule has {len(text)} characters; the limit is {RULE_CHARS_MAX}")
     return tuple(
         _parse_rule(part.strip(" .,;")) for part in re.split(r" or (?!more|less|higher|lower)", text)
     )
@@ -141,7 +141,7 @@ def _parse_rule(text: str) -> Rule:
         measurement_name = re.sub(
             r"(^| )(readings?|measurements?|values?)$", "", silence_match["what"]
         ).strip()
-        kind = (
+        measurement_type = (
             measurements.SYSTOLIC
             if measurement_name == "blood pressure"
             else _kind(measurement_name, text)
@@ -149,19 +149,21 @@ def _parse_rule(text: str) -> Rule:
             else None
         )
         return MissingDataRule(
-            text, kind, _count(silence_match["count"], text) * _SPANS[silence_match["span"]]
+            text, measurement_type, _count(silence_match["count"], text) * _SPANS[silence_match["span"]]
         )
     limit_match = _LIMIT.fullmatch(lowered_text)
     if limit_match is None:
         raise BAD_RULE(f"{text[:100]!r}")
-    kind, comparison = _kind(limit_match["what"], text), limit_match["than"]
-    unit = units.ucum(limit_match["unit"].strip()) or kind.scale.default_unit
-    if unit not in kind.scale.units:
-        raise BAD_RULE(f"{text[:100]!r}: {kind.title.lower()} is measured in {kind.scale.format_units()}")
+    measurement_type, comparison = _kind(limit_match["what"], text), limit_match["than"]
+    unit = units.ucum(limit_match["unit"].strip()) or measurement_type.scale.default_unit
+    if unit not in measurement_type.scale.units:
+        raise BAD_RULE(
+            f"{text[:100]!r}: {measurement_type.title.lower()} is measured in {measurement_type.scale.format_units()}"
+        )
     count = limit_match["count"] or limit_match["row"]
     return ThresholdRule(
         text=text,
-        kind=kind,
+        kind=measurement_type,
         is_below=comparison in _BELOW,
         is_included=comparison.startswith("at "),
         number=Decimal(limit_match["number"].replace(",", ".")),
@@ -175,20 +177,20 @@ def kind_called(words: str) -> MeasurementType | None:
     return _KINDS_BY_NAME.get(" ".join(words.lower().split()).removeprefix("the ").removeprefix("a "))
 
 
-def _kind(measurement_name: str, text: str) -> MeasurementType:
-    kind = kind_called(measurement_name)
-    if kind is None:
+def _kind(measurement_name: str, rule_text: str) -> MeasurementType:
+    measurement_type = kind_called(measurement_name)
+    if measurement_type is None:
         known_names = ", ".join(measurement_type.title.lower() for measurement_type in KINDS)
         raise BAD_RULE(
-            f"{text[:100]!r}: {measurement_name[:40]!r} is not known; the measurements are {known_names}"
+            f"{rule_text[:100]!r}: {measurement_name[:40]!r} is not known; the measurements are {known_names}"
         )
-    return kind
+    return measurement_type
 
 
-def _count(word: str, text: str, maximum: int = 9_999) -> int:
+def _count(word: str, rule_text: str, maximum: int = 9_999) -> int:
     if word in _COUNTS:
         return _COUNTS.index(word) + 1
     count = int(word) if re.fullmatch("[0-9]{1,4}", word) else 0
     if not 0 < count <= maximum:
-        raise BAD_RULE(f"{text[:100]!r}: {word[:40]!r} is not a count from 1 to {maximum}")
+        raise BAD_RULE(f"{rule_text[:100]!r}: {word[:40]!r} is not a count from 1 to {maximum}")
     return count

@@ -31,7 +31,11 @@ def measured(reading: Reading) -> str:
 
 
 def _format_value(value: Value) -> str:
-    kind = kind_of(value.kind)
-    name = kind.title.lower() if kind else next(iter(value.kind), "").rpartition("|")[2] or "unknown"
+    measurement_type = kind_of(value.kind)
+    name = (
+        measurement_type.title.lower()
+        if measurement_type
+        else next(iter(value.kind), "").rpartition("|")[2] or "unknown"
+    )
     unit = "" if value.number is None else display_unit(value.unit)
     return " ".join(f"{name} {number(value)} {unit}".split())

@@ -95,7 +95,7 @@ def read_entry(raw: bytes) -> Entry:
 def require_readable(message: Reading | ClockNote) -> None:
     """Raise `devices.bad_member` if the input names no device, or exceeds the limits for decoding it after storage."""
     if not any(name.strip() for name in message.device):
-        raise BAD_MEMBER("it does not name its device")
+        raise BAD_MEMBER("the message does not name its device")
     try:
         read_entry(codec.encode(Came(message) if isinstance(message, Reading) else Compared(message)))
     except Refused as refusal:
@@ -113,8 +113,8 @@ def reading_of(raw: bytes) -> Reading:
 
 def leaves(secret: bytes, first_minute: int, last_minute: int, hashes: Sequence[bytes]) -> list[bytes]:
     """Return a batch's leaves from its entries' hashes. An extra first leaf hides whether there are any entries."""
-    opening = _OPENING.digest(secret, first_minute.to_bytes(8, "big"), last_minute.to_bytes(8, "big"))
-    return [merkle.leaf_hash(opening), *hashes]
+    padding_digest = _OPENING.digest(secret, first_minute.to_bytes(8, "big"), last_minute.to_bytes(8, "big"))
+    return [merkle.leaf_hash(padding_digest), *hashes]
 
 
 def root_of(hashes: Sequence[bytes]) -> Digest:
@@ -128,9 +128,9 @@ def is_included_in(disclosed_entry: Shown, root: bytes) -> bool:
     return merkle.verify_inclusion(leaf, path.index, path.size, path.path, root)
 
 
-def derived_salt(secret: bytes, number: int) -> bytes:
+def derived_salt(secret: bytes, entry_number: int) -> bytes:
     """Return the salt that earlier releases used for an entry. New entries have random salts."""
-    return _SALT.digest(secret, number.to_bytes(8, "big"))[:SALT_BYTES]
+    return _SALT.digest(secret, entry_number.to_bytes(8, "big"))[:SALT_BYTES]
 
 
 def leaf_of(raw: bytes, salt: bytes) -> bytes:

@@ -191,18 +191,18 @@ def measured(names: Names, number: Decimal | None, unit: str, *, where: str, bou
     Raises:
         Refused: `devices.wrong_unit` or `devices.bad_member`.
     """
-    kind, code = kind_of(names), units.ucum(unit)
-    if kind is not None and number is not None and not is_measurable(number):
+    measurement_type, unit_code = kind_of(names), units.ucum(unit)
+    if measurement_type is not None and number is not None and not is_measurable(number):
         raise BAD_MEMBER(f"{where}: {str(number)[:40]} is not a number of at most {DIGITS_MAX} digits")
-    if kind is not None and code not in kind.scale.units:
-        if code or len(kind.scale.units.keys() - {"1"}) > 1:
-            problem = f"{code[:40]!r} is not a unit" if code else "it has no unit"
+    if measurement_type is not None and unit_code not in measurement_type.scale.units:
+        if unit_code or len(measurement_type.scale.units.keys() - {"1"}) > 1:
+            problem = f"{unit_code[:40]!r} is not a unit" if unit_code else "it has no unit"
             raise WRONG_UNIT(
-                f"{where}: {problem} for {kind.title.lower()}, which is measured in {kind.scale.format_units()}"
+                f"{where}: {problem} for {measurement_type.title.lower()}, which is measured in {measurement_type.scale.format_units()}"
             )
-        code = kind.scale.default_unit
-    if kind is OXYGEN and code == "%" and number is not None and 0 < number <= 1:
+        unit_code = measurement_type.scale.default_unit
+    if measurement_type is OXYGEN and unit_code == "%" and number is not None and 0 < number <= 1:
         raise WRONG_UNIT(
             f"{where}: an oxygen saturation of {number} % seems to be a fraction: multiply it by 100"
         )
-    return Value(kind=names, number=number, unit=code, bound=bound)
+    return Value(kind=names, number=number, unit=unit_code, bound=bound)

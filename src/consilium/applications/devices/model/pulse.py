@@ -45,26 +45,30 @@ def pulse_of(series: Series) -> Pulse | None:
 
     Samples are assumed to be evenly spaced, because sensors write coarse timestamps.
     """
-    count = len(series.numbers)
-    seconds = (series.times_ms[-1] - series.times_ms[0]) / 1000 if count else 0
-    if seconds < SECONDS_MIN or count < SAMPLES_A_SECOND_MIN * seconds:
+    sample_count = len(series.numbers)
+    seconds = (series.times_ms[-1] - series.times_ms[0]) / 1000 if sample_count else 0
+    if seconds < SECONDS_MIN or sample_count < SAMPLES_A_SECOND_MIN * seconds:
         return None
-    wave, rate = [float(sample) for sample in series.numbers], (count - 1) / seconds
-    heights_above_mean, overall_mean = _above_mean(wave, round(WINDOW_S * rate / 2)), abs(fmean(wave))
-    candidates = []
+    wave, samples_per_second = [float(sample) for sample in series.numbers], (sample_count - 1) / seconds
+    heights_above_mean, overall_mean = (
+        _above_mean(wave, round(WINDOW_S * samples_per_second / 2)),
+        abs(fmean(wave)),
+    )
+    interval_sets = []
     for height in HEIGHTS:
         intervals_s = [
-            (next_beat - previous_beat) / rate
+            (next_beat - previous_beat) / samples_per_second
             for previous_beat, next_beat in pairwise(_beats(wave, heights_above_mean, height * overall_mean))
         ]
         if len(intervals_s) > 2 and PER_MINUTE[0] <= 60 * len(intervals_s) / seconds <= PER_MINUTE[1]:
-            candidates.append((pstdev(intervals_s), intervals_s))
-    if not candidates:
+            interval_sets.append((pstdev(intervals_s), intervals_s))
+    if not interval_sets:
         return None
-    _, intervals_s = min(candidates)
-    mean = fmean(intervals_s)
+    _, intervals_s = min(interval_sets)
+    mean_interval_s = fmean(intervals_s)
     plausible_flags = [
-        abs(interval_s - mean) < max(DEVIATION_MAX * mean, DEVIATION_MAX) for interval_s in intervals_s
+        abs(interval_s - mean_interval_s) < max(DEVIATION_MAX * mean_interval_s, DEVIATION_MAX)
+        for interval_s in intervals_s
     ]
     # The interval after a wrong beat is wrong too.
     kept_intervals_s = [

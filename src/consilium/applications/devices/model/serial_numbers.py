@@ -14,9 +14,9 @@ _BETWEEN: Final = re.compile(r"[\W_]+")
 _WORD: Final = re.compile(r"[^\W_]+")
 
 
-def printed(name: str) -> str:
+def printed(device_identifier: str) -> str:
     """Return the serial number as printed on the device, without the identifier's system prefix."""
-    return name.rpartition("|")[2]
+    return device_identifier.rpartition("|")[2]
 
 
 def folded(text: str) -> str:
@@ -30,16 +30,16 @@ def folded(text: str) -> str:
     return _BETWEEN.sub(replacement, text)
 
 
-def is_same(name: str, query: str) -> bool:
+def is_same(device_identifier: str, query: str) -> bool:
     """Return whether the text that a user entered is the serial number in this device identifier."""
-    return folded(printed(name)) == folded(query)
+    return folded(printed(device_identifier)) == folded(query)
 
 
-def matches_suffix(name: str, query: str) -> bool:
+def matches_suffix(device_identifier: str, query: str) -> bool:
     """Return whether the text that a user entered matches whole words at the end of a device identifier."""
-    return folded(query) in suffixes(name)
+    return folded(query) in suffixes(device_identifier)
 
 
-def suffixes(name: str) -> set[str]:
+def suffixes(device_identifier: str) -> set[str]:
     """Return each normalised run of whole words at the end of an identifier."""
-    return {folded(name[word.start() :]) for word in _WORD.finditer(name)}
+    return {folded(device_identifier[word.start() :]) for word in _WORD.finditer(device_identifier)}

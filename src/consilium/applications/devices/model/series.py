@@ -75,9 +75,9 @@ class RangeCounts:
     within: int
     above: int
 
-    def percent(self, part: int) -> Decimal:
-        """Return `part` as a percentage of all readings, to one decimal place."""
-        return rounded(Decimal(100 * part) / max(1, self.below + self.within + self.above))
+    def percent(self, count: int) -> Decimal:
+        """Return `count` as a percentage of all readings, to one decimal place."""
+        return rounded(Decimal(100 * count) / max(1, self.below + self.within + self.above))
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +97,9 @@ class Overview:
     trend: Trend
 
 
-def series_of(readings: Iterable[Reading], kind: MeasurementType, unit: str = "", column: str = "") -> Series:
+def series_of(
+    readings: Iterable[Reading], measurement_type: MeasurementType, unit: str = "", column: str = ""
+) -> Series:
     """Build the series for one measurement type, in `unit` or else in the most common unit.
 
     If a reading has several such values, use the one from the table `column`, or else the first.
@@ -108,17 +110,19 @@ def series_of(readings: Iterable[Reading], kind: MeasurementType, unit: str = ""
         if reading.status in VOID or moment_ms is None:
             continue
         for value in reading.values:
-            if kind_of(value.kind) is kind and (not column or f"|{column}" in value.kind):
+            if kind_of(value.kind) is measurement_type and (not column or f"|{column}" in value.kind):
                 timed_values.append((moment_ms, value))
                 if value.number is not None:
                     break
     timed_values.sort(key=lambda pair: pair[0])
     units = [value.unit for _, value in timed_values if value.number is not None]
-    unit = unit or (max(set(units), key=units.count) if units else kind.scale.default_unit)
-    converters = {other_unit: kind.scale.convert for other_unit in set(units) if other_unit != unit}
+    unit = unit or (max(set(units), key=units.count) if units else measurement_type.scale.default_unit)
+    converters = {
+        other_unit: measurement_type.scale.convert for other_unit in set(units) if other_unit != unit
+    }
     numeric_values = [(time_ms, value) for time_ms, value in timed_values if value.number is not None]
     return Series(
-        kind=kind,
+        kind=measurement_type,
         unit=unit,
         times_ms=[time_ms for time_ms, _ in numeric_values],
         numbers=[
@@ -173,10 +177,10 @@ def rounded(number: Decimal) -> Decimal:
 
 def shares(series: Series, low: Decimal | int, high: Decimal | int) -> RangeCounts:
     """Count the readings below, within and above an inclusive range."""
-    below = sum(number < low for number in series.numbers)
-    above = sum(number > high for number in series.numbers)
-    within = len(series.numbers) - below - above
-    return RangeCounts(below + len(series.off_low), within, above + len(series.off_high))
+    below_count = sum(number < low for number in series.numbers)
+    above_count = sum(number > high for number in series.numbers)
+    within_count = len(series.numbers) - below_count - above_count
+    return RangeCounts(below_count + len(series.off_low), within_count, above_count + len(series.off_high))
 
 
 def interval_ms(series: Series) -> float:
@@ -194,11 +198,13 @@ def gaps(series: Series, longer_than_ms: float | None = None) -> list[tuple[int,
 
     A gap is a pause longer than `longer_than_ms`, which defaults to GAP_INTERVALS typical intervals.
     """
-    limit = max(GAP_INTERVALS * interval_ms(series), GAP_MS_MIN) if longer_than_ms is None else longer_than_ms
+    threshold_ms = (
+        max(GAP_INTERVALS * interval_ms(series), GAP_MS_MIN) if longer_than_ms is None else longer_than_ms
+    )
     return [
         (previous_ms, next_ms)
         for previous_ms, next_ms in pairwise(_all_times(series))
-        if next_ms - previous_ms > limit
+        if next_ms - previous_ms > threshold_ms
     ]
 
 
@@ -223,8 +229,8 @@ def trend(series: Series, zone: tzinfo) -> Trend:
     if len(numbers_by_day) < TREND_DAYS_MIN:
         return "too short"
     means = [(day.toordinal(), fmean(day_numbers)) for day, day_numbers in sorted(numbers_by_day.items())]
-    width = -(-len(means) // TREND_SPANS_MAX)
-    spans = [means[start : start + width] for start in range(0, len(means), width)]
+    days_per_span = -(-len(means) // TREND_SPANS_MAX)
+    spans = [means[start : start + days_per_span] for start in range(0, len(means), days_per_span)]
     points = [(fmean(day for day, _ in span), fmean(mean for _, mean in span)) for span in spans]
     pairs = [(earlier, later) for index, earlier in enumerate(points) for later in points[index + 1 :]]
     net_rises = sum((later[1] > earlier[1]) - (later[1] < earlier[1]) for earlier, later in pairs)

@@ -167,9 +167,9 @@ def display_unit(unit: str) -> str:
 @lru_cache(maxsize=SPELLING_CACHE_SIZE)
 def ucum(unit_text: str) -> str:
     """Return the UCUM code for any known spelling of a unit, or the text itself if it is unknown."""
-    text = "".join(unicodedata.normalize("NFKC", unit_text).casefold().split())
+    normalised_text = "".join(unicodedata.normalize("NFKC", unit_text).casefold().split())
     # UCUM annotations are ignored: `{beat}/min` is `/min`.
-    for spelling in (text.strip("."), _ANNOTATION.sub("", text)):
+    for spelling in (normalised_text.strip("."), _ANNOTATION.sub("", normalised_text)):
         if (code := _UCUM.get(spelling) or terminology.ucum(spelling)) in UNITS:
             return code
     return unit_text.strip()

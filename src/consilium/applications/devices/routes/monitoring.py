@@ -64,7 +64,7 @@ async def start_monitoring(context: JobContext) -> Monitoring:
         gateway = Gateway(
             session, database, owner, session, retention_ms=retention_days and retention_days * DAY_MS
         )
-        if not await database.ask(partial(minutes.has_begun, gateway=session.identity)):
+        if not await database.ask(partial(minutes.has_begun, gateway_id=session.identity)):
             await gateway.begin()
         await database.change(http_use.mark_used)
         context.state.setdefault("monitoring", Monitoring(database, owner, gateway))

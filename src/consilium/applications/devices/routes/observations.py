@@ -39,18 +39,18 @@ async def submit(context: Context, request: Request) -> Response:
     """
     database, owner, gateway = await start_monitoring(context)
     zone = strict.institution_zone() or owner.time_zone
-    with strict.collect(institution_zone=zone) as notes:
-        (received,) = await read_in_device_zones(gateway, [partial(_parse_body, request.body)], zone)
-    if isinstance(received, Refused):
-        raise RouteError(received, 422, issue="invalid")
-    readings = [message for message in received if isinstance(message, Reading)]
+    with strict.collect(institution_zone=zone) as parser_notes:
+        (messages,) = await read_in_device_zones(gateway, [partial(_parse_body, request.body)], zone)
+    if isinstance(messages, Refused):
+        raise RouteError(messages, 422, issue="invalid")
+    readings = [message for message in messages if isinstance(message, Reading)]
     assigned_patients = await database.ask(
         partial(_assigned_patients, readings=readings, now_ms=gateway.now_ms)
     )
     await _require_subjects(context, readings, assigned_patients)
-    outcomes = await gateway.ingest(received)
+    outcomes = await gateway.ingest(messages)
     message_outcomes = [
-        (message, outcome) for message, outcome in zip(received, outcomes, strict=True) if outcome is not None
+        (message, outcome) for message, outcome in zip(messages, outcomes, strict=True) if outcome is not None
     ]
     problems = [
         issue
@@ -65,7 +65,7 @@ async def submit(context: Context, request: Request) -> Response:
     issues = [
         *problems[:PROBLEMS_MAX],
         _issue("information", "informational", summary),
-        *(_issue("warning", "incomplete", line) for line in notes.lines),
+        *(_issue("warning", "incomplete", line) for line in parser_notes.lines),
     ]
     return Response({"resourceType": "OperationOutcome", "issue": issues}, 422 if problems else 200)
 
@@ -73,16 +73,16 @@ async def submit(context: Context, request: Request) -> Response:
 def _parse_body(raw: bytes, zone: tzinfo) -> Received:
     contents = read_fhir(raw, zone)
     report_unstored(contents)
-    received: Received = [*contents.clocks, *contents.readings]
-    if not received:
+    messages: Received = [*contents.clocks, *contents.readings]
+    if not messages:
         raise BAD_MEMBER("Observation.value: no Observation has a numeric value")
-    if len(received) > READINGS_MAX:
+    if len(messages) > READINGS_MAX:
         raise BAD_MEMBER(f"Bundle.entry: send at most {READINGS_MAX} readings in one request")
-    for message in received:
+    for message in messages:
         if not message.device:
             raise BAD_MEMBER("Observation.device: missing; the device's assignment determines the patient")
         require_readable(message)
-    return received
+    return messages
 
 
 def _assigned_patients(
@@ -113,7 +113,7 @@ async def _require_subjects(
         raise RouteError(
             BAD_MEMBER(f"Bundle.entry: send at most {SUBJECTS_MAX} patients in one request"), 422
         )
-    accounts_by_subject = {names: await _find_account(context, names) for names in subjects}
+    accounts_by_subject = {identifiers: await _find_account(context, identifiers) for identifiers in subjects}
     for reading, device_patients in zip(readings, assigned_patients, strict=True):
         if (
             device_patients
@@ -123,31 +123,35 @@ async def _require_subjects(
             raise RouteError(OTHER_PATIENT(printed(reading.device[0])), 422, field="Observation.subject")
 
 
-async def _find_account(context: Context, names: Names) -> bytes | None:
-    for name in names:
-        reference = f"Patient/{name.removeprefix('Patient|')}" if name.startswith("Patient|") else name
+async def _find_account(context: Context, identifiers: Names) -> bytes | None:
+    for identifier in identifiers:
+        reference = (
+            f"Patient/{identifier.removeprefix('Patient|')}"
+            if identifier.startswith("Patient|")
+            else identifier
+        )
         if (account := await context.account(reference)) is not None:
             return account
     return None
 
 
 def _issue_for_outcome(reading: Reading | ClockNote, outcome: Outcome) -> dict[str, Any] | None:
-    names = reading.names if isinstance(reading, Reading) else ()
-    prefix = f"{names[0]} from" if names else "A reading from"
+    identifiers = reading.names if isinstance(reading, Reading) else ()
+    prefix = f"{identifiers[0]} from" if identifiers else "A reading from"
     reading_label = f"{prefix} the device {printed(reading.device[0])}"
     if outcome.refusal is not None:
-        text = (
+        diagnostics = (
             f"{reading_label} was rejected ({outcome.refusal.code}). "
             f"{outcome.refusal.cause} {outcome.refusal.remedy}"
         )
-        return _issue("error", "business-rule", text)
+        return _issue("error", "business-rule", diagnostics)
     if outcome.verdict is Verdict.CONTRADICTING:
-        text = (
+        diagnostics = (
             f"{reading_label} was received before with another value. Both are stored, and the first counts."
         )
-        return _issue("error", "conflict", text)
+        return _issue("error", "conflict", diagnostics)
     return None
 
 
-def _issue(severity: str, code: str, text: str) -> dict[str, Any]:
-    return {"severity": severity, "code": code, "diagnostics": text}
+def _issue(severity: str, code: str, diagnostics: str) -> dict[str, Any]:
+    return {"severity": severity, "code": code, "diagnostics": diagnostics}

@@ -235,7 +235,7 @@ async def assign(context: Context, request: Request) -> Response:
             new_assignment.had_other_patient and not body.is_cleared,
         )
     if body.plan:
-        await database.change(partial(alerts.watch, who=patient, plan=body.plan, now_ms=now_ms))
+        await database.change(partial(alerts.watch, who=patient, plan_name=body.plan, now_ms=now_ms))
     names_by_patient, is_unconfirmed = (
         await context.names([patient]),
         await lacks_reason(session, owner.who, patient),
@@ -248,11 +248,12 @@ async def assign(context: Context, request: Request) -> Response:
 
 def _current_binding(transaction: DatabaseTransaction, serial: str, now_ms: int) -> Binding | None:
     """Return a device's current assignment, or None if the device is unassigned or stopped."""
-    device = device_names.find_device(transaction, serial)
-    if device is None or assignments.is_stopped(transaction, device):
+    device_number = device_names.find_device(transaction, serial)
+    if device_number is None or assignments.is_stopped(transaction, device_number):
         return None
     return next(
-        (binding for binding in assignments.bindings_of(transaction, device) if binding.holds(now_ms)), None
+        (binding for binding in assignments.bindings_of(transaction, device_number) if binding.holds(now_ms)),
+        None,
     )
 
 

@@ -54,8 +54,8 @@ async def _tasks_of_patient(database: Database, patient: bytes) -> list[StaffTas
     return await _load_tasks(database, patient=patient)
 
 
-async def _find_task(database: Database, alert: bytes) -> StaffTask | None:
-    return next(iter(await _load_tasks(database, alert=alert)), None)
+async def _find_task(database: Database, alert_id: bytes) -> StaffTask | None:
+    return next(iter(await _load_tasks(database, alert=alert_id)), None)
 
 
 FEED: Final = TaskFeed("monitor", _tasks_after, _tasks_of_patient, _find_task)

@@ -183,7 +183,7 @@ class Replay(Adapter):
         for gap in await story.book.ask(
             partial(gaps, stored_readings=everybody)
         ):  # also where a device was handed on
-            device = (await story.book.ask(partial(device_names.names_of, device=gap.device)))[0]
+            device = (await story.book.ask(partial(device_names.names_of, device_id=gap.device)))[0]
             first, _, count = missing.get(f"{device}, run {gap.run}", [gap.first, 0, 0])
             missing[f"{device}, run {gap.run}"] = [first, gap.last, count + gap.missing]
         return {

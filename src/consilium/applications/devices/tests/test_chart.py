@@ -16,7 +16,7 @@ from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLI
 from consilium.applications.devices.model.readings import Value
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, reading
 from consilium.applications.devices.workflows import daily_record
-from consilium.applications.devices.workflows.daily_record import Content
+from consilium.applications.devices.workflows.daily_record import DayContent
 from consilium.testkit.contracts import some
 
 MIDNIGHT_MS = 20_000 * DAY_MS
@@ -32,12 +32,14 @@ def kept(
     return StoredReading(1, 1, number, taken_ms, marks, 0, 1, came)
 
 
-def content(*day: StoredReading, gaps: tuple[Gap, ...] = (), looks: tuple[StoredAlert, ...] = ()) -> Content:
+def content(
+    *day: StoredReading, gaps: tuple[Gap, ...] = (), looks: tuple[StoredAlert, ...] = ()
+) -> DayContent:
     ordered = sorted(day, key=lambda one: one.moment_ms)
-    return Content(date(2024, 10, 4), MIDNIGHT_MS, MIDNIGHT_MS + DAY_MS, ordered, gaps, looks, NAMES)
+    return DayContent(date(2024, 10, 4), MIDNIGHT_MS, MIDNIGHT_MS + DAY_MS, ordered, gaps, looks, NAMES)
 
 
-def record(found: Content) -> bytes:
+def record(found: DayContent) -> bytes:
     return daily_record.build_record(found, some("petra"), some("north"), UTC, MIDNIGHT_MS + DAY_MS)
 
 

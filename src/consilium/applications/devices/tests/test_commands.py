@@ -117,7 +117,7 @@ def test_plan_commands_validate_their_rules_and_plan_names() -> None:
     assert run("flag", "lungs", "--patient", PETRA, status=1)["error"]["code"] == "devices.unknown_name"
 
 
-def test_answer_and_close_fail_if_no_alert_is_open() -> None:
+def test_acknowledging_and_closing_fail_if_no_alert_is_open() -> None:
     assert run("looks") == []
     for act in ("answer", "close"):
         assert run(act, status=2)["error"]["code"] == "cli.bad_value"

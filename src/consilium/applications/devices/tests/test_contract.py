@@ -66,7 +66,7 @@ def test_every_minute_is_proved_against_the_newest_root(gaps: list[int]) -> None
         assert merkle.verify_inclusion(leaf, place, len(leaves), proof.path, root)
 
 
-def test_a_gateway_that_was_revoked_anchors_nothing_more(world: ContractHarness) -> None:
+def test_a_revoked_gateway_cannot_anchor_readings(world: ContractHarness) -> None:
     world.ok(APP, anchoring((0, 0)))
     world.ok(SOUTH, identity.Suspend(APP.id))
     assert world.refused(APP, anchoring((0, 0), (1, 1))) == "identity.suspended"

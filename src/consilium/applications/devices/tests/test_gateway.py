@@ -187,7 +187,7 @@ async def test_a_closed_alert_is_added_to_the_record_of_its_day_and_category(dat
         assert [len(one) for one in told] == [0, 1]
 
 
-async def test_continued_silence_raises_another_alert(database) -> None:
+async def test_a_device_that_stays_silent_raises_another_alert(database) -> None:
     async with home(database) as at:
         north = at.care.north
         await plan_for(at, north.identity, rules="no reading for 24 hours")

@@ -68,7 +68,7 @@ async def test_anchors_do_not_reveal_whether_any_readings_arrived(tmp_path: Path
     assert (known.last, known.missing, known.count) == (unknown.last, unknown.missing, unknown.count)
 
 
-async def test_no_patient_and_no_device_reaches_the_chain(tmp_path: Path) -> None:
+async def test_no_patient_or_device_identifier_is_written_to_the_ledger(tmp_path: Path) -> None:
     told, world = await lived(tmp_path / "busy", measure=True)
     chain = b"".join((*told, *world.state.values.keys(), *world.state.values.values()))
     for number in range(PATIENTS):

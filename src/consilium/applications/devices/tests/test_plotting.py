@@ -35,7 +35,7 @@ def table(tmp_path: Path) -> Path:
 
 
 @pytest.mark.integration
-def test_a_file_is_drawn_without_a_node(table: Path, tmp_path: Path) -> None:
+def test_a_file_of_readings_is_plotted_without_a_node(table: Path, tmp_path: Path) -> None:
     said = run(table, "--out", tmp_path / "home.png", "--target", "90-135")
     assert (said["what"], said["others"]) == ("pressure", ["pulse"])
     assert "1 March 2026 to 19 March 2026 (UTC)" in said["words"]
@@ -49,7 +49,7 @@ def test_a_file_is_drawn_without_a_node(table: Path, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("given", "reason"),
     [
-        (["--out", "home.pdf"], "end it with .png or .svg"),
+        (["--out", "home.pdf"], "must end in .png or .svg"),
         (["--out", "home.png", "--what", "glucose"], "choose one of pressure, pulse"),
         (["--out", "home.png", "--target", "high"], "such as 70-180"),
         (["--out", "home.png", "--since", "2027-01-01"], "no readings in this period"),

@@ -15,7 +15,7 @@ from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLI
 from consilium.applications.devices.model.readings import Value
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, reading
 from consilium.applications.devices.workflows import daily_record
-from consilium.applications.devices.workflows.daily_record import Content
+from consilium.applications.devices.workflows.daily_record import DayContent
 from consilium.client.operations.records.records import Payload, import_records
 from consilium.contracts.kernel.classes import GENERAL
 from tests.portal.conftest import (
@@ -60,7 +60,7 @@ async def test_a_patient_sees_a_day_of_readings_in_the_portal(
         moved = [one._replace(moment_ms=one.moment_ms + shift * DAY_MS) for one in day]
         start_ms = MIDNIGHT_MS + shift * DAY_MS
         gaps = [gap] if shift else []
-        found = Content(date(2026, 3, 2 + shift), start_ms, start_ms + DAY_MS, moved, gaps, [], NAMES)
+        found = DayContent(date(2026, 3, 2 + shift), start_ms, start_ms + DAY_MS, moved, gaps, [], NAMES)
         raw = daily_record.build_record(found, patient.identity, session.identity, BERLIN, start_ms + DAY_MS)
         await import_records(
             session, patient.identity, [Payload(raw, daily_record.header(found), (GENERAL,))], unsorted=True

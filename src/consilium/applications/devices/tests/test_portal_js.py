@@ -16,7 +16,7 @@ from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLI
 from consilium.applications.devices.model.readings import Value
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, reading
 from consilium.applications.devices.workflows import daily_record
-from consilium.applications.devices.workflows.daily_record import Content
+from consilium.applications.devices.workflows.daily_record import DayContent
 from consilium.testkit.contracts import some
 from tests.web.conftest import (
     node_program as node_program,
@@ -44,7 +44,7 @@ def day_of(run_node: Callable[..., str], web_packages: None) -> Callable[..., An
     script = str(Path(__file__).with_name("portal.mjs"))
 
     def read(*day: StoredReading, gaps: tuple[Gap, ...] = (), browser: str = "Europe/Berlin") -> Any:
-        content = Content(date(2026, 3, 29), MIDNIGHT_MS, MIDNIGHT_MS + DAY_MS, day, gaps, (), NAMES)
+        content = DayContent(date(2026, 3, 29), MIDNIGHT_MS, MIDNIGHT_MS + DAY_MS, day, gaps, (), NAMES)
         raw = daily_record.build_record(content, some("petra"), some("north"), BERLIN, MIDNIGHT_MS + DAY_MS)
         return json.loads(run_node(script, browser, given=raw.decode()))
 

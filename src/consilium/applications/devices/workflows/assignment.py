@@ -54,7 +54,7 @@ async def require_patient(session: Session, patient: bytes) -> None:
 
 
 async def assign(
-    database: DeviceDatabase, device: str, binding: Binding, now_ms: int, zone: ZoneInfo | None = None
+    database: DeviceDatabase, device_serial: str, binding: Binding, now_ms: int, zone: ZoneInfo | None = None
 ) -> Assigned:
     """Store an assignment, and accept the earlier readings that now belong to the patient.
 
@@ -62,10 +62,10 @@ async def assign(
     """
 
     def write(transaction: DatabaseTransaction) -> tuple[int, Assigned]:
-        device_number, similar_serials = device_names.find_device(transaction, device), []
+        device_number, similar_serials = device_names.find_device(transaction, device_serial), []
         if device_number is None:
-            similar_serials = device_names.similar_serials(transaction, device)
-            device_number = device_names.new_device(transaction, (device,))
+            similar_serials = device_names.similar_serials(transaction, device_serial)
+            device_number = device_names.new_device(transaction, (device_serial,))
         other_patients = {
             stored_binding.person for stored_binding in assignments.bindings_of(transaction, device_number)
         } - {binding.person}

@@ -36,7 +36,7 @@ SAMPLED_MIN: Final = 6
 """The minimum number of evenly spaced readings that are combined into SampledData."""
 
 
-class Content(NamedTuple):
+class DayContent(NamedTuple):
     """The data of one patient's day in one sensitivity category. `names` holds each device's identifiers."""
 
     day: date
@@ -48,14 +48,14 @@ class Content(NamedTuple):
     names: dict[int, Names]
 
 
-def header(content: Content) -> HeaderFields:
+def header(content: DayContent) -> HeaderFields:
     """Build the record's header fields."""
     return HeaderFields(
         "Bundle", "", MEDIA_TYPE, period_start_ms=content.since_ms, period_end_ms=content.until_ms
     )
 
 
-def build_record(content: Content, patient: bytes, author: bytes, zone: Any, now_ms: int) -> bytes:
+def build_record(content: DayContent, patient: bytes, author: bytes, zone: Any, now_ms: int) -> bytes:
     """Serialise the day as a FHIR Bundle for the chart."""
     resources = [
         encoded(_summary_composition(content, patient, author, zone, now_ms)),
@@ -66,7 +66,7 @@ def build_record(content: Content, patient: bytes, author: bytes, zone: Any, now
     return b'{"resourceType":"Bundle","type":"collection","entry":[' + entries + b"]}"
 
 
-def summary_sentences(content: Content, zone: Any) -> Iterator[str]:
+def summary_sentences(content: DayContent, zone: Any) -> Iterator[str]:
     """Yield the sentences of the day's narrative summary."""
     valid_readings = [
         stored_reading.reading
@@ -226,8 +226,10 @@ def _corrected_reading(stored_reading: StoredReading) -> Reading:
     )
 
 
-def _gap_observation(gap: Gap, device: Names, zone: Any) -> dict[str, Any]:
-    system, _, value = f"{'' if '|' in device[0] else f'{DEVICES}|'}{device[0]}".rpartition("|")
+def _gap_observation(gap: Gap, device_identifiers: Names, zone: Any) -> dict[str, Any]:
+    system, _, value = (
+        f"{'' if '|' in device_identifiers[0] else f'{DEVICES}|'}{device_identifiers[0]}".rpartition("|")
+    )
     return {
         "resourceType": "Observation",
         "status": "final",
@@ -242,7 +244,7 @@ def _gap_observation(gap: Gap, device: Names, zone: Any) -> dict[str, Any]:
 
 
 def _summary_composition(
-    content: Content, patient: bytes, author: bytes, zone: Any, now_ms: int
+    content: DayContent, patient: bytes, author: bytes, zone: Any, now_ms: int
 ) -> dict[str, Any]:
     list_items = "".join(f"<li>{escape(sentence)}</li>" for sentence in summary_sentences(content, zone))
     xhtml = f'<div xmlns="http://www.w3.org/1999/xhtml"><ul>{list_items}</ul></div>'
@@ -266,9 +268,9 @@ def _format_gap_numbers(gap: Gap) -> str:
     return f"number {gap.first}" if gap.missing == 1 else f"numbers {gap.first} to {gap.last}"
 
 
-def _serial_number(names: Iterable[str]) -> str:
+def _serial_number(identifiers: Iterable[str]) -> str:
     """Return a device's printed serial number."""
-    return next(iter(names), "a device").rpartition("|")[2]
+    return next(iter(identifiers), "a device").rpartition("|")[2]
 
 
 def _format_time(time_ms: int, zone: Any) -> str:

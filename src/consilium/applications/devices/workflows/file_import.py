@@ -33,7 +33,12 @@ BATCH_SIZE: Final = 10_000
 
 
 async def import_file(
-    gateway: Gateway, path: Path, zone: tzinfo, device: Names, tally: Tally, day_first: bool | None = None
+    gateway: Gateway,
+    path: Path,
+    zone: tzinfo,
+    device_identifiers: Names,
+    tally: Tally,
+    day_first: bool | None = None,
 ) -> list[Acknowledgement]:
     """Process a file in any supported format, and return the errors for its invalid lines.
 
@@ -42,12 +47,13 @@ async def import_file(
     try:
         with open_readings(path) as source:
             if not isinstance(source, list):
-                await _import_apple_health(gateway, source, zone, device, tally)
+                await _import_apple_health(gateway, source, zone, device_identifiers, tally)
             elif len(source) == 1 and _is_json_lines(source[0].raw, zone):
-                return await _import_lines(gateway, source[0].raw, zone, device, tally)
+                return await _import_lines(gateway, source[0].raw, zone, device_identifiers, tally)
             else:
                 parsed_parts = [
-                    await _read_part(gateway, part, path, zone, device, day_first) for part in source
+                    await _read_part(gateway, part, path, zone, device_identifiers, day_first)
+                    for part in source
                 ]
                 await _store(gateway, [message for part in parsed_parts for message in part], tally)
     except Refused as refusal:
@@ -58,13 +64,13 @@ async def import_file(
 
 
 async def _import_apple_health(
-    gateway: Gateway, file: IO[bytes], zone: tzinfo, device: Names, tally: Tally
+    gateway: Gateway, file: IO[bytes], zone: tzinfo, device_identifiers: Names, tally: Tally
 ) -> None:
-    _require_device(device)
-    require_readable(Reading(device=device, taken_ms=None, values=()))
-    device_zone = (await gateway.zones([device])).get(device)
+    _require_device(device_identifiers)
+    require_readable(Reading(device=device_identifiers, taken_ms=None, values=()))
+    device_zone = (await gateway.zones([device_identifiers])).get(device_identifiers)
     assumed_zone = AssumedZone(device_zone or zone)
-    export = AppleHealthExport(file, assumed_zone, device)
+    export = AppleHealthExport(file, assumed_zone, device_identifiers)
     await asyncio.to_thread(export.check)
     if assumed_zone.was_used:
         note_zone(device_zone, zone)
@@ -77,13 +83,13 @@ async def _import_apple_health(
 
 
 async def _import_lines(
-    gateway: Gateway, raw: bytes, zone: tzinfo, device: Names, tally: Tally
+    gateway: Gateway, raw: bytes, zone: tzinfo, device_identifiers: Names, tally: Tally
 ) -> list[Acknowledgement]:
     numbered_lines = [(number, line) for number, line in enumerate(raw.splitlines(), 1) if line.strip()]
     errors: list[Acknowledgement] = []
     for start in range(0, len(numbered_lines), BATCH_SIZE):
         line_numbers, lines = zip(*numbered_lines[start : start + BATCH_SIZE], strict=True)
-        acknowledgements = await ingest_lines(gateway, lines, zone, tally, device)
+        acknowledgements = await ingest_lines(gateway, lines, zone, tally, device_identifiers)
         errors += [
             {"line": line_number, **acknowledgement}
             for line_number, acknowledgement in zip(line_numbers, acknowledgements, strict=True)
@@ -93,9 +99,11 @@ async def _import_lines(
 
 
 async def _read_part(
-    gateway: Gateway, part: Part, path: Path, zone: tzinfo, device: Names, day_first: bool | None
+    gateway: Gateway, part: Part, path: Path, zone: tzinfo, device_identifiers: Names, day_first: bool | None
 ) -> Received:
-    (received,) = await read_in_device_zones(gateway, [partial(_parse, part, device, day_first)], zone)
+    (received,) = await read_in_device_zones(
+        gateway, [partial(_parse, part, device_identifiers, day_first)], zone
+    )
     if isinstance(received, Refused):
         raise (
             received if part.name == path.name else Refused(received.code, f"{part.name}: {received.detail}")
@@ -103,33 +111,35 @@ async def _read_part(
     return received
 
 
-def _parse(part: Part, device: Names, day_first: bool | None, zone: tzinfo) -> Received:
+def _parse(part: Part, device_identifiers: Names, day_first: bool | None, zone: tzinfo) -> Received:
     if not part.raw.strip():
         return []
-    contents = readers.read(part.raw, zone, device=device, file_name=part.name, day_first=day_first)
+    contents = readers.read(
+        part.raw, zone, device=device_identifiers, file_name=part.name, day_first=day_first
+    )
     readers.report_unstored(contents)
     readings: Sequence[Reading] = contents.readings
     if all(reading.number == position and not reading.names for position, reading in enumerate(readings, 1)):
         readings = identified_by_time(readings)
-    received: Received = [*contents.clocks, *readings]
-    if any(not message.device for message in received):
-        _require_device(device)
-        received = [
-            message if message.device else msgspec.structs.replace(message, device=device)
-            for message in received
+    messages: Received = [*contents.clocks, *readings]
+    if any(not message.device for message in messages):
+        _require_device(device_identifiers)
+        messages = [
+            message if message.device else msgspec.structs.replace(message, device=device_identifiers)
+            for message in messages
         ]
-    for message in received:
+    for message in messages:
         require_readable(message)
-    return received
+    return messages
 
 
-async def _store(gateway: Gateway, received: Received, tally: Tally) -> None:
-    for start in range(0, len(received), BATCH_SIZE):
-        tally.count(await gateway.ingest(received[start : start + BATCH_SIZE]))
+async def _store(gateway: Gateway, messages: Received, tally: Tally) -> None:
+    for start in range(0, len(messages), BATCH_SIZE):
+        tally.count(await gateway.ingest(messages[start : start + BATCH_SIZE]))
 
 
-def _require_device(device: Names) -> None:
-    if not device:
+def _require_device(device_identifiers: Names) -> None:
+    if not device_identifiers:
         raise Refused(
             "cli.bad_value", "the file does not identify its device; specify the device with --device"
         )

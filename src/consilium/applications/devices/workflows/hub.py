@@ -110,9 +110,11 @@ class Gateway:
         ahead_ms = self._session.clock_ms - await self._session.tip_ms()
         if ahead_ms < -CLOCK_MS_MAX:
             raise CLOCK_BEHIND(f"it is behind by {-ahead_ms // 1000} s")
-        gateway, secret = self._session.identity, self._owner.secret
+        gateway_id, secret = self._session.identity, self._owner.secret
         minute = await self.time_ms() // MINUTE_MS
-        await self._database.change(lambda transaction: minutes.begin(transaction, gateway, secret, minute))
+        await self._database.change(
+            lambda transaction: minutes.begin(transaction, gateway_id, secret, minute)
+        )
 
     async def ingest(self, received: Sequence[Reading | ClockNote]) -> list[Outcome | None]:
         """Durably store received readings and clock comparisons, and return their outcomes."""
@@ -157,23 +159,23 @@ class Gateway:
             if self._recorder is not None:
                 daily_records = await record_due(self._recorder, self._database, self._owner, now_ms)
             if self._retention_ms is not None:
-                await self._database.change(partial(prune, now_ms=now_ms, kept_ms=self._retention_ms))
+                await self._database.change(partial(prune, now_ms=now_ms, retention_ms=self._retention_ms))
         return TickResult(root_count, alert_count, daily_records)
 
     async def anchor(self, minute: int) -> int:
         """Anchor the log of every minute before `minute` on the ledger, and return the number of Merkle roots
         submitted.
         """
-        gateway, secret = self._session.identity, self._owner.secret
+        gateway_id, secret = self._session.identity, self._owner.secret
         root_count = 0
         await self._database.change(partial(minutes.reset_future_minutes, minute=self.minute))
         while pending_batches := await self._database.change(
-            partial(minutes.pending_batches, gateway=gateway, secret=secret, minute=minute)
+            partial(minutes.pending_batches, gateway_id=gateway_id, secret=secret, minute=minute)
         ):
             for batch in pending_batches:
                 await client.anchor(self._session, batch.body)
                 await self._database.change(
-                    partial(minutes.mark_anchored, gateway=gateway, place=batch.position)
+                    partial(minutes.mark_anchored, gateway_id=gateway_id, batch_index=batch.position)
                 )
                 root_count += 1
         return root_count
@@ -225,10 +227,10 @@ class Gateway:
             )
             if silent_patients:
                 await self._check_erasures(
-                    await self._database.ask(partial(identities_of, people=silent_patients))
+                    await self._database.ask(partial(identities_of, patient_refs=silent_patients))
                 )
                 await self._database.change(
-                    partial(alerts.check_missing_data, people=silent_patients, now_ms=now_ms)
+                    partial(alerts.check_missing_data, patient_refs=silent_patients, now_ms=now_ms)
                 )
 
     async def _submit_alert(self, alert: alerts.StoredAlert, plan_id: bytes) -> bool:
@@ -255,12 +257,12 @@ class Gateway:
         return True
 
 
-def disclosure_of(alert: bytes, responder: bytes) -> Disclosure:
+def disclosure_of(alert_id: bytes, responder_id: bytes) -> Disclosure:
     """Describe an alert for the patient's accounting of disclosures."""
-    return Disclosure("devices", alert, responder, "TREAT")
+    return Disclosure("devices", alert_id, responder_id, "TREAT")
 
 
-async def log_alert(session: Session, alert: bytes, patient: bytes, responders: Sequence[bytes]) -> None:
+async def log_alert(session: Session, alert_id: bytes, patient: bytes, responders: Sequence[bytes]) -> None:
     """Log a raised alert as a disclosure to each responder other than the session's institution.
 
     An alert must not fail because of the log. If the log is unavailable, `privacy.account` reports who responded.
@@ -268,7 +270,7 @@ async def log_alert(session: Session, alert: bytes, patient: bytes, responders: 
     with suppress(Refused):
         for responder in responders:
             if responder != session.identity:
-                await log_disclosure(session, disclosure_of(alert, responder), [patient])
+                await log_disclosure(session, disclosure_of(alert_id, responder), [patient])
 
 
 async def sync_alerts(session: Session, database: DeviceDatabase) -> list[alerts.StoredAlert]:
@@ -298,14 +300,14 @@ async def external_alerts(
     """
     for responder in dict.fromkeys((owner.who, session.identity)):
         bookmark = await Bookmark.resume(
-            session.rpc, await database.ask(partial(alerts.cursor_of, subject=responder))
+            session.rpc, await database.ask(partial(alerts.cursor_of, responder_id=responder))
         )
         alert_ids, cursor = await client.asked(session, responder, bookmark.position)
         if alert_ids:
             await database.change(
                 partial(
                     alerts.store_external_alerts,
-                    subject=responder,
+                    responder_id=responder,
                     alert_ids=alert_ids,
                     cursor=str(bookmark.at(cursor)),
                 )

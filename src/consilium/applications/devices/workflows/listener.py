@@ -79,10 +79,10 @@ async def ingest_lines(
     """
     readers = [partial(read_line, line, now_ms=gateway.now_ms, device=device) for line in lines]
     parsed_lines = await read_in_device_zones(gateway, readers, zone)
-    received: list[Reading | ClockNote] = []
+    messages: list[Reading | ClockNote] = []
     for parsed_line in parsed_lines:
-        received += [] if isinstance(parsed_line, Refused) else parsed_line
-    outcomes = iter(await gateway.ingest(received) if received else ())
+        messages += [] if isinstance(parsed_line, Refused) else parsed_line
+    outcomes = iter(await gateway.ingest(messages) if messages else ())
     acknowledgements = []
     for parsed_line in parsed_lines:
         if isinstance(parsed_line, Refused):

@@ -47,19 +47,28 @@ class VerifiedEntry(NamedTuple):
 
 async def prove(session: Session, database: DeviceDatabase, owner: Owner, entry_number: int) -> bytes:
     """Build a proof for a log entry number. Raises `devices.not_kept` if it is not anchored or was pruned."""
-    gateway, batch, entry_proof = await database.ask(
+    gateway_id, batch, entry_proof = await database.ask(
         lambda transaction: minutes.prove_entry(transaction, owner.secret, entry_number)
     )
-    receipt = await session.rpc.state_receipt(contract.GATEWAYS.key(gateway))
-    gateway_state = _verify_gateway_state(receipt, session.genesis, gateway)[0]
+    receipt = await session.rpc.state_receipt(contract.GATEWAYS.key(gateway_id))
+    gateway_state = _verify_gateway_state(receipt, session.genesis, gateway_id)[0]
     if batch.position >= gateway_state.count:
         raise NOT_KEPT("the ledger has not certified the entry yet; try again shortly")
     leaves = await database.ask(
-        lambda transaction: minutes.history(transaction, gateway, gateway_state.count)
+        lambda transaction: minutes.history(transaction, gateway_id, gateway_state.count)
     )
-    path = merkle.inclusion_proof_of_hashes(leaves, batch.position)
+    inclusion_proof = merkle.inclusion_proof_of_hashes(leaves, batch.position)
     return codec.encode(
-        Proof(PROOF_VERSION, gateway, batch.first, batch.last, batch.root, entry_proof, path, receipt)
+        Proof(
+            PROOF_VERSION,
+            gateway_id,
+            batch.first,
+            batch.last,
+            batch.root,
+            entry_proof,
+            inclusion_proof,
+            receipt,
+        )
     )
 
 
@@ -71,9 +80,13 @@ def verify(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -> Verifi
     """
     proof = _decode_proof(raw)
     gateway_state, time_ms = _verify_gateway_state(proof.receipt, genesis, proof.gateway, trusted)
-    leaf, path = contract.minute_leaf(proof.first, proof.last, proof.root), proof.path
-    is_anchored = path.size == gateway_state.count and merkle.verify_inclusion(
-        leaf, path.index, path.size, path.path, contract.history_of(gateway_state)
+    leaf, inclusion_proof = contract.minute_leaf(proof.first, proof.last, proof.root), proof.path
+    is_anchored = inclusion_proof.size == gateway_state.count and merkle.verify_inclusion(
+        leaf,
+        inclusion_proof.index,
+        inclusion_proof.size,
+        inclusion_proof.path,
+        contract.history_of(gateway_state),
     )
     if not is_anchored:
         raise NOT_PROVED("the gateway did not anchor the minutes that the proof contains")
@@ -116,9 +129,9 @@ def _is_receipt(raw: bytes) -> bool:
 
 
 def _verify_gateway_state(
-    receipt: bytes, genesis: Genesis, gateway: bytes, trusted: bytes | None = None
+    receipt: bytes, genesis: Genesis, gateway_id: bytes, trusted: bytes | None = None
 ) -> tuple[contract.Gateway, int]:
     verified_state = verify_receipt(receipt, genesis, trusted)
-    if verified_state.key != contract.GATEWAYS.key(gateway) or verified_state.value is None:
+    if verified_state.key != contract.GATEWAYS.key(gateway_id) or verified_state.value is None:
         raise NOT_PROVED("the receipt does not certify this gateway's state")
     return contract.GATEWAYS.decode(verified_state.value), verified_state.time_ms

@@ -56,7 +56,7 @@ _T = TypeVar("_T")
 class Going(codec.Wire, frozen=True):
     """The outbox entry of a daily record.
 
-    `transaction` is empty until signed, and `outdated` is the previous version.
+    `transaction` is empty until it is signed, and `outdated` is the record id of the previous version.
     """
 
     record: codec.Bytes16
@@ -79,8 +79,8 @@ async def record_due(
 ) -> list[DailyRecordResult]:
     """Write the records of all days that are due.
 
-    Call it while holding `database.alone()`, with a session that may write for the institution. Raises Refused if the
-    network is unreachable. Nothing is lost, and the next call resumes.
+    Call this function while holding `database.exclusive()`, with a session that may write for the institution. Raises
+    Refused if the network is unreachable. Nothing is lost, and the next call resumes.
     """
     all_results = await _resume(session, database, now_ms)
     batching_session = Together(
@@ -98,12 +98,12 @@ async def record_due(
     return all_results
 
 
-async def all_of(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
+async def all_of(coroutines: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
     """Run calls concurrently and wait for all of them, even after an error or cancellation.
 
     A submitted transaction may still commit, and the next run must not treat it as abandoned.
     """
-    tasks = [asyncio.create_task(call) for call in calls]
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
     if tasks:
         try:
             await asyncio.wait(tasks)
@@ -116,10 +116,10 @@ async def all_of(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
     return [task.result() for task in tasks]
 
 
-async def _unless_erased(call: Coroutine[Any, Any, _T]) -> _T | None:
+async def _unless_erased(coroutine: Coroutine[Any, Any, _T]) -> _T | None:
     """Return a call's result, or None if the patient is erased while it runs."""
     try:
-        return await call
+        return await coroutine
     except Refused as refusal:
         if refusal.code != "database.erased":
             raise
@@ -198,7 +198,7 @@ class _DayOutbox(NamedTuple):
 
     async def settle(self, going: Going, outcome: Outcome) -> None:
         if outcome == "committed":
-            await self.database.change(partial(_mark_recorded, day=self.day, record=going.record))
+            await self.database.change(partial(_mark_recorded, day=self.day, record_id=going.record))
         else:
             await self.database.change(partial(_postpone, day=self.day, until_ms=self.retry_ms))
 
@@ -206,7 +206,7 @@ class _DayOutbox(NamedTuple):
 # --- rows -------------------------------------------------------------------------------------------------------------
 
 
-def content_of(transaction: DatabaseTransaction, day: Day) -> daily_record.Content:
+def content_of(transaction: DatabaseTransaction, day: Day) -> daily_record.DayContent:
     """Load the readings, gaps and alerts of one day."""
     days = Days.of(transaction)
     since_ms, until_ms = days.bounds(day.number)
@@ -216,7 +216,7 @@ def content_of(transaction: DatabaseTransaction, day: Day) -> daily_record.Conte
         stored_reading.device: device_names.names_of(transaction, stored_reading.device)
         for stored_reading in day_readings
     }
-    return daily_record.Content(
+    return daily_record.DayContent(
         date.fromordinal(day.number),
         since_ms,
         until_ms,
@@ -250,7 +250,7 @@ def _day_of(transaction: DatabaseTransaction, row: sa.Row[Any]) -> Day:
     return Day(row.patient, row.day, transaction.unpack(row.details, DayDetails).sensitivity)
 
 
-def _row(transaction: DatabaseTransaction, day: Day) -> sa.Row[Any]:
+def _require_day_row(transaction: DatabaseTransaction, day: Day) -> sa.Row[Any]:
     """Return a day's row. Raises Refused `database.erased` if its patient has been erased."""
     row = transaction.execute(tables.DAYS.select().where(is_day(transaction, day))).first()
     if row is None:
@@ -258,13 +258,13 @@ def _row(transaction: DatabaseTransaction, day: Day) -> sa.Row[Any]:
     return row
 
 
-def _update(transaction: DatabaseTransaction, day: Day, **values: object) -> None:
+def _update_day(transaction: DatabaseTransaction, day: Day, **values: object) -> None:
     transaction.execute(tables.DAYS.update().where(is_day(transaction, day)), values)
 
 
 def _latest_version(transaction: DatabaseTransaction, day: Day) -> tuple[bytes | None, int, bytes]:
     """Return the day's latest record, its version and the patient."""
-    row = _row(transaction, day)
+    row = _require_day_row(transaction, day)
     return (
         transaction.unpack(row.details, DayDetails).record,
         row.version,
@@ -273,28 +273,30 @@ def _latest_version(transaction: DatabaseTransaction, day: Day) -> tuple[bytes |
 
 
 def _begin_day(transaction: DatabaseTransaction, day: Day) -> tuple[Going, bytes, int]:
-    previous_record, version, patient = _latest_version(transaction, day)
-    outbox_entry = Going(new_id(), previous_record)
-    _update(transaction, day, due_ms=None, going=transaction.encrypt(day.person, codec.encode(outbox_entry)))
+    previous_record_id, version, patient = _latest_version(transaction, day)
+    outbox_entry = Going(new_id(), previous_record_id)
+    _update_day(
+        transaction, day, due_ms=None, going=transaction.encrypt(day.person, codec.encode(outbox_entry))
+    )
     return outbox_entry, patient, version
 
 
 def _save_outbox_entry(transaction: DatabaseTransaction, day: Day, outbox_entry: Going) -> None:
-    _row(transaction, day)  # Encrypting for an erased patient would create a new key.
-    _update(transaction, day, going=transaction.encrypt(day.person, codec.encode(outbox_entry)))
+    _require_day_row(transaction, day)  # Encrypting for an erased patient would create a new key.
+    _update_day(transaction, day, going=transaction.encrypt(day.person, codec.encode(outbox_entry)))
 
 
-def _mark_recorded(transaction: DatabaseTransaction, day: Day, record: bytes) -> None:
-    version = _row(transaction, day).version + 1
-    _update(
+def _mark_recorded(transaction: DatabaseTransaction, day: Day, record_id: bytes) -> None:
+    version = _require_day_row(transaction, day).version + 1
+    _update_day(
         transaction,
         day,
         going=None,
         version=version,
-        details=transaction.pack(day.person, DayDetails(day.sensitivity, record)),
+        details=transaction.pack(day.person, DayDetails(day.sensitivity, record_id)),
     )
 
 
 def _postpone(transaction: DatabaseTransaction, day: Day, until_ms: int) -> None:
-    _update(transaction, day, going=None)
+    _update_day(transaction, day, going=None)
     schedule(transaction, day, until_ms)

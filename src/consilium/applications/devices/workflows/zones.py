@@ -58,19 +58,19 @@ def _read_all(
     for index, reader in enumerate(readers):
         assumed_zone = AssumedZone(institution_zone)
         try:
-            results.append(received := reader(assumed_zone))
+            results.append(messages := reader(assumed_zone))
         except Refused as refusal:
             results.append(refusal)
             continue
         if assumed_zone.was_used:
-            zoneless_by_index[index] = received
+            zoneless_by_index[index] = messages
     return results, zoneless_by_index
 
 
 def local_time_zone() -> str:
     """Return the institution's time zone or else this computer's, which determines where each day starts and ends."""
-    configured = strict.institution_zone()
-    return (configured if isinstance(configured, ZoneInfo) else local_zone()).key
+    configured_zone = strict.institution_zone()
+    return (configured_zone if isinstance(configured_zone, ZoneInfo) else local_zone()).key
 
 
 def note_zone(device_zone: tzinfo | None, institution_zone: tzinfo) -> None:
@@ -82,12 +82,12 @@ def note_zone(device_zone: tzinfo | None, institution_zone: tzinfo) -> None:
 
 
 def _read_again(
-    reader: Reader, received: Received, zones_by_device: Mapping[Names, tzinfo], institution_zone: tzinfo
+    reader: Reader, messages: Received, zones_by_device: Mapping[Names, tzinfo], institution_zone: tzinfo
 ) -> Received:
-    received_by_zone: dict[tzinfo | None, Received] = {}
-    for zone in dict.fromkeys(zones_by_device.get(message.device) for message in received):
+    messages_by_zone: dict[tzinfo | None, Received] = {}
+    for zone in dict.fromkeys(zones_by_device.get(message.device) for message in messages):
         note_zone(zone, institution_zone)
-        received_by_zone[zone] = received if zone is None else reader(zone)
+        messages_by_zone[zone] = messages if zone is None else reader(zone)
     return [
-        received_by_zone[zones_by_device.get(message.device)][index] for index, message in enumerate(received)
+        messages_by_zone[zones_by_device.get(message.device)][index] for index, message in enumerate(messages)
     ]

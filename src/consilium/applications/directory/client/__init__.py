@@ -118,6 +118,6 @@ async def _checked_expiry_ms(session: Session, until_ms: int | None) -> int:
     return min(until_ms or latest_ms, latest_ms)
 
 
-async def _submit_listing(session: Session, document: bytes, until_ms: int) -> contract.Listed:
-    await session.act("directory.list", contract.ListServices(document, until_ms), certified=True)
+async def _submit_listing(session: Session, listing_digest: bytes, until_ms: int) -> contract.Listed:
+    await session.act("directory.list", contract.ListServices(listing_digest, until_ms), certified=True)
     return await _require_own_listing(session)

@@ -66,8 +66,10 @@ async def listings(session: Session) -> list[Listing]:
     )
 
 
-async def _load_listing(session: Session, time_ms: int, entry: tuple[bytes, contract.Listed]) -> Listing:
-    institution, listing_state = entry
+async def _load_listing(
+    session: Session, time_ms: int, institution_and_listing: tuple[bytes, contract.Listed]
+) -> Listing:
+    institution, listing_state = institution_and_listing
     try:
         _, raw = await published_documents.fetch(session.rpc, listing_state.document)
         resources = await asyncio.to_thread(listing.read, raw)

@@ -26,7 +26,7 @@ CLINICIANS: Final = {
 }
 
 
-def bundle(clinic: str, clinicians: Mapping[str, bytes], plans: Mapping[str, bytes]) -> bytes:
+def bundle(clinic_name: str, clinicians: Mapping[str, bytes], plans: Mapping[str, bytes]) -> bytes:
     """Return a sample listing with both services.
 
     `clinicians` maps each service to a practitioner's ledger id, and `plans` maps each plan's name to its digest.
@@ -38,7 +38,7 @@ def bundle(clinic: str, clinicians: Mapping[str, bytes], plans: Mapping[str, byt
         "postalCode": "62701",
         "country": "US",
     }
-    contact = {"name": clinic, "telecom": [{"system": "phone", "value": "+1 217 555 0100"}]}
+    contact = {"name": clinic_name, "telecom": [{"system": "phone", "value": "+1 217 555 0100"}]}
     resources = [
         _resource("Organization", "clinic", active=True, address=[address], **contact),
         _resource("Location", "main", status="active", address=address, **contact),
@@ -47,40 +47,40 @@ def bundle(clinic: str, clinicians: Mapping[str, bytes], plans: Mapping[str, byt
     for index, (name, digest) in enumerate(plans.items()):
         identifier = [{"system": DOCUMENT_SYSTEM, "value": digest.hex()}]
         resources.append(_resource("InsurancePlan", f"plan-{index}", name=name, identifier=identifier))
-    for service, practitioner_id in clinicians.items():
-        name, languages = CLINICIANS[service]
+    for service_id, practitioner_id in clinicians.items():
+        name, languages = CLINICIANS[service_id]
         resources += [
             _resource(
                 "Practitioner",
-                service,
+                service_id,
                 identifier=[{"system": IDENTITY_SYSTEM, "value": practitioner_id.hex()}],
                 name=[{"text": name, "family": name.split()[-1]}],
                 communication=[coded("urn:ietf:bcp:47", language) for language in languages],
             ),
             _resource(
                 "PractitionerRole",
-                service,
-                practitioner={"reference": f"Practitioner/{service}"},
-                healthcareService=[{"reference": f"HealthcareService/{service}"}],
+                service_id,
+                practitioner={"reference": f"Practitioner/{service_id}"},
+                healthcareService=[{"reference": f"HealthcareService/{service_id}"}],
             ),
         ]
     entries = [{"resource": resource} for resource in resources]
     return msgspec.json.encode({"resourceType": "Bundle", "type": "collection", "entry": entries})
 
 
-def _service(identifier: str) -> Resource:
-    name, specialty, title, method, code, dollars = SERVICES[identifier]
+def _service(service_id: str) -> Resource:
+    name, specialty, specialty_title, delivery_method, billing_code, dollars = SERVICES[service_id]
     delivery = {
         "url": "type",
-        "valueCodeableConcept": coded(f"{PLAN_NET}/CodeSystem/DeliveryMethodCS", method),
+        "valueCodeableConcept": coded(f"{PLAN_NET}/CodeSystem/DeliveryMethodCS", delivery_method),
     }
     price = [
-        {"url": "code", "valueCoding": {"system": CPT, "code": code}},
+        {"url": "code", "valueCoding": {"system": CPT, "code": billing_code}},
         {"url": "amount", "valueMoney": {"value": dollars, "currency": "USD"}},
     ]
     return _resource(
         "HealthcareService",
-        identifier,
+        service_id,
         extension=[
             {"url": f"{PLAN_NET}/StructureDefinition/delivery-method", "extension": [delivery]},
             {"url": PRICE, "extension": price},
@@ -88,14 +88,14 @@ def _service(identifier: str) -> Resource:
         active=True,
         providedBy={"reference": "Organization/clinic"},
         category=[coded(f"{PLAN_NET}/CodeSystem/HealthcareServiceCategoryCS", "prov")],
-        specialty=[coded(NUCC, specialty, title)],
+        specialty=[coded(NUCC, specialty, specialty_title)],
         location=[{"reference": "Location/main"}],
         name=name,
     )
 
 
-def _resource(kind: str, identifier: str, /, **elements: Any) -> Resource:
-    return {"resourceType": kind, "id": identifier, **elements}
+def _resource(resource_type: str, resource_id: str, /, **elements: Any) -> Resource:
+    return {"resourceType": resource_type, "id": resource_id, **elements}
 
 
 def plan(name: str) -> bytes:

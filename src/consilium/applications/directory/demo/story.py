@@ -23,8 +23,8 @@ async def licensed_dermatologist(clinic: Session, issuer: Session) -> tuple[Wall
     """Enrol the sample listing's dermatologist, and return her wallet and licence."""
     wallet = await demo_actors.practitioner(clinic, DERMATOLOGIST)
     until_ms = await issuer.tip_ms() + 365 * DAY_MS
-    licence, _ = await credentials.issue(issuer, wallet.identity, "licence", until_ms, holder=wallet)
-    return wallet, licence
+    licence_id, _ = await credentials.issue(issuer, wallet.identity, "licence", until_ms, holder=wallet)
+    return wallet, licence_id
 
 
 async def tell(stage: Stage) -> None:
@@ -32,7 +32,7 @@ async def tell(stage: Stage) -> None:
     teller = stage.teller
     clinic, _, pharmacy, insurer = stage.sessions
     patient_session = demo_actors.visitor(pharmacy)
-    doctor, licence = await licensed_dermatologist(clinic, insurer)
+    doctor, licence_id = await licensed_dermatologist(clinic, insurer)
     plan_digest, _ = await documents.publish(
         insurer, sample.plan(PLAN), "plan.trust-silver", 1, "application/json"
     )
@@ -70,7 +70,7 @@ async def tell(stage: Stage) -> None:
     )
 
     teller.heading("A clinician is shown only while licensed")
-    await credentials.revoke(insurer, licence)
+    await credentials.revoke(insurer, licence_id)
     teller.tell(
         f"The issuer revokes the licence of {DERMATOLOGIST}. The hospital does not change its listing:"
     )

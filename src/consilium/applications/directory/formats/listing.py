@@ -58,7 +58,7 @@ def read(raw: bytes) -> Resources:
     if not is_bundle or not isinstance(bundle.get("entry"), list):
         raise BAD_LISTING("expected a Bundle with entries")
     resources: Resources = {}
-    aliases: dict[str, str] = {}
+    references_by_alias: dict[str, str] = {}
     for index, entry in enumerate(bundle["entry"]):
         try:
             resource = _validate_entry(entry)
@@ -67,14 +67,16 @@ def read(raw: bytes) -> Resources:
         if (reference := reference_to(resource)) in resources:
             raise BAD_LISTING(f"entry[{index}]: {reference} appears twice")
         resources[reference] = resource
-        aliases[reference] = aliases[str(entry.get("fullUrl", reference))] = reference
+        references_by_alias[reference] = references_by_alias[str(entry.get("fullUrl", reference))] = reference
     if not of_type(resources, "HealthcareService"):
         raise BAD_LISTING("the listing has no HealthcareService")
 
-    def resolve(target: str) -> str:
-        if target not in aliases and not target.startswith(("http://", "https://")):
-            raise BAD_LISTING(f"the reference {target[:80]!r} does not match any entry")
-        return aliases.get(target, target)
+    def resolve(target_reference: str) -> str:
+        if target_reference not in references_by_alias and not target_reference.startswith(
+            ("http://", "https://")
+        ):
+            raise BAD_LISTING(f"the reference {target_reference[:80]!r} does not match any entry")
+        return references_by_alias.get(target_reference, target_reference)
 
     resources = {reference: with_references(resource, resolve) for reference, resource in resources.items()}
     _require_limits(resources)
@@ -121,27 +123,33 @@ def _validate_entry(entry: Any) -> Resource:
     return resource
 
 
-def _nested_keys(value: Any) -> Iterator[str]:
-    if isinstance(value, dict):
-        yield from value
-    for child in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
+def _nested_keys(json_value: Any) -> Iterator[str]:
+    if isinstance(json_value, dict):
+        yield from json_value
+    for child in (
+        json_value.values()
+        if isinstance(json_value, dict)
+        else json_value
+        if isinstance(json_value, list)
+        else ()
+    ):
         yield from _nested_keys(child)
 
 
-def with_references(value: Any, map_reference: Callable[[str], str | None]) -> Any:
+def with_references(json_value: Any, map_reference: Callable[[str], str | None]) -> Any:
     """Return a copy of a JSON value in which `map_reference` has replaced each FHIR reference.
 
     If it returns None, the Reference is replaced by the text "Not listed".
     """
-    if isinstance(value, list):
-        return [with_references(child, map_reference) for child in value]
-    if not isinstance(value, dict):
-        return value
-    copy = {key: with_references(child, map_reference) for key, child in value.items()}
-    if not isinstance(value.get("reference"), str):
+    if isinstance(json_value, list):
+        return [with_references(child, map_reference) for child in json_value]
+    if not isinstance(json_value, dict):
+        return json_value
+    copy = {key: with_references(child, map_reference) for key, child in json_value.items()}
+    if not isinstance(json_value.get("reference"), str):
         return copy
-    target = map_reference(value["reference"])
-    return {"display": "Not listed"} if target is None else copy | {"reference": target}
+    new_reference = map_reference(json_value["reference"])
+    return {"display": "Not listed"} if new_reference is None else copy | {"reference": new_reference}
 
 
 def reference_to(resource: Mapping[str, Any]) -> str:
@@ -154,20 +162,20 @@ def of_type(resources: Resources, resource_type: str) -> list[Resource]:
     return [resource for resource in resources.values() if resource["resourceType"] == resource_type]
 
 
-def linked(resources: Resources, resource: Resource, element: str) -> list[Resource]:
+def linked(resources: Resources, resource: Resource, element_name: str) -> list[Resource]:
     """Return the listing's resources to which an element of `resource` refers.
 
     Only resources whose type matches the element's name are returned: `location` yields only Locations.
     """
-    element_value = resource.get(element, [])
-    targets = (
+    element_value = resource.get(element_name, [])
+    target_references = (
         reference.get("reference")
         for reference in (element_value if isinstance(element_value, list) else [element_value])
     )
     return [
-        resources[target]
-        for target in targets
-        if target in resources and target.lower().startswith(f"{element.lower()}/")
+        resources[target_reference]
+        for target_reference in target_references
+        if target_reference in resources and target_reference.lower().startswith(f"{element_name.lower()}/")
     ]
 
 
@@ -178,9 +186,10 @@ def in_use(resources: Resources, day: str) -> Resources:
     }
 
     def is_closed(resource: Resource) -> bool:
-        targets = {location.get("reference") for location in resource.get("location", ())}
-        return bool(targets) and all(
-            target in resources and target not in active_resources for target in targets
+        location_references = {location.get("reference") for location in resource.get("location", ())}
+        return bool(location_references) and all(
+            location_reference in resources and location_reference not in active_resources
+            for location_reference in location_references
         )
 
     return {

@@ -23,10 +23,10 @@ locations.
 def resources_of(published_listing: Listing, portal_url: str) -> Iterator[Resource]:
     """Yield a listing's resources with new ids that cannot collide with those of another institution."""
 
-    def rename(target: str) -> str | None:
-        if target in published_listing.resources:
-            return f"{target.partition('/')[0]}/{_global_id(published_listing, target)}"
-        return target if "://" in target else None
+    def global_reference(local_reference: str) -> str | None:
+        if local_reference in published_listing.resources:
+            return f"{local_reference.partition('/')[0]}/{_global_id(published_listing, local_reference)}"
+        return local_reference if "://" in local_reference else None
 
     meta = {
         "lastUpdated": dates.format_instant(published_listing.state_entry.confirmed_ms),
@@ -34,7 +34,7 @@ def resources_of(published_listing: Listing, portal_url: str) -> Iterator[Resour
     }
     for reference, resource in published_listing.resources.items():
         profiles = {key: value for key, value in resource.get("meta", {}).items() if key == "profile"}
-        yield listing.with_references(resource, rename) | {
+        yield listing.with_references(resource, global_reference) | {
             "id": _global_id(published_listing, reference),
             "meta": profiles | meta,
         }
@@ -51,7 +51,7 @@ def resources_of(published_listing: Listing, portal_url: str) -> Iterator[Resour
             "resourceType": "Schedule",
             "id": schedule_id,
             **_service_types(schedule),
-            "actor": [{"reference": rename(actor)} for actor in actors],
+            "actor": [{"reference": global_reference(actor)} for actor in actors],
             **(
                 {"planningHorizon": _period_ending(slots[slot_limit].start_ms)}
                 if len(slots) > slot_limit

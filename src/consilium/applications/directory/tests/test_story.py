@@ -200,7 +200,7 @@ async def earn_and_spend(visitor: Visitor, cluster: LocalCluster, stage: Stage) 
     clinic, university, pharmacy, bank = stage.sessions
     await sale._fund(bank, university)
     ada = await demo_actors.patient(clinic)
-    await sale._permit(ada, clinic)
+    await sale._grant_research_consent(ada, clinic)
     terms = offer_of(sale.OFFER_JSON | {"smallest": 1, "title": MARKUP})
     order = await sale._order(
         clinic, university, await datasets.offer(clinic, terms, clinic.clock_ms + DAY_MS)

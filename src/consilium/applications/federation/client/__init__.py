@@ -183,7 +183,7 @@ async def freeze(session: Session, first: bytes, second: bytes) -> Committed:
     Returns:
         The committed transaction.
     """
-    evidence = [evidence_in(raw, session.chain_id) for raw in (first, second)]
+    evidence = [evidence_in(receipt_bytes, session.chain_id) for receipt_bytes in (first, second)]
     link = await trusted_link(session, evidence[0].header.chain_id)
     time_ms = await session.tip_ms()
 
@@ -247,7 +247,7 @@ async def genesis_of(rpc: RpcClient, link: Link) -> Genesis:
 
 
 async def admit(employer: Session, practitioner: bytes, visitor: Session) -> Admitted:
-    """Have a practitioner admitted as a reader in another network, for at most an hour.
+    """Request a practitioner's admission as a reader in another network, for at most an hour.
 
     Args:
         employer: The session of the practitioner's institution, in its own network.
@@ -261,13 +261,15 @@ async def admit(employer: Session, practitioner: bytes, visitor: Session) -> Adm
         Refused: `federation.not_licensed`, and the errors of the other network's ledger.
     """
     time_ms = employer.clock_ms
-    licence = await CertifiedState(employer.rpc).judge(partial(_find_valid_licence, practitioner, time_ms))
+    licence_id = await CertifiedState(employer.rpc).judge(partial(_find_valid_licence, practitioner, time_ms))
     link = links.require_trusted(await visitor.state(links.LINKS, employer.chain_id), time_ms)
     proof = await proofs.prove(
-        employer.rpc, lambda state: links.require_licensed(state, practitioner, licence, time_ms), link.height
+        employer.rpc,
+        lambda state: links.require_licensed(state, practitioner, licence_id, time_ms),
+        link.height,
     )
     body = admission(
-        visitor.chain_id, proof, practitioner, licence, visitor.wallet.signing, employer.wallet.signing
+        visitor.chain_id, proof, practitioner, licence_id, visitor.wallet.signing, employer.wallet.signing
     )
     signed_operation = carried.sign(
         employer.wallet.signing, visitor.chain_id, "federation.admit", body, not_after_ms=time_ms + RELAY_MS
@@ -383,12 +385,14 @@ def patient_reference(chain_id: bytes, patient: bytes) -> str:
 
 def _find_valid_licence(practitioner: bytes, time_ms: int, state: StateReader) -> bytes:
     licence_index = LICENCES.get(state, practitioner)
-    for licence in () if licence_index is None else licence_index.unrevoked:
+    for licence_entry in () if licence_index is None else licence_index.unrevoked:
         if (
-            credentials.problem_of(state, licence.credential, practitioner, credentials.LICENCE, time_ms)
+            credentials.problem_of(
+                state, licence_entry.credential, practitioner, credentials.LICENCE, time_ms
+            )
             is None
         ):
-            return licence.credential
+            return licence_entry.credential
     raise links.NOT_LICENSED("the practitioner has no valid licence")
 
 

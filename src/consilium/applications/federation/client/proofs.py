@@ -12,7 +12,7 @@ from consilium.contracts.api import protocol_version
 from consilium.ledger.api import Refused, StateReader, StateStatement, codec, decode_receipt, light_client
 
 
-class _Recorder:
+class _ProofRecorder:
     """A state source that reads every key at one height, and keeps the proofs."""
 
     def __init__(self, rpc: RpcClient, since_height: int | None) -> None:
@@ -38,14 +38,14 @@ class _Recorder:
 
 
 async def prove(
-    rpc: RpcClient, rule: Callable[[StateReader], object], trusted_height: int
+    rpc: RpcClient, read_state: Callable[[StateReader], object], trusted_height: int
 ) -> light_client.ChainProof:
-    """Return an unverified proof of the state entries that `rule` reads.
+    """Return an unverified proof of the state entries that `read_state` reads.
 
     The proof is for a verifier that already trusts the validators at `trusted_height`.
     """
-    recorder = _Recorder(rpc, trusted_height - 1)
-    await CertifiedState(recorder).judge(lambda state: rule(light_client.BoundedReads(state)))
+    recorder = _ProofRecorder(rpc, trusted_height - 1)
+    await CertifiedState(recorder).judge(lambda state: read_state(light_client.BoundedReads(state)))
     if recorder.proof is None:
         raise ValueError("the function reads no state")
     return recorder.proof

@@ -217,7 +217,7 @@ ADMITTED: Final = EventKind("federation.admitted", Admitted)
 
 
 def terms_digest(body: Recognise) -> Digest:
-    """Return the digest on which the votes must agree."""
+    """Return the digest of a network description. Votes count together only if they have the same digest."""
     return _TERMS.digest(codec.encode(body))
 
 
@@ -227,12 +227,12 @@ def admission_digest(chain_id: bytes, remote_chain_id: bytes, practitioner: byte
 
 
 def proved_version(proof: light_client.ChainProof) -> int:
-    """Return the protocol version that a proof with a verified header shows."""
+    """Return the other network's protocol version from a proof whose header the caller has already verified."""
     return _evaluate(proof, lambda state: protocol_version(state, proof.header.time_ms))
 
 
 def _recognise(body: Recognise, context: OperationContext) -> LinkTally:
-    chain_id, terms = body.network.chain_id, terms_digest(body)
+    chain_id, description_digest = body.network.chain_id, terms_digest(body)
     validators = _require_voter(context)
     if chain_id == context.chain_id:
         raise links.WRONG_CHAIN("a network cannot recognise itself")
@@ -245,11 +245,11 @@ def _recognise(body: Recognise, context: OperationContext) -> LinkTally:
     links.require_recent(proof.header.time_ms, context.time_ms, links.TRUST_MS)
     version = _require_supported(proved_version(proof))
     previous_link = LINKS.get(context.state, chain_id)
-    if previous_link is not None and previous_link.terms == terms:
+    if previous_link is not None and previous_link.terms == description_digest:
         if previous_link.status != "active":
             raise links.STALE_HEADER("the link was frozen or ended after this description was accepted")
         return LinkTally(chain_id, validators.quorum, validators.quorum, True)
-    tally = _vote(chain_id, terms, validators, context)
+    tally = _vote(chain_id, description_digest, validators, context)
     if tally.is_decided:
         height, time_ms = proof.header.height, proof.header.time_ms
         institutions = list(body.network.local_institutions())
@@ -257,7 +257,7 @@ def _recognise(body: Recognise, context: OperationContext) -> LinkTally:
             body.network,
             institutions,
             "active",
-            terms,
+            description_digest,
             height,
             height,
             time_ms,
@@ -301,9 +301,9 @@ def _store_link(link: Link, previous_link: Link | None, context: OperationContex
     context.charge(INSTITUTION_WEIGHT * (len(network.institutions) + len(previous_institutions)))
     _set_listed(network.chain_id, context, is_listed=True)
     LINKS.put(state, link, network.chain_id)
-    sponsor = foreign.activate(None, network.chain_id, context)
+    network_id = foreign.activate(None, network.chain_id, context)
     for institution in network.institutions:
-        local_id = foreign.activate(sponsor, network.party(institution.institution), context)
+        local_id = foreign.activate(network_id, network.party(institution.institution), context)
         links.INSTITUTIONS.put(
             state, links.ForeignInstitution(institution.name, network.name, network.country), local_id
         )
@@ -349,11 +349,13 @@ def _follow(body: Follow, context: OperationContext) -> None:
 
 def _freeze(body: Freeze, context: OperationContext) -> None:
     link = links.require_trusted(LINKS.get(context.state, body.chain_id), context.time_ms)
-    first, second = _decode_proof(body.first, context), _decode_proof(body.second, context)
-    for proof in (first, second):
+    first_proof, second_proof = _decode_proof(body.first, context), _decode_proof(body.second, context)
+    for proof in (first_proof, second_proof):
         signers = links.known_signers(context.state, link, proof.first.validators_hash, context.time_ms)
         links.verify(proof, body.chain_id, signers or link.validators)
-    lower_header, higher_header = sorted((first.header, second.header), key=lambda header: header.height)
+    lower_header, higher_header = sorted(
+        (first_proof.header, second_proof.header), key=lambda header: header.height
+    )
     height = higher_header.height
     # Block time increases with the height. This exposes a forger who picks a height that the chain has not reached.
     if lower_header == higher_header or (
@@ -373,11 +375,11 @@ def _admit(body: Admit, context: OperationContext) -> Admitted:
     _require_supported(link.version)
     proof = _decode_proof(body.proof, context)
     links.verify_recent(link, proof, context.time_ms, links.PROOF_AGE_MS_MAX)
-    employer, employer_keys, licence_expiry_ms = _evaluate(
+    employer_id, employer_keys, licence_expiry_ms = _evaluate(
         proof, lambda state: links.require_licensed(state, body.practitioner, body.licence, context.time_ms)
     )
-    if all(remote_institution.institution != employer for remote_institution in link.network.institutions):
-        raise UNKNOWN_INSTITUTION(employer.hex())
+    if all(remote_institution.institution != employer_id for remote_institution in link.network.institutions):
+        raise UNKNOWN_INSTITUTION(employer_id.hex())
     if body.act is None or body.employer_key not in employer_keys:
         raise Refused("carried.bad_signature", "the practitioner's employer must sign the admission")
     carried.require(
@@ -387,23 +389,23 @@ def _admit(body: Admit, context: OperationContext) -> Admitted:
         body.key, admission_digest(context.chain_id, body.chain_id, body.practitioner), body.possession
     ):
         raise Refused("identity.bad_proof")
-    institution = foreign.local_id(link.network.local_id, link.network.party(employer))
-    reader = foreign.activate(institution, body.practitioner, context)
-    admitted = Admitted(reader, min(context.time_ms + ADMISSION_MS, licence_expiry_ms, link.expires_ms))
-    foreign.add_key(reader, body.key, admitted.not_after, context)
-    ADMITTED.emit(context, [reader, institution], admitted)
-    return admitted
+    institution_id = foreign.local_id(link.network.local_id, link.network.party(employer_id))
+    reader_id = foreign.activate(institution_id, body.practitioner, context)
+    admission = Admitted(reader_id, min(context.time_ms + ADMISSION_MS, licence_expiry_ms, link.expires_ms))
+    foreign.add_key(reader_id, body.key, admission.not_after, context)
+    ADMITTED.emit(context, [reader_id, institution_id], admission)
+    return admission
 
 
 def _introduce(body: Introduce, context: OperationContext) -> None:
-    state, reader = context.state, context.sender
-    if foreign.employer(state, reader) is None or not is_permitted(
-        state, reader, body.patient, context.time_ms
+    state, reader_id = context.state, context.sender
+    if foreign.employer(state, reader_id) is None or not is_permitted(
+        state, reader_id, body.patient, context.time_ms
     ):
         raise NO_CONSENT(body.patient.hex())
-    manager = identity.require(state, body.patient).sponsor
+    manager_id = identity.require(state, body.patient).sponsor
     INTRODUCTIONS.put(
-        state, Introduction(body.patient, manager, context.key, body.sealed), body.patient, reader
+        state, Introduction(body.patient, manager_id, context.key, body.sealed), body.patient, reader_id
     )
 
 
@@ -419,7 +421,7 @@ def _require_voter(context: OperationContext) -> ValidatorSet:
 
 
 def _vote(
-    chain_id: bytes, terms: bytes | None, validators: ValidatorSet, context: OperationContext
+    chain_id: bytes, description_digest: bytes | None, validators: ValidatorSet, context: OperationContext
 ) -> LinkTally:
     """Replace the sender's vote, and count the validators whose institutions agree with it."""
     member_ids = [validator.institution for validator in validators.validators]
@@ -430,8 +432,10 @@ def _vote(
         and vote.institution in member_ids
         and context.time_ms < vote.time_ms + VOTE_MS
     ]
-    votes.append(LinkVote(context.sender, terms, context.time_ms))
-    agreeing_count = sum(member_ids.count(vote.institution) for vote in votes if vote.terms == terms)
+    votes.append(LinkVote(context.sender, description_digest, context.time_ms))
+    agreeing_count = sum(
+        member_ids.count(vote.institution) for vote in votes if vote.terms == description_digest
+    )
     tally = LinkTally(chain_id, agreeing_count, validators.quorum, agreeing_count >= validators.quorum)
     VOTES.put(context.state, LinkVotes([] if tally.is_decided else votes), chain_id)
     VOTED.emit(context, [context.sender], tally)
@@ -460,9 +464,9 @@ def _decode_proof(raw: bytes, context: OperationContext) -> light_client.ChainPr
         raise links.FORGED_PROOF(refusal.words) from None
 
 
-def _evaluate(proof: light_client.ChainProof, rule: Callable[[StateReader], _T]) -> _T:
+def _evaluate(proof: light_client.ChainProof, read_state: Callable[[StateReader], _T]) -> _T:
     try:
-        return light_client.evaluate(proof, rule)
+        return light_client.evaluate(proof, read_state)
     except Refused as refusal:
         if refusal.code != "receipt.invalid":
             raise

@@ -261,11 +261,13 @@ def require_recent(header_ms: int, time_ms: int, age_ms_max: int) -> None:
         raise STALE_HEADER(f"the header is {(time_ms - header_ms) // 60_000} minutes old")
 
 
-def known_signers(state: StateReader, link: Link, digest: bytes, time_ms: int) -> list[Validator] | None:
+def known_signers(
+    state: StateReader, link: Link, validators_hash: bytes, time_ms: int
+) -> list[Validator] | None:
     """Return the validator set with this hash, if its signatures count as evidence of a fork."""
-    if digest == ValidatorSet(link.validators).hash:
+    if validators_hash == ValidatorSet(link.validators).hash:
         return link.validators
-    former_signers = FORMER_SIGNERS.get(state, link.network.chain_id, digest)
+    former_signers = FORMER_SIGNERS.get(state, link.network.chain_id, validators_hash)
     is_valid = (
         former_signers is not None
         and former_signers.terms == link.terms
@@ -275,7 +277,7 @@ def known_signers(state: StateReader, link: Link, digest: bytes, time_ms: int) -
 
 
 def require_licensed(
-    state: StateReader, practitioner: bytes, licence: bytes, time_ms: int
+    state: StateReader, practitioner: bytes, licence_id: bytes, time_ms: int
 ) -> tuple[bytes, list[bytes], int]:
     """Check that a practitioner is active and licensed, and return the employer's id, its keys and the licence's
     expiry.
@@ -290,10 +292,10 @@ def require_licensed(
     ):
         raise NOT_LICENSED("the identity is not a practitioner")
     problem = identity.standing(state, practitioner) or credentials.problem_of(
-        state, licence, practitioner, credentials.LICENCE, time_ms
+        state, licence_id, practitioner, credentials.LICENCE, time_ms
     )
     employer = identity.IDENTITIES.get(state, practitioner_identity.sponsor)
-    credential = credentials.CREDENTIALS.get(state, licence)
+    credential = credentials.CREDENTIALS.get(state, licence_id)
     if problem is not None or employer is None or credential is None:
         raise NOT_LICENSED(f"the practitioner's own network reports {problem}")
     return practitioner_identity.sponsor, employer.keys, credential.not_after

@@ -84,7 +84,7 @@ def test_recognition_needs_a_quorum_of_identical_recent_votes(world):
     assert world.refused(NORTH, remote.admitting()) == "federation.unknown_network"
 
 
-def test_a_bad_description_is_refused(world):
+def test_an_invalid_network_description_is_rejected(world):
     remote = Remote(world)
     good = remote.recognising()
     own = Remote(world, chain_id=world.chain_id).recognising(replace(NETWORK, chain_id=world.chain_id))
@@ -156,7 +156,7 @@ def test_only_an_active_and_licensed_practitioner_is_admitted(world, remote, slo
     assert world.refused(NORTH, remote.admitting()) == f"federation.{code}"
 
 
-def test_a_bad_admission_is_refused(world, remote):
+def test_an_invalid_reader_admission_is_rejected(world, remote):
     good = remote.licence_proof()
     first, *others = good.entries
     for proof, code in [
@@ -178,7 +178,7 @@ def test_a_bad_admission_is_refused(world, remote):
     assert world.refused(NORTH, remote.admitting(1)) == "federation.unsupported_version"
 
 
-def test_a_new_vote_removes_an_institution_and_a_consent_stays_with_its_country(world, remote):
+def test_a_new_vote_can_remove_an_institution_and_consents_apply_to_one_country(world, remote):
     world.ok(NORTH, remote.admitting())
     world.ok(PETRA, granting("hospital", HOSPITAL))
     world.ok(NORTH, remote.recognising(replace(NETWORK, institutions=[])))
@@ -242,7 +242,7 @@ def test_a_fork_freezes_the_link_until_one_vote_revives_it(world):
     assert basis(world, reader(1)) == "consent"
 
 
-def test_lapsed_trust_is_revived_by_one_vote(world, remote):
+def test_one_vote_revives_a_link_whose_trust_has_lapsed(world, remote):
     world.time_ms += links.TRUST_MS - DAY_MS
     world.ok(SOUTH, remote.following())
     world.time_ms += 2 * DAY_MS

@@ -80,13 +80,13 @@ class Readers:
             return self._institution.clock_ms
 
         async with AsyncExitStack() as stack:
-            remote = PortalClient(network.addresses, network.chain_id, wallet.signing, clock_ms)
-            await stack.enter_async_context(remote)
-            genesis = await client.genesis_of(remote, link)
-            visitor = Session(remote, genesis, wallet, clock_ms=clock_ms)
-            admitted = await client.admit(self._institution, practitioner, visitor)
-            session = Session(remote, genesis, wallet, clock_ms=clock_ms, sender=admitted.reader)
-            return _Admission(session, link.terms, admitted.not_after, stack.pop_all())
+            remote_client = PortalClient(network.addresses, network.chain_id, wallet.signing, clock_ms)
+            await stack.enter_async_context(remote_client)
+            genesis = await client.genesis_of(remote_client, link)
+            guest_session = Session(remote_client, genesis, wallet, clock_ms=clock_ms)
+            admission = await client.admit(self._institution, practitioner, guest_session)
+            session = Session(remote_client, genesis, wallet, clock_ms=clock_ms, sender=admission.reader)
+            return _Admission(session, link.terms, admission.not_after, stack.pop_all())
 
     async def _close_expired(self, now_ms: int | None) -> None:
         expired_keys = [

@@ -72,7 +72,7 @@ class ImportedGenome:
     is_new: bool
 
 
-class _Ids(NamedTuple):
+class _ImportIds(NamedTuple):
     """Derives the record ids of one import from `genome`, the id of the record with the variants outside all
     regions.
     """
@@ -80,9 +80,9 @@ class _Ids(NamedTuple):
     session: Session
     genome: bytes
 
-    def part_id(self, part: str) -> bytes:
+    def part_id(self, part_name: str) -> bytes:
         """Return the id of a named part."""
-        return own_id(self.session.wallet, f"genomes.{part}", self.session.chain_id, self.genome)
+        return own_id(self.session.wallet, f"genomes.{part_name}", self.session.chain_id, self.genome)
 
 
 async def import_genome(
@@ -111,20 +111,26 @@ async def import_genome(
     if await lacks_reason(session, session.identity, patient):
         raise NO_BASIS(patient.hex())
     with TemporaryDirectory(prefix="consilium-genome-") as folder:
-        parts = await asyncio.to_thread(split, path, panel, Path(folder))
-        regions = {name: await asyncio.to_thread(_read_small, file) for name, file in parts.regions.items()}
-        if oversized_regions := [name for name, content in regions.items() if not content]:
+        split_vcf = await asyncio.to_thread(split, path, panel, Path(folder))
+        contents_by_region = {
+            name: await asyncio.to_thread(_read_small, file) for name, file in split_vcf.regions.items()
+        }
+        if oversized_regions := [name for name, content in contents_by_region.items() if not content]:
             raise TOO_LARGE(
                 f"the region {oversized_regions[0]} has more than {RECORD_BYTES_MAX} bytes after compression"
             )
-        previous_ids, outdated_records = _current_import(session, await records_of(session.rpc, patient))
-        is_new = previous_ids is None or previous_ids.part_id(parts.digest.hex()) not in outdated_records
+        previous_ids, outdated_record_ids = _current_import(session, await records_of(session.rpc, patient))
+        is_new = (
+            previous_ids is None or previous_ids.part_id(split_vcf.digest.hex()) not in outdated_record_ids
+        )
         if is_new:
-            ids, payloads = await _prepare_remainder(session, patient, parts.remainder, class_map)
+            ids, payloads = await _prepare_remainder(session, patient, split_vcf.remainder, class_map)
             provenance = fhir.Provenance(patient, dates.format_instant(session.clock_ms), panel.digest)
-            payloads |= _gene_payloads(ids, regions, parts.calls, provenance)
-            await _write_records(ids, patient, parts, payloads, previous_ids, outdated_records, class_map)
-    return ImportedGenome(parts.calls, parts.lines, parts.remainder_lines, is_new)
+            payloads |= _gene_payloads(ids, contents_by_region, split_vcf.calls, provenance)
+            await _write_records(
+                ids, patient, split_vcf, payloads, previous_ids, outdated_record_ids, class_map
+            )
+    return ImportedGenome(split_vcf.calls, split_vcf.lines, split_vcf.remainder_lines, is_new)
 
 
 def _read_small(path: Path) -> bytes:
@@ -132,12 +138,14 @@ def _read_small(path: Path) -> bytes:
     return path.read_bytes() if path.stat().st_size <= RECORD_BYTES_MAX else b""
 
 
-def _current_import(session: Session, record_lines: Sequence[RecordLine]) -> tuple[_Ids | None, set[bytes]]:
+def _current_import(
+    session: Session, record_lines: Sequence[RecordLine]
+) -> tuple[_ImportIds | None, set[bytes]]:
     """Return the institution's newest complete import, and those of its records that nothing has replaced."""
     own_records = [record_line for record_line in record_lines if record_line.author == session.identity]
     bundle_ids = {record_line.bundle for record_line in own_records if record_line.visible}
-    for line in sorted(own_records, key=lambda record_line: record_line.anchored_ms, reverse=True):
-        ids = _Ids(session, line.record)
+    for genome_line in sorted(own_records, key=lambda record_line: record_line.anchored_ms, reverse=True):
+        ids = _ImportIds(session, genome_line.record)
         if (bundle_id := ids.part_id("bundle")) in bundle_ids:
             current_records = (
                 record_line
@@ -147,71 +155,79 @@ def _current_import(session: Session, record_lines: Sequence[RecordLine]) -> tup
             return ids, {
                 record_line.record
                 for record_line in current_records
-                if record_line.bundle == bundle_id or record_line is line
+                if record_line.bundle == bundle_id or record_line is genome_line
             }
     return None, set()
 
 
 async def _prepare_remainder(
     session: Session, patient: bytes, path: Path, class_map: ClassMap | None
-) -> tuple[_Ids, dict[str, Payload]]:
+) -> tuple[_ImportIds, dict[str, Payload]]:
     """Return the import's ids and the payload of the variants outside all regions.
 
     If those variants are too large for a bundle, they are uploaded now and no payload is returned.
     """
     header = HeaderFields("Binary", "other-variants.vcf.gz", _GZIP, labels=_LABELS)
     if content := await asyncio.to_thread(_read_small, path):
-        ids = _Ids(session, new_id())
+        ids = _ImportIds(session, new_id())
         return ids, {"remainder": Payload(content, header, _CLASSES, ids.genome)}
     uploaded_file = await files.send(session, patient, path, header, classes=_CLASSES, class_map=class_map)
-    return _Ids(session, uploaded_file.record), {}
+    return _ImportIds(session, uploaded_file.record), {}
 
 
 def _gene_payloads(
-    ids: _Ids, regions: Mapping[str, bytes], calls: Sequence[Call], provenance: fhir.Provenance
+    ids: _ImportIds,
+    contents_by_region: Mapping[str, bytes],
+    gene_calls: Sequence[Call],
+    provenance: fhir.Provenance,
 ) -> dict[str, Payload]:
     """Return the payloads of each region's variants and each gene's Observations, keyed by part name."""
     payloads = {}
-    for name, region_bytes in regions.items():
+    for name, region_bytes in contents_by_region.items():
         url, labels = RegionName(ids.genome, name).url, (*_LABELS, label_of(name))
         header = HeaderFields("Binary", f"{name}.vcf.gz", _GZIP, url, labels=labels)
         payloads[f"region {name}"] = Payload(region_bytes, header, _CLASSES, ids.part_id(f"region {name}"))
-    for call in calls:
-        genotype = fhir.genotype(call, secrets.token_hex(16), provenance)
-        phenotype = fhir.phenotype(call, secrets.token_hex(16), genotype["id"], provenance)
-        for part, resource in ((f"genotype {call.gene}", genotype), (f"phenotype {call.gene}", phenotype)):
-            labels = (*_LABELS, label_of(call.gene))
+    for gene_call in gene_calls:
+        genotype = fhir.genotype(gene_call, secrets.token_hex(16), provenance)
+        phenotype = fhir.phenotype(gene_call, secrets.token_hex(16), genotype["id"], provenance)
+        for part_name, resource in (
+            (f"genotype {gene_call.gene}", genotype),
+            (f"phenotype {gene_call.gene}", phenotype),
+        ):
+            labels = (*_LABELS, label_of(gene_call.gene))
             header = HeaderFields("Observation", resource["id"], "application/fhir+json", labels=labels)
-            payloads[part] = Payload(msgspec.json.encode(resource), header, _CLASSES, ids.part_id(part))
+            payloads[part_name] = Payload(
+                msgspec.json.encode(resource), header, _CLASSES, ids.part_id(part_name)
+            )
     return payloads
 
 
 async def _write_records(
-    ids: _Ids,
+    ids: _ImportIds,
     patient: bytes,
-    parts: Split,
+    split_vcf: Split,
     payloads: Mapping[str, Payload],
-    previous_ids: _Ids | None,
-    outdated: set[bytes],
+    previous_ids: _ImportIds | None,
+    outdated_ids: set[bytes],
     class_map: ClassMap | None,
 ) -> None:
-    """Anchor the payloads with padding in random order, and let them replace the `outdated` records."""
+    """Write the payloads and some padding records in random order, replacing the records in `outdated_ids`."""
     replacements: dict[bytes, bytes] = {}
     if previous_ids is not None:
         previous_by_new_id = {
             ids.genome: previous_ids.genome,
-            **{ids.part_id(part): previous_ids.part_id(part) for part in payloads},
+            **{ids.part_id(part_name): previous_ids.part_id(part_name) for part_name in payloads},
         }
         replacements = {
-            new_record: old_record
-            for new_record, old_record in previous_by_new_id.items()
-            if old_record in outdated
+            new_record_id: old_record_id
+            for new_record_id, old_record_id in previous_by_new_id.items()
+            if old_record_id in outdated_ids
         }
-    unmatched_records = outdated.difference(replacements.values())
-    padding_count = max(len(unmatched_records), 1 + secrets.randbelow(PADDING_RECORDS_MAX))
+    unmatched_ids = outdated_ids.difference(replacements.values())
+    padding_count = max(len(unmatched_ids), 1 + secrets.randbelow(PADDING_RECORDS_MAX))
     # The id of one padding record depends on the content, so that a repeated import can be recognised.
-    padding_ids = [ids.part_id(parts.digest.hex()), *(new_id() for _ in range(padding_count - 1))]
-    replacements.update(zip(padding_ids, unmatched_records, strict=False))
+    padding_ids = [ids.part_id(split_vcf.digest.hex()), *(new_id() for _ in range(padding_count - 1))]
+    replacements.update(zip(padding_ids, unmatched_ids, strict=False))
     empty_payload = Payload(b"\n", HeaderFields("Binary", "padding", PADDING_TYPE, labels=_LABELS), _CLASSES)
     bundle = [*payloads.values(), *(replace(empty_payload, record=padding_id) for padding_id in padding_ids)]
     await import_records(

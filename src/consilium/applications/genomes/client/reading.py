@@ -68,13 +68,13 @@ async def read_genomes(
     Raises:
         Refused: as `charts.read_records`, if a permitted record cannot be read.
     """
-    released = await read_sensitive(session, purpose, patient, asker)
+    released_records = await read_sensitive(session, purpose, patient, asker)
     payloads_by_record = {
         (record_line.author, record_line.record): opened_record.payload
-        for record_line, opened_record in released.opened
+        for record_line, opened_record in released_records.opened
     }
     regions_by_genome: dict[tuple[bytes, bytes], dict[str, Region]] = {}
-    for record_line, opened_record in reversed(released.opened):
+    for record_line, opened_record in reversed(released_records.opened):
         if parsed_name := region_name(opened_record.header.fields.full_url):
             region = Region(opened_record.payload, (record_line.compartment, *record_line.also))
             regions_by_genome.setdefault((record_line.author, parsed_name.genome), {})[parsed_name.region] = (
@@ -83,10 +83,10 @@ async def read_genomes(
     return [
         Genome(
             dict(sorted(regions.items())),
-            payloads_by_record.get((author, record)),
-            record if record in released.large else None,
+            payloads_by_record.get((author, record_id)),
+            record_id if record_id in released_records.large else None,
         )
-        for (author, record), regions in regions_by_genome.items()
+        for (author, record_id), regions in regions_by_genome.items()
     ]
 
 
@@ -179,7 +179,7 @@ async def export_genome(
         return await asyncio.to_thread(_write_encrypted, genome, remainder_path, recipient, target)
 
 
-def _write_encrypted(genome: Genome, remainder_path: Path, recipient: bytes, target: Path) -> int:
+def _write_encrypted(genome: Genome, remainder_path: Path, recipient_key: bytes, target_path: Path) -> int:
     merged_path, line_count = remainder_path.with_name("merged.vcf.gz"), 0
     with ExitStack() as stack:
         parts = [merging.open_part(region.data) for region in genome.regions.values()]
@@ -191,6 +191,6 @@ def _write_encrypted(genome: Genome, remainder_path: Path, recipient: bytes, tar
         for line in merging.merged_lines(parts, remainder):
             file.write(line.encode())
             line_count += 1
-    with merged_path.open("rb") as source, whole_file(target) as encrypted_file:
-        encryption.encrypt(source, encrypted_file, recipient)
+    with merged_path.open("rb") as source, whole_file(target_path) as encrypted_file:
+        encryption.encrypt(source, encrypted_file, recipient_key)
     return line_count

@@ -33,19 +33,19 @@ async def tell(stage: Stage) -> None:
     )
 
     teller.heading(f"{INSTITUTIONS[LABORATORY]} imports the genome of {PATIENT}")
-    imported = await import_sample(laboratory, ada, sample.vcf())
+    import_result = await import_sample(laboratory, ada, sample.vcf())
     teller.tell(
-        f"It encrypts {', '.join(imported.lines)} and the rest separately, and records the phenotypes:"
+        f"It encrypts {', '.join(import_result.lines)} and the rest separately, and records the phenotypes:"
     )
-    for call in imported.calls:
-        teller.tell(call.conclusion)
+    for gene_call in import_result.calls:
+        teller.tell(gene_call.conclusion)
 
     teller.heading("A file from another genome build is refused")
     with stage.refusal("genomes"):
         await import_sample(laboratory, ada, sample.vcf().replace("GRCh38", "GRCh37"))
 
     teller.heading(f"{PATIENT} permits one gene to {DOCTOR}")
-    granted = await client.permit(ada, doctor.identity, [GENE], await ada.tip_ms() + 90 * DAY_MS)
+    grant_result = await client.permit(ada, doctor.identity, [GENE], await ada.tip_ms() + 90 * DAY_MS)
     teller.tell(
         f"{DOCTOR} wants to prescribe clopidogrel, and asks for the whole genome. The custodians release:"
     )
@@ -74,7 +74,7 @@ async def tell(stage: Stage) -> None:
     teller.tell(f"The Crypt4GH file has all {await _export(ada)} lines, and only the archive's key opens it.")
 
     teller.heading(f"{PATIENT} revokes the permission")
-    await consent.revoke(ada, granted.permission.consent)
+    await consent.revoke(ada, grant_result.permission.consent)
     teller.tell(f"{DOCTOR} asks for {GENE} again.")
     with stage.refusal("genomes"):
         client.choose(await client.read_genomes(doctor, "TREAT", ada.identity), [GENE])
@@ -92,8 +92,8 @@ async def _cards(doctor: Session, patient: bytes) -> list[decision_support.Card]
 
 async def _export(patient: Session) -> int:
     genome = client.choose(await client.read_genomes(patient, "PATRQT", patient.identity))
-    archive = boxes.new_box_key()
+    archive_key = boxes.new_box_key()
     with TemporaryDirectory() as folder:
         return await client.export_genome(
-            patient, "PATRQT", genome, archive.public, Path(folder) / "ada.c4gh"
+            patient, "PATRQT", genome, archive_key.public, Path(folder) / "ada.c4gh"
         )

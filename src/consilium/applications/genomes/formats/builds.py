@@ -76,8 +76,8 @@ def states_grch38(header: Iterable[str]) -> bool:
     return is_stated
 
 
-def _has_length_of_grch38(contig: str) -> bool:
-    name, length = chromosome_name(attribute(contig, "ID")), attribute(contig, "length")
+def _has_length_of_grch38(contig_line: str) -> bool:
+    name, length = chromosome_name(attribute(contig_line, "ID")), attribute(contig_line, "length")
     if name not in CHROMOSOME_LENGTHS or not re.fullmatch(r"[1-9][0-9]{0,11}", length):
         return False
     if int(length) != CHROMOSOME_LENGTHS[name]:

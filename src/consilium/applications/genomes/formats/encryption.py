@@ -26,11 +26,11 @@ def read_public_key(path: Path) -> bytes:
     Raises:
         Refused: `genomes.bad_key`, `genomes.extra_missing` or `cli.unreadable`.
     """
-    keys = library("crypt4gh.keys")
+    keys_module = library("crypt4gh.keys")
     if b"PRIVATE KEY" in read_given(path, KEY_FILE_BYTES_MAX):
         raise BAD_KEY(f"{path} is a private key")
     try:
-        key = bytes(keys.get_public_key(path))
+        key = bytes(keys_module.get_public_key(path))
         if len(key) == KEY_BYTES:
             boxes.seal_to(key, b"")  # This refuses a key with which no secret can be shared.
             return key
@@ -39,7 +39,7 @@ def read_public_key(path: Path) -> bytes:
     raise BAD_KEY(f"{path} contains no usable public key")
 
 
-def encrypt(source: IO[bytes], target: IO[bytes], recipient: bytes) -> None:
+def encrypt(source: IO[bytes], target: IO[bytes], recipient_key: bytes) -> None:
     """Encrypt a stream. The sender's key is used only once, so the file does not identify its sender."""
-    sender = boxes.new_box_key().secret
-    library("crypt4gh.lib").encrypt([(_X25519_CHACHA20_POLY1305, sender, recipient)], source, target)
+    sender_key = boxes.new_box_key().secret
+    library("crypt4gh.lib").encrypt([(_X25519_CHACHA20_POLY1305, sender_key, recipient_key)], source, target)

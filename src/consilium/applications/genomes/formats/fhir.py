@@ -45,50 +45,50 @@ class Provenance(NamedTuple):
     panel: str
 
 
-def genotype(call: Call, identifier: str, provenance: Provenance) -> Resource:
+def genotype(gene_call: Call, resource_id: str, provenance: Provenance) -> Resource:
     """Return the Observation of a gene's diplotype. It has a value only if exactly one diplotype matches the
     genotypes.
     """
-    is_known = len(call.diplotypes) == 1
+    is_known = len(gene_call.diplotypes) == 1
     return {
-        **_observation("genotype", identifier, provenance),
-        "code": {**_concept(_LOINC, "84413-4"), "text": f"{call.gene} genotype"},
+        **_observation("genotype", resource_id, provenance),
+        "code": {**_concept(_LOINC, "84413-4"), "text": f"{gene_call.gene} genotype"},
         **(
-            {"valueCodeableConcept": {"text": f"{call.gene} {call.diplotypes[0]}"}}
+            {"valueCodeableConcept": {"text": f"{gene_call.gene} {gene_call.diplotypes[0]}"}}
             if is_known
             else _uncertain()
         ),
-        "component": [_gene_studied(call.gene)],
+        "component": [_gene_studied(gene_call.gene)],
     }
 
 
-def phenotype(call: Call, identifier: str, genotype_id: str, provenance: Provenance) -> Resource:
+def phenotype(gene_call: Call, resource_id: str, genotype_id: str, provenance: Provenance) -> Resource:
     """Return the Observation of a phenotype. An uncertain phenotype has no value, and its conclusion says why."""
-    display = call.phenotype.capitalize()
+    display = gene_call.phenotype.capitalize()
     coding = _concept(_LOINC, _PHENOTYPE_CODES[display], display) if display in _PHENOTYPE_CODES else {}
-    value = {"valueCodeableConcept": {**coding, "text": call.phenotype}}
+    value_element = {"valueCodeableConcept": {**coding, "text": gene_call.phenotype}}
     return {
-        **_observation("therapeutic-implication", identifier, provenance),
-        "code": {**_concept(_CODES, "therapeutic-implication"), "text": f"{call.gene} phenotype"},
+        **_observation("therapeutic-implication", resource_id, provenance),
+        "code": {**_concept(_CODES, "therapeutic-implication"), "text": f"{gene_call.gene} phenotype"},
         "derivedFrom": [{"reference": f"Observation/{genotype_id}"}],
         "component": [
-            _gene_studied(call.gene),
+            _gene_studied(gene_call.gene),
             {
                 "code": {**_concept(_CODES, "therapeutic-implication"), "text": "Phenotype"},
-                **(_uncertain() if call.phenotype == UNCERTAIN else value),
+                **(_uncertain() if gene_call.phenotype == UNCERTAIN else value_element),
             },
             {
                 "code": {**_concept(_CODES, "conclusion-string"), "text": "Conclusion"},
-                "valueString": call.conclusion,
+                "valueString": gene_call.conclusion,
             },
         ],
     }
 
 
-def _observation(profile: str, identifier: str, provenance: Provenance) -> Resource:
+def _observation(profile: str, resource_id: str, provenance: Provenance) -> Resource:
     return {
         "resourceType": "Observation",
-        "id": identifier,
+        "id": resource_id,
         "meta": {
             "profile": [f"{_GUIDE}/StructureDefinition/{profile}"],
             "security": _concept(f"{_HL7}/v3-ActCode", SENSITIVITY)["coding"],

@@ -29,13 +29,13 @@ def intervals_of(region: Vcf) -> list[Interval]:
 
 
 def merged_header(regions: Sequence[Vcf], remainder: Vcf | None) -> bytes:
-    """Return the header for these parts. It lists the regions that are included."""
+    """Return the merged VCF header of the region files and the remainder. It lists the regions that are included."""
     parts = regions if remainder is None else (remainder, *regions)
     return encode_header(line for part in parts for line in part.header)
 
 
 def merged_lines(regions: Sequence[Vcf], remainder: Vcf | None) -> Iterator[Line]:
-    """Yield the lines of all parts. They are sorted if the imported file was."""
+    """Yield the VCF lines of the region files and the remainder. They are sorted if the imported file was sorted."""
     queues_by_chromosome: dict[str, deque[Line]] = {}
     for line in sorted(
         _lines_within_budget(regions),

@@ -86,8 +86,10 @@ class Scanner:
         columns[ID] = columns[QUAL] = columns[INFO] = b"."
         if columns[SAMPLE].count(b":") > columns[FORMAT].count(b":"):
             raise BAD_VCF(f"the line at {line.chromosome}:{line.position} has more values than FORMAT names")
-        self._nearby_lines.append((line.position, line.last, text := line._replace(columns=columns).encode()))
-        self._nearby_bytes += len(text)
+        self._nearby_lines.append(
+            (line.position, line.last, encoded_line := line._replace(columns=columns).encode())
+        )
+        self._nearby_bytes += len(encoded_line)
         if self._nearby_bytes > NEAR_BYTES_MAX:
             raise TOO_LARGE(f"the lines near the panel's positions have more than {NEAR_BYTES_MAX} bytes")
 
@@ -99,14 +101,14 @@ class Scanner:
 
     def _variants(self) -> Iterator[Variant]:
         with TemporaryFile() as file:
-            file.writelines((_HEADER, *(text for _, _, text in self._nearby_lines)))
+            file.writelines((_HEADER, *(encoded_line for _, _, encoded_line in self._nearby_lines)))
             file.seek(0)
             with self._pysam.VariantFile(file) as records:
-                for position, last_position, text in self._nearby_lines:
+                for position, last_position, encoded_line in self._nearby_lines:
                     try:
                         yield _variant(next(records), last_position)
                     except (OSError, ValueError, StopIteration):
-                        chromosome = text.partition(b"\t")[0].decode()
+                        chromosome = encoded_line.partition(b"\t")[0].decode()
                         raise BAD_VCF(f"the line at {chromosome}:{position} is malformed") from None
 
 

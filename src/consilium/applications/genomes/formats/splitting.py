@@ -84,7 +84,7 @@ class RegionBudget:
 def split(path: Path, panel: Panel, folder: Path) -> Split:
     """Split a file into `folder`, and call the panel's genes. Raises the errors of `call_file`."""
     names_by_interval = region_names(panel)
-    index, digest = IntervalIndex(names_by_interval), hashlib.sha256(panel.digest.encode())
+    interval_index, digest = IntervalIndex(names_by_interval), hashlib.sha256(panel.digest.encode())
     paths = {name: folder / f"region-{number}.vcf.gz" for number, name in enumerate(panel.regions)}
     paths[""] = folder / "remainder.vcf.gz"
     line_counts, budget = dict.fromkeys(paths, 0), RegionBudget()
@@ -108,7 +108,7 @@ def split(path: Path, panel: Panel, folder: Path) -> Split:
             )
         for line in vcf.lines:
             scanner.add(line)
-            overlapping_intervals = index.overlapping(line)
+            overlapping_intervals = interval_index.overlapping(line)
             for interval, piece in (
                 pieces(line, overlapping_intervals) if overlapping_intervals else ((None, line),)
             ):
@@ -118,9 +118,9 @@ def split(path: Path, panel: Panel, folder: Path) -> Split:
                     if interval is None
                     else budget.count(_confine_phase_set(piece, interval, phase_sets))
                 )
-                text = stored_line.encode()
-                files[name].write(text)
-                digest.update(text)
+                encoded_line = stored_line.encode()
+                files[name].write(encoded_line)
+                digest.update(encoded_line)
                 line_counts[name] += 1
     if not any(line_counts.values()):
         raise BAD_VCF("the file has a header, but no data lines")
@@ -169,19 +169,19 @@ def pieces(line: Line, intervals: Sequence[Interval]) -> Iterator[tuple[Interval
         position = line.position
         for interval in intervals:
             if position < interval.first:
-                yield None, _block(line, position, interval.first - 1)
-            yield interval, _block(line, max(position, interval.first), min(line.last, interval.last))
+                yield None, _slice_block(line, position, interval.first - 1)
+            yield interval, _slice_block(line, max(position, interval.first), min(line.last, interval.last))
             position = interval.last + 1
         if position <= line.last:
-            yield None, _block(line, position, line.last)
+            yield None, _slice_block(line, position, line.last)
 
 
-def _block(line: Line, first: int, last: int) -> Line:
+def _slice_block(line: Line, first_position: int, last_position: int) -> Line:
     """Return a part of a reference block. Its first base is N if the line does not show that base."""
     columns = line.columns.copy()
-    columns[POS], columns[INFO] = b"%d" % first, END.sub(b"END=%d" % last, columns[INFO])
-    columns[REF] = columns[REF][first - line.position :][:1] or b"N"
-    return Line(line.chromosome, first, last, columns)
+    columns[POS], columns[INFO] = b"%d" % first_position, END.sub(b"END=%d" % last_position, columns[INFO])
+    columns[REF] = columns[REF][first_position - line.position :][:1] or b"N"
+    return Line(line.chromosome, first_position, last_position, columns)
 
 
 def _confine_phase_set(

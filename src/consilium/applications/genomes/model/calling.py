@@ -79,9 +79,9 @@ def call_gene(gene: Gene, variants: Sequence[Variant]) -> Call:
     ]
     groups = _phase_groups(genotypes)
     matching_pairs = [
-        (first, second)
-        for first, second in combinations_with_replacement(candidate_alleles, 2)
-        if all(_fits(group, gene.alleles[first], gene.alleles[second]) for group in groups)
+        (first_allele, second_allele)
+        for first_allele, second_allele in combinations_with_replacement(candidate_alleles, 2)
+        if all(_fits(group, gene.alleles[first_allele], gene.alleles[second_allele]) for group in groups)
     ]
     haplotypes = [gene.alleles[name] for name in {name for pair in matching_pairs for name in pair}]
     return Call(
@@ -116,14 +116,14 @@ def _phase_groups(genotypes: Sequence[Genotypes]) -> list[dict[int, Genotypes]]:
     return list(groups.values())
 
 
-def _fits(group: dict[int, Genotypes], first: _Haplotype, second: _Haplotype) -> bool:
+def _fits(group: dict[int, Genotypes], first_haplotype: _Haplotype, second_haplotype: _Haplotype) -> bool:
     """Return whether two haplotypes explain all sites of a phase group in one of their two orders."""
     return any(
         all(
             not site_genotypes.pairs.isdisjoint(product(left[index], right[index]))
             for index, site_genotypes in group.items()
         )
-        for left, right in ((first, second), (second, first))
+        for left, right in ((first_haplotype, second_haplotype), (second_haplotype, first_haplotype))
     )
 
 

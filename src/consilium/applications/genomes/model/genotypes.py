@@ -75,10 +75,14 @@ class _SiteReader:
     """Interprets the lines near one site."""
 
     def __init__(self, gene: Gene, site: Site, variants: Sequence[Variant]) -> None:
-        first, last = site.position - SHIFT_BASES_MAX, site.last + SHIFT_BASES_MAX
+        first_position, last_position = site.position - SHIFT_BASES_MAX, site.last + SHIFT_BASES_MAX
 
         def is_near(source: Variant | Site) -> bool:
-            return source.chromosome == site.chromosome and source.position <= last and first <= source.last
+            return (
+                source.chromosome == site.chromosome
+                and source.position <= last_position
+                and first_position <= source.last
+            )
 
         self._site = site
         self._variants = list(filter(is_near, variants))
@@ -88,7 +92,8 @@ class _SiteReader:
             position: base
             for source in nearby_sources
             for position in range(
-                max(first, source.position), min(last + 1, source.position + len(source.ref))
+                max(first_position, source.position),
+                min(last_position + 1, source.position + len(source.ref)),
             )
             if (base := source.ref[position - source.position]) != "N"
         }

@@ -35,7 +35,7 @@ def call(tmp_path):
 
 
 @needs_data
-def test_all_known_genomes_give_the_known_answers():
+def test_reference_genomes_give_the_expected_calls():
     panel, people = client.read_panel(DATA), known_answers()
     assert len(people) == 29
     for person in people:

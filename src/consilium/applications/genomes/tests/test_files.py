@@ -63,14 +63,14 @@ def test_vcf_format_variations_give_the_same_calls(run, content):
 
 
 @pytest.mark.parametrize("write", [bgzipped, as_bcf])
-def test_a_binary_file_is_read_whole_and_refused_if_it_is_cut_anywhere(run, tmp_path, write):
+def test_a_complete_binary_vcf_is_read_and_a_truncated_one_is_rejected(run, tmp_path, write):
     whole = write(tmp_path / "whole", TEXT).read_bytes()
     assert run(whole) == RESULT
     for size in (5, 20, len(whole) // 2, len(whole) - 28, len(whole) - 1):
         assert run(whole[:size])["error"]["code"] == "genomes.truncated", size
 
 
-def test_a_plain_file_that_is_cut_within_any_line_is_refused(tmp_path):
+def test_a_plain_vcf_that_is_truncated_within_any_line_is_rejected(tmp_path):
     path, panel = tmp_path / "cut.vcf", parse_panel(sample.PANEL_FILES)
     for size in range(len(TEXT)):
         if size < len(sample.HEADER) or "\n" not in TEXT[size - 1 : size + 1]:
@@ -122,7 +122,7 @@ def test_many_matching_positions_prove_the_build_without_a_header(run):
     assert run(stripped("P28.vcf"), DATA)["error"]["code"] == "genomes.unknown_build"
 
 
-def test_a_missing_extra_says_how_to_install_it(run, monkeypatch):
+def test_the_error_for_a_missing_genomes_extra_says_how_to_install_it(run, monkeypatch):
     monkeypatch.setitem(sys.modules, "pysam", None)
     error = run(TEXT)["error"]
     assert error["code"] == "genomes.extra_missing"

@@ -27,7 +27,7 @@ def genome_of(parts, **remainder):
 
 
 @needs_data
-def test_the_known_genomes_have_the_known_lines_in_each_region(tmp_path):
+def test_reference_genomes_split_into_the_expected_lines_per_region(tmp_path):
     panel = client.read_panel(DATA)
     for person in known_answers():
         parts = split(DATA / person["file"], panel, tmp_path)
@@ -36,7 +36,7 @@ def test_the_known_genomes_have_the_known_lines_in_each_region(tmp_path):
         assert data_lines(body.decode()) == data_lines((DATA / person["file"]).read_text())
 
 
-def test_a_region_discloses_nothing_outside_itself(tmp_path):
+def test_a_region_file_discloses_nothing_about_bases_outside_the_region(tmp_path):
     header = sample.HEADER.replace("#CHROM", "##bcftools_viewCommand=view ada.bam\n##SAMPLE=<ID=ada>\n#CHROM")
     lines = [
         "700 G T 0|1:700:700_G_T GT:PS:PID",

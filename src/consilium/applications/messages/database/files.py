@@ -30,7 +30,7 @@ class Upload:
 
     def __init__(self, transaction: DatabaseTransaction, patient: bytes, writer: bytes, sha256: str) -> None:
         self._transaction = transaction
-        self._patient = transaction.database.patient_ref(patient)
+        self._patient_ref = transaction.database.patient_ref(patient)
         self._key = transaction.database.lookup("messages.upload", patient, writer, sha256)
 
     def add(self, start: int, content: bytes, time_ms: int) -> None:
@@ -39,26 +39,26 @@ class Upload:
         row = {
             "key": self._key,
             "start": start,
-            "patient": self._patient,
+            "patient": self._patient_ref,
             "size": len(content),
             "until_ms": time_ms + UPLOAD_LIFETIME_MS,
-            "content": transaction.encrypt(self._patient, content),
+            "content": transaction.encrypt(self._patient_ref, content),
         }
         expire_uploads(transaction, time_ms)
         transaction.upsert(UPLOADS, row)
         query = sa.select(sa.func.count().label("parts"), sa.func.sum(UPLOADS.c.size).label("size"))
-        totals = transaction.execute(query.where(UPLOADS.c.patient == self._patient)).one()
+        totals = transaction.execute(query.where(UPLOADS.c.patient == self._patient_ref)).one()
         if totals.parts > UPLOADS_PARTS_MAX or totals.size > UPLOADS_BYTES_MAX:
             raise RATE_LIMITED("too many attachments were uploaded and not sent; they expire after a day")
 
     def received_bytes(self) -> int:
         """Return how many bytes have arrived without a gap."""
         query = sa.select(UPLOADS.c.start, UPLOADS.c.size).where(UPLOADS.c.key == self._key)
-        end = 0
+        end_offset = 0
         for part in self._transaction.execute(query.order_by(UPLOADS.c.start)).all():
-            if part.start <= end:
-                end = max(end, part.start + part.size)
-        return end
+            if part.start <= end_offset:
+                end_offset = max(end_offset, part.start + part.size)
+        return end_offset
 
     def assemble(self, file: FileReference) -> bytes:
         """Return the whole file, and delete its parts. Raises Refused `messages.missing_file`."""
@@ -79,18 +79,20 @@ def expire_uploads(transaction: DatabaseTransaction, time_ms: int) -> None:
 
 def put(transaction: DatabaseTransaction, thread: Thread, sha256: str, content: bytes) -> None:
     """Store an attachment, unless the thread already has one with this content."""
-    patient = transaction.database.patient_ref(bytes.fromhex(thread.patient))
-    row = {"key": _key(transaction, thread, sha256), "patient": patient}
-    for number, start in enumerate(range(0, len(content), PIECE_BYTES)):
-        encrypted_piece = transaction.encrypt(patient, content[start : start + PIECE_BYTES])
-        transaction.insert_new(FILES, row | {"piece": number, "content": encrypted_piece})
+    patient_ref = transaction.database.patient_ref(bytes.fromhex(thread.patient))
+    row = {"key": _key(transaction, thread, sha256), "patient": patient_ref}
+    for piece_number, start in enumerate(range(0, len(content), PIECE_BYTES)):
+        encrypted_piece = transaction.encrypt(patient_ref, content[start : start + PIECE_BYTES])
+        transaction.insert_new(FILES, row | {"piece": piece_number, "content": encrypted_piece})
 
 
-def piece(transaction: DatabaseTransaction, thread: Thread, sha256: str, number: int) -> bytes:
+def piece(transaction: DatabaseTransaction, thread: Thread, sha256: str, piece_number: int) -> bytes:
     """Return one piece of a thread's attachment. Raises Refused `messages.unknown_thread`."""
-    query = FILES.select().where(FILES.c.key == _key(transaction, thread, sha256), FILES.c.piece == number)
+    query = FILES.select().where(
+        FILES.c.key == _key(transaction, thread, sha256), FILES.c.piece == piece_number
+    )
     if (row := transaction.execute(query).first()) is None:
-        raise UNKNOWN_THREAD(f"the conversation has no attachment {sha256} with a piece {number}")
+        raise UNKNOWN_THREAD(f"the conversation has no attachment {sha256} with a piece {piece_number}")
     return transaction.decrypt(row.content)
 
 

@@ -16,7 +16,7 @@ RETRY_MS: Final = 60_000
 RETRY_WINDOW_MS: Final = DAY_MS
 
 
-class Pending(NamedTuple):
+class QueuedNotification(NamedTuple):
     """A queued notification about a patient's thread or about a health tip.
 
     `notified` lists the recipients who already have it, so that a retry skips them.
@@ -28,10 +28,10 @@ class Pending(NamedTuple):
     notified: tuple[bytes, ...] = ()
 
 
-def queue(transaction: DatabaseTransaction, patient: bytes, thread: str, time_ms: int) -> None:
+def queue(transaction: DatabaseTransaction, patient: bytes, thread_id: str, time_ms: int) -> None:
     """Queue the notification of a reply."""
     patient_ref = transaction.database.patient_ref(patient)
-    row = {"patient": patient_ref, "thread": thread, "queued_ms": time_ms, "due_ms": time_ms}
+    row = {"patient": patient_ref, "thread": thread_id, "queued_ms": time_ms, "due_ms": time_ms}
     transaction.upsert(
         NOTIFICATIONS, row | {"account": transaction.encrypt(patient_ref, patient), "notified": None}
     )
@@ -40,8 +40,10 @@ def queue(transaction: DatabaseTransaction, patient: bytes, thread: str, time_ms
 def queue_tip(transaction: DatabaseTransaction, time_ms: int) -> None:
     """Queue a notification for every patient who has opted in."""
     transaction.execute(NOTIFICATIONS.delete().where(NOTIFICATIONS.c.thread == TIP))
-    time = sa.literal(time_ms, sa.BigInteger)
-    subscribers = sa.select(SUBSCRIPTIONS.c.patient, sa.literal(TIP), time, time, SUBSCRIPTIONS.c.account)
+    time_literal = sa.literal(time_ms, sa.BigInteger)
+    subscribers = sa.select(
+        SUBSCRIPTIONS.c.patient, sa.literal(TIP), time_literal, time_literal, SUBSCRIPTIONS.c.account
+    )
     columns = ["patient", "thread", "queued_ms", "due_ms", "account"]
     transaction.execute(NOTIFICATIONS.insert().from_select(columns, subscribers.where(SUBSCRIPTIONS.c.is_on)))
 
@@ -51,13 +53,13 @@ def cancel_tip(transaction: DatabaseTransaction, patient: bytes) -> None:
     transaction.execute(NOTIFICATIONS.delete().where(*_row_conditions(transaction, patient, TIP)))
 
 
-def due(transaction: DatabaseTransaction, time_ms: int, limit: int) -> list[Pending]:
+def due(transaction: DatabaseTransaction, time_ms: int, limit: int) -> list[QueuedNotification]:
     """Return the notifications that are due. Replies come before tips."""
     query = NOTIFICATIONS.select().where(NOTIFICATIONS.c.due_ms <= time_ms)
     order = (NOTIFICATIONS.c.thread == TIP, NOTIFICATIONS.c.due_ms)
     rows = transaction.execute(query.order_by(*order).limit(limit)).all()
     return [
-        Pending(
+        QueuedNotification(
             transaction.decrypt(row.account),
             row.thread,
             row.queued_ms,
@@ -67,28 +69,30 @@ def due(transaction: DatabaseTransaction, time_ms: int, limit: int) -> list[Pend
     ]
 
 
-def finish(transaction: DatabaseTransaction, pending: Pending, time_ms: int, *, is_sent: bool) -> None:
+def finish(
+    transaction: DatabaseTransaction, notification: QueuedNotification, time_ms: int, *, is_sent: bool
+) -> None:
     """Remove a sent or expired notification, or schedule its retry.
 
     If a newer message has queued the notification again, it is left unchanged.
     """
     conditions = (
-        *_row_conditions(transaction, pending.patient, pending.thread),
-        NOTIFICATIONS.c.queued_ms == pending.queued_ms,
+        *_row_conditions(transaction, notification.patient, notification.thread),
+        NOTIFICATIONS.c.queued_ms == notification.queued_ms,
     )
-    if is_sent or time_ms > pending.queued_ms + RETRY_WINDOW_MS:
+    if is_sent or time_ms > notification.queued_ms + RETRY_WINDOW_MS:
         transaction.execute(NOTIFICATIONS.delete().where(*conditions))
     elif transaction.execute(NOTIFICATIONS.select().where(*conditions)).first() is not None:
         packed_recipients = transaction.pack(
-            transaction.database.patient_ref(pending.patient), pending.notified
+            transaction.database.patient_ref(notification.patient), notification.notified
         )
         retry_update = NOTIFICATIONS.update().values(due_ms=time_ms + RETRY_MS, notified=packed_recipients)
         transaction.execute(retry_update.where(*conditions))
 
 
 def _row_conditions(
-    transaction: DatabaseTransaction, patient: bytes, thread: str
+    transaction: DatabaseTransaction, patient: bytes, thread_id: str
 ) -> tuple[sa.ColumnElement[bool], ...]:
     return NOTIFICATIONS.c.patient == transaction.database.patient_ref(
         patient
-    ), NOTIFICATIONS.c.thread == thread
+    ), NOTIFICATIONS.c.thread == thread_id

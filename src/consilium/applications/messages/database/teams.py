@@ -16,9 +16,9 @@ def by_id(transaction: DatabaseTransaction) -> dict[str, Team]:
 
 
 def put(
-    transaction: DatabaseTransaction, name: str, members: str | None = None, *, is_open: bool = True
+    transaction: DatabaseTransaction, name: str, ledger_team_id: str | None = None, *, is_open: bool = True
 ) -> Team:
-    """Create the team with this name, or change it. If `members` is None, an existing team keeps its members."""
+    """Create the team with this name, or change it. If `ledger_team_id` is None, an existing team keeps its members."""
     matching_teams = (
         stored_team
         for stored_team in by_id(transaction).values()
@@ -28,7 +28,9 @@ def put(
     if existing_team is None and not is_open:
         raise UNKNOWN_TEAM(name)
     existing_team = existing_team or Team(new_id().hex(), name)
-    team = Team(existing_team.id, name, existing_team.members if members is None else members, is_open)
+    team = Team(
+        existing_team.id, name, existing_team.members if ledger_team_id is None else ledger_team_id, is_open
+    )
     transaction.upsert(TEAMS, {"id": team.id, "team": transaction.pack(None, team)})
     return team
 

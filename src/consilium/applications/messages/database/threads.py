@@ -36,18 +36,20 @@ THREAD_MESSAGES_MAX: Final = 400
 """A thread of this length still fits in one relayed response."""
 
 
-def get(transaction: DatabaseTransaction, thread: str) -> Thread:
+def get(transaction: DatabaseTransaction, thread_id: str) -> Thread:
     """Return a thread. Raises Refused `messages.unknown_thread`."""
-    if (row := transaction.execute(THREADS.select().where(THREADS.c.id == thread)).first()) is None:
-        raise UNKNOWN_THREAD(thread)
+    if (row := transaction.execute(THREADS.select().where(THREADS.c.id == thread_id)).first()) is None:
+        raise UNKNOWN_THREAD(thread_id)
     return transaction.unpack(row.thread, Thread)
 
 
 def save(transaction: DatabaseTransaction, thread: Thread) -> Thread:
     """Store a thread, and return it."""
-    patient = transaction.database.patient_ref(bytes.fromhex(thread.patient))
+    patient_ref = transaction.database.patient_ref(bytes.fromhex(thread.patient))
     row = {"id": thread.id, "team": thread.team, "is_done": thread.is_done, "updated_ms": thread.updated_ms}
-    transaction.upsert(THREADS, row | {"patient": patient, "thread": transaction.pack(patient, thread)})
+    transaction.upsert(
+        THREADS, row | {"patient": patient_ref, "thread": transaction.pack(patient_ref, thread)}
+    )
     return thread
 
 
@@ -77,10 +79,10 @@ def messages_of(transaction: DatabaseTransaction, thread: Thread) -> list[Messag
 
 def mark_filed(transaction: DatabaseTransaction, thread: Thread, message: Message, reference: str) -> None:
     """Record a message's reference in the chart. Raises Refused `messages.unknown_thread` after an erasure."""
-    patient = transaction.database.patient_ref(bytes.fromhex(get(transaction, thread.id).patient))
+    patient_ref = transaction.database.patient_ref(bytes.fromhex(get(transaction, thread.id).patient))
     update = MESSAGES.update().where(MESSAGES.c.thread == thread.id, MESSAGES.c.number == message.number)
     transaction.execute(
-        update.values(message=transaction.pack(patient, replace(message, filed_as=reference)))
+        update.values(message=transaction.pack(patient_ref, replace(message, filed_as=reference)))
     )
 
 
@@ -150,10 +152,12 @@ def _thread_for(
     )
 
 
-def _require_rate(transaction: DatabaseTransaction, sender: bytes, file_bytes: int, time_ms: int) -> None:
+def _require_rate(
+    transaction: DatabaseTransaction, sender_hash: bytes, file_bytes: int, time_ms: int
+) -> None:
     query = sa.select(MESSAGES.c.sent_ms, MESSAGES.c.file_bytes)
     recent_messages = transaction.execute(
-        query.where(MESSAGES.c.sender == sender, MESSAGES.c.sent_ms > time_ms - DAY_MS)
+        query.where(MESSAGES.c.sender == sender_hash, MESSAGES.c.sent_ms > time_ms - DAY_MS)
     ).all()
     last_hour_count = sum(row.sent_ms > time_ms - HOUR_MS for row in recent_messages)
     if last_hour_count >= MESSAGES_PER_HOUR_MAX or len(recent_messages) >= MESSAGES_PER_DAY_MAX:

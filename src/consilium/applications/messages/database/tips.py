@@ -47,9 +47,11 @@ def subscriber_count(transaction: DatabaseTransaction) -> int:
     return count
 
 
-def newest(transaction: DatabaseTransaction, after: int = 0) -> list[Tip]:
-    """Return the newest tips whose number is above `after`."""
-    query = TIPS.select().where(TIPS.c.number > after).order_by(TIPS.c.number.desc()).limit(TIPS_SHOWN_MAX)
+def newest(transaction: DatabaseTransaction, after_number: int = 0) -> list[Tip]:
+    """Return the newest tips whose number is above `after_number`."""
+    query = (
+        TIPS.select().where(TIPS.c.number > after_number).order_by(TIPS.c.number.desc()).limit(TIPS_SHOWN_MAX)
+    )
     return [transaction.unpack(row.tip, Tip) for row in transaction.execute(query).all()]
 
 
@@ -75,8 +77,10 @@ def send(transaction: DatabaseTransaction, tip: Tip) -> Tip:
     ):
         raise RATE_LIMITED(f"the limit is {TIPS_PER_DAY_MAX} tips a day")
     sent_tip = Tip(tip.id, tip.title, tip.text, tip.sent_ms, tip.author, subscriber_count(transaction))
-    number = _last_number(transaction) + 1
-    transaction.insert(TIPS, {"number": number, "id": sent_tip.id, "tip": transaction.pack(None, sent_tip)})
+    tip_number = _last_number(transaction) + 1
+    transaction.insert(
+        TIPS, {"number": tip_number, "id": sent_tip.id, "tip": transaction.pack(None, sent_tip)}
+    )
     notifications.queue_tip(transaction, sent_tip.sent_ms)
     return sent_tip
 

@@ -53,21 +53,21 @@ async def seed(demo: DemoNetwork) -> None:
     """
     store = LazyStore(demo.database(DemoSite.HOSPITAL), SCHEMA_MODULE)
     team = await store.run(lambda transaction: teams.put(transaction, TEAM), write=True)
-    hospital = demo.session(DemoSite.HOSPITAL).identity
+    hospital_id = demo.session(DemoSite.HOSPITAL).identity
 
     async def write(patient: DemoPatient, subject: str, medication: str, text: str) -> str:
-        channel = await client.connect(patient.session, hospital)
+        channel = await client.connect(patient.session, hospital_id)
         await client.choose_tips(channel, is_on=True)
         return await client.send(channel, Opening(team.id, subject, medication), text)
 
     await demo.grant("doctor", "messages.care-team")
-    first_thread, *_ = await asyncio.gather(
+    first_thread_id, *_ = await asyncio.gather(
         *(write(demo.patients[sample_thread[0]], *sample_thread[1:]) for sample_thread in THREADS)
     )
     await demo.request(
         ROLE,
         "POST",
         "/apps/messages/messages",
-        {"id": new_id().hex(), "thread": first_thread, "text": ANSWER},
+        {"id": new_id().hex(), "thread": first_thread_id, "text": ANSWER},
     )
     await demo.request(ROLE, "POST", "/apps/messages/tips", {"id": new_id().hex(), **TIP})

@@ -50,10 +50,10 @@ def categories_in(thread: Thread, messages: Sequence[Message]) -> list[str]:
 
 
 def communication(
-    thread: Thread, team: str, message: Message, contents: Sequence[bytes], categories: Collection[str]
+    thread: Thread, team_name: str, message: Message, contents: Sequence[bytes], categories: Collection[str]
 ) -> dict[str, Any]:
-    """Return a message as a Communication. `contents` are its attachments, and `team` is the team's name."""
-    patient, writer = {"reference": f"Patient/{thread.patient}"}, message.writer
+    """Return a message as a FHIR Communication. `contents` holds the bytes of its attachments."""
+    patient_reference, writer = {"reference": f"Patient/{thread.patient}"}, message.writer
     writer_reference = {
         "type": "Practitioner" if writer.capacity == "staff" else "RelatedPerson",
         "identifier": {"system": IDENTITY_SYSTEM, "value": writer.id},
@@ -81,13 +81,15 @@ def communication(
         "meta": {"security": _labels(categories)},
         "status": "completed",
         "medium": [{"coding": [{"system": f"{_CODE_SYSTEMS}/v3-ParticipationMode", "code": "ONLINEWRIT"}]}],
-        "subject": patient,
+        "subject": patient_reference,
         "topic": {"text": thread.subject},
         "sent": datetime.fromtimestamp(message.sent_ms / 1000, UTC).isoformat(timespec="milliseconds"),
-        "sender": patient
+        "sender": patient_reference
         if writer.capacity == "patient"
         else {key: field_value for key, field_value in writer_reference.items() if field_value},
-        "recipient": [patient if writer.capacity == "staff" else {"type": "CareTeam", "display": team}],
+        "recipient": [
+            patient_reference if writer.capacity == "staff" else {"type": "CareTeam", "display": team_name}
+        ],
         "payload": payload,
     }
 

@@ -42,7 +42,7 @@ async def list_threads(context: Context, request: Request) -> Response:
 async def search(context: Context, request: Request) -> Response:
     """Find one of the institution's patients, and list their threads."""
     patient = await context.account(request.value.patient.strip())
-    if patient is None or not (name := await _name_of(context, patient)):
+    if patient is None or not (name := await _visible_patient_name(context, patient)):
         raise RouteError(NOT_REGISTERED("no patient has this record number"), 404, field="patient")
     caller_teams = await own_teams(context)
     patient_threads = await store_of(context).run(
@@ -64,7 +64,7 @@ async def read(context: Context, request: Request) -> Response:
     thread, team = await open_thread(context, request.path["id"])
     patient, store = bytes.fromhex(thread.patient), store_of(context)
     messages = await _messages(context, thread, thread.count)
-    row = views.Row(thread, await _name_of(context, patient), team.name)
+    row = views.Row(thread, await _visible_patient_name(context, patient), team.name)
     categories = await asyncio.to_thread(filing.categories_in, thread, messages)
     teams_by_id = await store.run(teams.by_id)
     return Response(
@@ -73,7 +73,7 @@ async def read(context: Context, request: Request) -> Response:
 
 
 async def change(context: Context, request: Request) -> Response:
-    """Apply a `Change` to a thread."""
+    """Change a thread's handler, team, status or confidentiality."""
     original_thread, _ = await open_thread(context, request.path["id"])
     changes: views.Change = request.value
     handler = writer_of(context) if changes.handler == "me" else None
@@ -130,7 +130,7 @@ async def send(context: Context, request: Request) -> Response:
         patient = bytes.fromhex((await open_thread(context, outgoing.thread or ""))[0].patient)
     elif outgoing.opening.team not in await own_teams(context):
         raise UNKNOWN_TEAM(outgoing.opening.team)
-    elif not await _name_of(context, patient := bytes.fromhex(outgoing.patient or "")):
+    elif not await _visible_patient_name(context, patient := bytes.fromhex(outgoing.patient or "")):
         raise NOT_REGISTERED(patient.hex())
     writer, time_ms = writer_of(context), context.session.clock_ms
 
@@ -166,7 +166,9 @@ async def file(context: Context, request: Request) -> Response:
 
 
 async def draft_key(context: Context, _: Request) -> views.DraftKey:
-    """Derive the caller's key from the database's key, so that no row has to store it."""
+    """Return the key that encrypts the caller's drafts. It is derived from the database's key, so no row has to store
+    it.
+    """
     lookup = partial(context.database.lookup, "messages.draft-key", context.caller.person)
     return views.DraftKey(await store_of(context).run(lambda _: lookup(0) + lookup(1)))
 
@@ -175,7 +177,7 @@ async def _messages(context: Context, thread: Thread, count: int) -> list[Messag
     return (await store_of(context).run(lambda transaction: threads.messages_of(transaction, thread)))[:count]
 
 
-async def _name_of(context: Context, patient: bytes) -> str:
+async def _visible_patient_name(context: Context, patient: bytes) -> str:
     return (await context.names(await context.visible([patient], completely=True))).get(patient, "")
 
 
@@ -185,9 +187,9 @@ async def _visible_rows(
     visible_patients = await context.visible(
         {bytes.fromhex(thread.patient) for thread in candidate_threads}, completely=True
     )
-    names = await context.names(visible_patients)
+    names_by_patient = await context.names(visible_patients)
     return [
-        views.Row(thread, names.get(patient, ""), caller_teams[thread.team].name)
+        views.Row(thread, names_by_patient.get(patient, ""), caller_teams[thread.team].name)
         for thread in candidate_threads
         if (patient := bytes.fromhex(thread.patient)) in visible_patients
     ]

@@ -25,20 +25,25 @@ async def notify_patients(context: JobContext) -> None:
         partial(notifications.due, time_ms=time_ms, limit=NOTIFICATIONS_PER_RUN_MAX)
     )
 
-    async def deliver(pending: notifications.Pending) -> None:
+    async def deliver(queued_notification: notifications.QueuedNotification) -> None:
         recipients = [
             recipient
-            for recipient in await _recipients(context, pending, time_ms)
-            if recipient not in pending.notified
+            for recipient in await _recipients(context, queued_notification, time_ms)
+            if recipient not in queued_notification.notified
         ]
         notified_recipients = [
             recipient
             for recipient in recipients
             if await notify(context.session, recipient, representatives=False)
         ]
-        progress = pending._replace(notified=(*pending.notified, *notified_recipients))
+        updated_notification = queued_notification._replace(
+            notified=(*queued_notification.notified, *notified_recipients)
+        )
         finish = partial(
-            notifications.finish, pending=progress, time_ms=time_ms, is_sent=notified_recipients == recipients
+            notifications.finish,
+            notification=updated_notification,
+            time_ms=time_ms,
+            is_sent=notified_recipients == recipients,
         )
         await store.run(finish, write=True)
 
@@ -52,30 +57,32 @@ async def expire_uploads(context: JobContext) -> None:
     await store_of(context).run(partial(files.expire_uploads, time_ms=context.session.clock_ms), write=True)
 
 
-async def _recipients(context: JobContext, pending: notifications.Pending, time_ms: int) -> list[bytes]:
+async def _recipients(
+    context: JobContext, notification: notifications.QueuedNotification, time_ms: int
+) -> list[bytes]:
     """Return the patient and those representatives who may read the new message or tip.
 
     The other representatives must not learn that it exists.
     """
     thread: Thread | None = None
-    if pending.thread != notifications.TIP:
+    if notification.thread != notifications.TIP:
         try:
-            thread = await store_of(context).run(partial(threads.get, thread=pending.thread))
+            thread = await store_of(context).run(partial(threads.get, thread_id=notification.thread))
         except Refused as refusal:
             if refusal.code != UNKNOWN_THREAD.code:
                 raise
             return []  # The patient was erased meanwhile.
         if not thread.is_shared and thread.representative is None:
-            return [pending.patient]
+            return [notification.patient]
 
     def representatives(state: StateReader) -> list[bytes]:
-        account = representation.account_of(state, pending.patient)
+        account = representation.account_of(state, notification.patient)
         return [
             representative.identity
             for representative in account.representatives
-            if representation.capacity_of(state, representative.identity, pending.patient, time_ms)
+            if representation.capacity_of(state, representative.identity, notification.patient, time_ms)
             is not None
             and (thread is None or thread.is_open_to(representative.identity, representative.capacity))
         ]
 
-    return [pending.patient, *await CertifiedState(context.session.rpc).judge(representatives)]
+    return [notification.patient, *await CertifiedState(context.session.rpc).judge(representatives)]

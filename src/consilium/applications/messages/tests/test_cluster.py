@@ -45,7 +45,7 @@ async def chain_since(cluster, height):
     return b"".join(found)
 
 
-async def test_only_the_addressed_institution_can_read_a_call(consilium_cluster, monkeypatch):
+async def test_only_the_addressed_institution_can_decrypt_a_patient_request(consilium_cluster, monkeypatch):
     cluster, relayed = consilium_cluster, []
     team, channel = await new_team(cluster), await connect(cluster, cluster.patient.wallet)
     ask = channel.session.rpc.ask

@@ -34,7 +34,7 @@ def categories_of(resource):
 
 
 @pytest.mark.parametrize("category", get_args(filing.Category))
-def test_the_chosen_category_applies(category):
+def test_a_filed_message_gets_the_chosen_sensitivity_category(category):
     assert categories_of(filing.communication(THREAD, "Team", message("Thank you."), [], {category})) == {
         category
     }
@@ -48,7 +48,7 @@ def test_a_keyword_anywhere_in_the_thread_protects_every_message():
 
 
 @pytest.mark.parametrize(("name", "display"), [("Eve Example", "Eve Example (guardian)"), ("", "(guardian)")])
-def test_a_representative_is_the_sender(name, display):
+def test_a_filed_message_from_a_representative_names_them_as_the_sender(name, display):
     sent = message("", Writer("f" * 32, "guardian", name), (Attachment("a.pdf", "application/pdf", 5, ""),))
     resource = filing.communication(THREAD, "Team", sent, [b"%PDF-"], {"general"})
     assert (resource["sender"]["type"], resource["sender"]["display"]) == ("RelatedPerson", display)

@@ -134,7 +134,7 @@ def test_an_attachment_is_assembled_from_parts_and_named_after_its_content(clini
 @pytest.mark.parametrize(
     "content", [b"<html><script>alert(1)</script>", b"<svg onload='x()'/>", b"MZ\x90\x00"]
 )
-def test_a_file_that_could_run_is_refused_whatever_its_name(clinic, content):
+def test_an_executable_attachment_is_rejected_whatever_its_file_name(clinic, content):
     with refused("bad_file"):
         clinic.call("send", clinic.draft(files=[clinic.upload(content, "harmless.pdf")]))
     assert clinic.threads_of(ADA) == set()

@@ -74,9 +74,9 @@ def read(transaction: DatabaseTransaction, request: PatientRequest) -> Conversat
 
 def mark_read(transaction: DatabaseTransaction, request: PatientRequest) -> None:
     """Record how far the caller has read a thread."""
-    thread, reader = _require_readable(transaction, request, request.value.thread), request.signer.hex()
-    if (number := min(request.value.number, thread.count)) > thread.read.get(reader, 0):
-        threads.save(transaction, replace(thread, read=thread.read | {reader: number}))
+    thread, reader_id = _require_readable(transaction, request, request.value.thread), request.signer.hex()
+    if (message_number := min(request.value.number, thread.count)) > thread.read.get(reader_id, 0):
+        threads.save(transaction, replace(thread, read=thread.read | {reader_id: message_number}))
 
 
 def hide(transaction: DatabaseTransaction, request: PatientRequest) -> None:

@@ -58,13 +58,15 @@ class IssuedSlip(NamedTuple):
 
 
 def answer(
-    issued: Sequence[IssuedSlip], skipped: Sequence[Order] = (), cards: Sequence[decision_support.Card] = ()
+    issued_slips: Sequence[IssuedSlip],
+    skipped_orders: Sequence[Order] = (),
+    cards: Sequence[decision_support.Card] = (),
 ) -> Answer:
     """Return the command's output: the issued slips and the skipped requests. The JSON also has the decision support
     cards.
     """
     output_parts: list[RenderableType] = []
-    for issued_slip in issued:
+    for issued_slip in issued_slips:
         output_parts += [
             Text(
                 f"{issued_slip.seen.medicine}: "
@@ -83,17 +85,17 @@ def answer(
             "medicine": order.prescription.medicine,
             "status": order.status,
         }
-        for order in skipped
+        for order in skipped_orders
     ]
     output_parts += [
         Text("Not issued: {medicine} ({request}), because it is {status}.".format_map(skipped_request))
         for skipped_request in skipped_requests
     ]
-    json_value = {"slips": [issued_slip.value() for issued_slip in issued], "skipped": skipped_requests}
+    json_value = {"slips": [issued_slip.value() for issued_slip in issued_slips], "skipped": skipped_requests}
     return Answer({**json_value, "cards": [card.to_json() for card in cards]}, Group(*output_parts))
 
 
-def write(path: Path, issued: Sequence[IssuedSlip], doctor: str) -> None:
+def write(path: Path, issued_slips: Sequence[IssuedSlip], doctor_name: str) -> None:
     """Write the slips to a printable HTML page. Raises Refused `cli.unwritable`."""
     slips_html = "\n".join(
         _SLIP.format(
@@ -103,9 +105,9 @@ def write(path: Path, issued: Sequence[IssuedSlip], doctor: str) -> None:
             amount=escape(format_prescribed(issued_slip.seen)),
             directions=escape(issued_slip.directions),
             last_day=issued_slip.seen.last_day,
-            doctor=escape(doctor),
+            doctor=escape(doctor_name),
             code=issued_slip.slip.code,
         )
-        for issued_slip in issued
+        for issued_slip in issued_slips
     )
     write_new(path, _PAGE.format(slips=slips_html).encode(), SECRET_MODE)

@@ -126,7 +126,7 @@ async def issue(
         limits = review.recorded_in(limits)
     slip, time_ms = slips.new(), await session.tip_ms()
     checks.require_sound(limits)
-    text = document.sign_text(
+    signed_text = document.sign_text(
         doctor,
         session.chain_id,
         key=slip.signing.public,
@@ -136,7 +136,9 @@ async def issue(
         signed_ms=time_ms,
         doctor_id=await ledger(session, {}).judge(partial(checks.key_owner, key=doctor.signing.public)),
     )
-    return await issue_signed(session, slip, text, replaces=replaces, review=review, others=others, keep=keep)
+    return await issue_signed(
+        session, slip, signed_text, replaces=replaces, review=review, others=others, keep=keep
+    )
 
 
 async def issue_signed(
@@ -185,9 +187,11 @@ async def issue_signed(
     reserve_marks = partial(
         order_marks.reserve, session, text.prescription, slip.signing.public, replaced_status, review, time_ms
     )
-    marks = await reserve_marks()
-    operations += [operation("prescription.issue", mark) for mark in marks]
-    ledger_state = ledger_state.after([(contract.SLIPS.key(mark.place), None) for mark in marks])
+    duplicate_marks = await reserve_marks()
+    operations += [operation("prescription.issue", duplicate_mark) for duplicate_mark in duplicate_marks]
+    ledger_state = ledger_state.after(
+        [(contract.SLIPS.key(duplicate_mark.place), None) for duplicate_mark in duplicate_marks]
+    )
     await dry_run(session, ledger_state, operations, time_ms)
     slip.remember(letter_digest(encrypted_text), text)
     try:
@@ -217,16 +221,16 @@ def sign_draft(doctor: Wallet, chain_id: bytes, draft: bytes) -> bytes:
     Raises:
         Refused: `codec.*` if the draft is malformed.
     """
-    text = codec.decode(draft, Text, texts.OPEN_BYTES_MAX)
+    draft_text = codec.decode(draft, Text, texts.OPEN_BYTES_MAX)
     signed_text = document.sign_text(
         doctor,
         chain_id,
-        key=text.key,
-        clinic=text.clinic,
-        prescription=text.prescription,
-        limits=text.limits,
-        signed_ms=text.signed_ms,
-        doctor_id=text.doctor,
+        key=draft_text.key,
+        clinic=draft_text.clinic,
+        prescription=draft_text.prescription,
+        limits=draft_text.limits,
+        signed_ms=draft_text.signed_ms,
+        doctor_id=draft_text.doctor,
     )
     return codec.encode(signed_text)
 
@@ -397,10 +401,10 @@ async def fill(
     status, time_ms, operations = await _status_of(session, slip), await session.tip_ms(), list[Operation]()
     if status.state.pharmacy is None and isinstance(status.slip, Slip):
         operations.append(_claim_operation(session, status, time_ms))
-    names = status.names(len(operations))
+    name_and_next_key = status.names(len(operations))
     is_reported = not dispenses and amount is None
     # First report the errors that the ledger would raise for any quantity.
-    minimal_fill = contract.Fill(*names, 1, None if is_reported else bytes(32), fact)
+    minimal_fill = contract.Fill(*name_and_next_key, 1, None if is_reported else bytes(32), fact)
     try:
         await dry_run(
             session, status.known, [*operations, operation("prescription.fill", minimal_fill)], time_ms
@@ -427,7 +431,8 @@ async def fill(
     digest = None if encrypted_note is None else letter_digest(encrypted_note)
     operations.append(
         operation(
-            "prescription.fill", contract.Fill(*names, _to_ledger_parts(status, quantity), digest, fact)
+            "prescription.fill",
+            contract.Fill(*name_and_next_key, _to_ledger_parts(status, quantity), digest, fact),
         )
     )
     private_texts = {} if encrypted_note is None else {contract.NOTE_LETTER: encrypted_note}
@@ -583,8 +588,8 @@ async def supply(
             `prescription.place_taken`, and as `Session.submit`.
     """
     status = await show(session, await _status_of(session, slip), others=others)
-    time_ms, text, previous_note = await session.tip_ms(), status.text, status.note or Note()
-    if text is None:  # the patient has since deleted it, so the prescribed total is unknown
+    time_ms, prescription_text, previous_note = await session.tip_ms(), status.text, status.note or Note()
+    if prescription_text is None:  # the patient has since deleted it, so the prescribed total is unknown
         quantity = (
             sum((dispense.amount or Decimal(0) for dispense in dispenses), Decimal(0))
             if amount is None
@@ -592,18 +597,22 @@ async def supply(
         )
     else:
         with reading():
-            checks.require_dispenses(text, previous_note, dispenses)
-            dispense_checks.require_patient_and_product(text, dispenses, tables or terminology.Tables())
-            quantity = amount or checks.amount_of(text, previous_note, dispenses, time_ms, is_emergency=True)
+            checks.require_dispenses(prescription_text, previous_note, dispenses)
+            dispense_checks.require_patient_and_product(
+                prescription_text, dispenses, tables or terminology.Tables()
+            )
+            quantity = amount or checks.amount_of(
+                prescription_text, previous_note, dispenses, time_ms, is_emergency=True
+            )
     note = _with_entry(session, status, "supply", amounts.require_amount(quantity), dispenses, time_ms)
     encrypted_note = _encrypt_note(status, note)
-    parts = contract.WHOLE if text is None else _to_ledger_parts(status, quantity)
-    body_fields = (contract.NO_NAME, contract.NO_NAME, parts, letter_digest(encrypted_note))
+    ledger_parts = contract.WHOLE if prescription_text is None else _to_ledger_parts(status, quantity)
+    body_fields = (contract.NO_NAME, contract.NO_NAME, ledger_parts, letter_digest(encrypted_note))
     unsigned_body = contract.Supply(*body_fields, carried.UNSIGNED)
     signed_body = signed_for(session, status.slip, "prescription.supply", unsigned_body, time_ms)
-    name, next_key = status.names()
+    slip_name, next_key = status.names()
     supply_operation = operation(
-        "prescription.supply", msgspec.structs.replace(signed_body, name=name, next=next_key)
+        "prescription.supply", msgspec.structs.replace(signed_body, name=slip_name, next=next_key)
     )
     await dry_run(session, status.known, [supply_operation], time_ms)
     private_texts = {contract.NOTE_LETTER: encrypted_note}
@@ -670,8 +679,8 @@ def _require_text(status: SlipStatus) -> Text:
     return status.text
 
 
-async def _require_not_erased(session: Session, text: Text) -> None:
-    if (patient := document.account_of(text.prescription.patient)) is not None:
+async def _require_not_erased(session: Session, prescription_text: Text) -> None:
+    if (patient := document.account_of(prescription_text.prescription.patient)) is not None:
         await require_not_erased(session, patient)
 
 
@@ -692,17 +701,21 @@ def _checked_dispensing(
 ) -> tuple[Note, Decimal]:
     """Validate a dispensing, and return the updated dispensing record and the quantity. Raises RefusedByReader."""
     _require_fillable(status, time_ms)
-    text, previous_note = _require_text(status), status.note or Note()
+    prescription_text, previous_note = _require_text(status), status.note or Note()
     with reading():
-        checks.require_transfers(text.limits, ledger_limits.transfers(status.state))
-        checks.require_dispenses(text, previous_note, dispenses)
-        dispense_checks.require_matching(text, dispenses, tables or terminology.Tables())
+        checks.require_transfers(prescription_text.limits, ledger_limits.transfers(status.state))
+        checks.require_dispenses(prescription_text, previous_note, dispenses)
+        dispense_checks.require_matching(prescription_text, dispenses, tables or terminology.Tables())
         try:
-            quantity = checks.amount_of(text, previous_note, dispenses, time_ms) if amount is None else amount
-            checks.require_amount_left(text.limits, previous_note, quantity, time_ms)
+            quantity = (
+                checks.amount_of(prescription_text, previous_note, dispenses, time_ms)
+                if amount is None
+                else amount
+            )
+            checks.require_amount_left(prescription_text.limits, previous_note, quantity, time_ms)
         except Refused as refusal:
             if refusal.code == contract.TOO_EARLY.code:
-                refusal.detail = dispense_checks.next_fill(text, previous_note, time_ms)
+                refusal.detail = dispense_checks.next_fill(prescription_text, previous_note, time_ms)
             raise
     return _with_entry(session, status, "fill", quantity, dispenses, time_ms), quantity
 
@@ -737,13 +750,15 @@ def _encrypt_note(status: SlipStatus, note: Note) -> bytes:
 def _to_ledger_parts(status: SlipStatus, amount: Decimal) -> int:
     """Convert a dispensed quantity to ledger parts. Raises Refused `prescription.no_amount`."""
     limits, noted_quantity = _require_text(status).limits, status.noted
-    parts = amounts.parts_of(amount, limits.total)
-    if not parts:
+    ledger_parts = amounts.parts_of(amount, limits.total)
+    if not ledger_parts:
         raise NO_AMOUNT(f"{amounts.format_quantity(amount)} of {amounts.format_quantity(limits.total)}")
     total_dispensed = (status.given or Fraction(0)) + Fraction(amount)
     # the remainder is less than one part
     if Fraction(limits.total) - total_dispensed < amounts.quantity_of(1, limits.total):
-        parts = amounts.parts_of(max(total_dispensed, Fraction(limits.total)), limits.total) - status.parts
+        ledger_parts = (
+            amounts.parts_of(max(total_dispensed, Fraction(limits.total)), limits.total) - status.parts
+        )
     elif noted_quantity is not None:
-        parts = amounts.blurred_parts(total_dispensed, limits, status.slip.document_key) - status.parts
-    return min(max(parts, 1), contract.WHOLE)
+        ledger_parts = amounts.blurred_parts(total_dispensed, limits, status.slip.document_key) - status.parts
+    return min(max(ledger_parts, 1), contract.WHOLE)

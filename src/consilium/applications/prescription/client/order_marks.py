@@ -89,7 +89,7 @@ class Review:
         return msgspec.structs.replace(limits, rules=rules)
 
 
-class _Facts(NamedTuple):
+class _OrderFields(NamedTuple):
     """The normalised fields of an order that a duplicate mark stores as fingerprints. A field that the order lacks is
     empty.
     """
@@ -107,16 +107,20 @@ class _Facts(NamedTuple):
 class _Comparison:
     """The field-by-field comparison of an order with an earlier duplicate mark.
 
-    `equal` holds True or False for each field, or None if either side lacks the field.
+    `matches_by_field` holds True or False for each field, or None if either side lacks the field.
     """
 
     def __init__(
-        self, facts: _Facts, mark_fingerprints: bytes, order_fingerprints: bytes, blank_fingerprints: bytes
+        self,
+        order_fields: _OrderFields,
+        mark_fingerprints: bytes,
+        order_fingerprints: bytes,
+        blank_fingerprints: bytes,
     ) -> None:
-        self.equal: dict[str, bool | None] = {}
-        for position, name in enumerate(facts._fields):
+        self.matches_by_field: dict[str, bool | None] = {}
+        for position, name in enumerate(order_fields._fields):
             field_slice = slice(position * FINGERPRINT_BYTES, (position + 1) * FINGERPRINT_BYTES)
-            self.equal[name] = (
+            self.matches_by_field[name] = (
                 None
                 if blank_fingerprints[field_slice]
                 in (mark_fingerprints[field_slice], order_fingerprints[field_slice])
@@ -126,10 +130,10 @@ class _Comparison:
     @property
     def has_same_content(self) -> bool:
         """Whether the patient and the medication are the same."""
-        equal = self.equal
-        patient_matches = (equal["patient_id"], equal["patient_name"])
+        matches_by_field = self.matches_by_field
+        patient_matches = (matches_by_field["patient_id"], matches_by_field["patient_name"])
         return (True in patient_matches or False not in patient_matches) and bool(
-            equal["code"] or equal["medication"]
+            matches_by_field["code"] or matches_by_field["medication"]
         )
 
 
@@ -142,19 +146,23 @@ class _MarkHasher:
     def state_keys(self, subject: tuple[str, ...]) -> list[bytes]:
         return [self._digest("place", subject, number)[:ID_BYTES] for number in range(KEYS_PER_VALUE)]
 
-    def owner(self, state_key: bytes, slip_key: bytes) -> bytes:
+    def mark_public_key(self, state_key: bytes, slip_key: bytes) -> bytes:
         """Return the mark's public key, for which no private key is known."""
         return self._digest("owner", state_key, slip_key)
 
-    def fingerprints(self, state_key: bytes, facts: _Facts) -> bytes:
+    def fingerprints(self, state_key: bytes, order_fields: _OrderFields) -> bytes:
         return b"".join(
-            self._digest("fact", state_key, *numbered_fact)[:FINGERPRINT_BYTES]
-            for numbered_fact in enumerate(facts)
+            self._digest("fact", state_key, *numbered_field)[:FINGERPRINT_BYTES]
+            for numbered_field in enumerate(order_fields)
         )
 
-    def compare(self, state_key: bytes, facts: _Facts, mark: contract.Slip) -> _Comparison:
-        blank_fingerprints = self.fingerprints(state_key, _Facts._make("" for _ in facts))
-        return _Comparison(facts, mark.text, self.fingerprints(state_key, facts), blank_fingerprints)
+    def compare(
+        self, state_key: bytes, order_fields: _OrderFields, duplicate_mark: contract.Slip
+    ) -> _Comparison:
+        blank_fingerprints = self.fingerprints(state_key, _OrderFields._make("" for _ in order_fields))
+        return _Comparison(
+            order_fields, duplicate_mark.text, self.fingerprints(state_key, order_fields), blank_fingerprints
+        )
 
     def _digest(self, *parts: object) -> bytes:
         return hmac.digest(self._secret, codec.encode(parts), "sha256")
@@ -164,7 +172,7 @@ async def reserve(
     session: Session,
     prescription: Prescription,
     slip_key: bytes,
-    replaced: SlipStatus | None,
+    replaced_status: SlipStatus | None,
     review: Review | None,
     time_ms: int,
 ) -> list[contract.Issue]:
@@ -175,7 +183,7 @@ async def reserve(
         session: The issuing institution's session.
         prescription: The order.
         slip_key: The new slip's public key.
-        replaced: The prescription that the new one ends.
+        replaced_status: The prescription that the new one ends.
         review: If given, suspected duplicates are rejected too.
         time_ms: The current block time.
 
@@ -183,39 +191,43 @@ async def reserve(
         Refused: `prescription.duplicate_order`, `prescription.suspected_duplicate`, and `prescription.place_taken` if
             this very slip has been issued.
     """
-    hasher, marks, suspicions = _MarkHasher(session), [], []
-    for subject, facts in _subjects(prescription, with_content=review is not None).items():
+    hasher, new_marks, suspicions = _MarkHasher(session), [], []
+    for subject, order_fields in _subjects(prescription, with_content=review is not None).items():
         state_keys = hasher.state_keys(subject)
         marks_by_key = dict(zip(state_keys, await session.states(contract.SLIPS, state_keys), strict=True))
         for state_key, mark in marks_by_key.items():
             if mark is None or mark.clinic != session.identity:
                 continue
-            if mark.key == hasher.owner(state_key, slip_key):
+            if mark.key == hasher.mark_public_key(state_key, slip_key):
                 raise contract.PLACE_TAKEN("this slip has already been issued")
-            if replaced is not None and mark.key == hasher.owner(state_key, replaced.state.key):
-                if replaced.parts and subject[0] == "identifier":
+            if replaced_status is not None and mark.key == hasher.mark_public_key(
+                state_key, replaced_status.state.key
+            ):
+                if replaced_status.parts and subject[0] == "identifier":
                     suspicions.append("part of this order was dispensed on the slip that it replaces")
                 continue
-            if replaced is not None and _is_superseded(hasher, marks_by_key, state_key, replaced):
+            if replaced_status is not None and _is_superseded(
+                hasher, marks_by_key, state_key, replaced_status
+            ):
                 continue
             is_sibling = review is not None and mark.key in (
-                hasher.owner(state_key, key) for key in review.siblings
+                hasher.mark_public_key(state_key, key) for key in review.siblings
             )
-            suspicion = _suspicion(subject, hasher.compare(state_key, facts, mark), prescription)
+            suspicion = _suspicion(subject, hasher.compare(state_key, order_fields, mark), prescription)
             if not suspicion or is_sibling or review is None or review.reason is not None:
                 continue
             # If no state key is free, the new slip gets no mark, so cancelled slips must still count as suspects.
             cancelled_keys = (
                 await _cancelled_keys(session, review, prescription) if None in marks_by_key.values() else []
             )
-            if mark.key not in (hasher.owner(state_key, key) for key in cancelled_keys):
+            if mark.key not in (hasher.mark_public_key(state_key, key) for key in cancelled_keys):
                 suspicions.append(suspicion)
         if free_keys := [state_key for state_key, mark in marks_by_key.items() if mark is None]:
-            marks.append(
-                _mark(
+            new_marks.append(
+                _build_mark(
                     free_keys[0],
-                    hasher.owner(free_keys[0], slip_key),
-                    hasher.fingerprints(free_keys[0], facts),
+                    hasher.mark_public_key(free_keys[0], slip_key),
+                    hasher.fingerprints(free_keys[0], order_fields),
                     time_ms,
                 )
             )
@@ -223,7 +235,7 @@ async def reserve(
             raise DUPLICATE_ORDER(f"{KEYS_PER_VALUE} prescriptions already have the identifier {subject[1]}")
     if suspicions and review is not None and review.reason is None:
         raise SUSPECTED_DUPLICATE(f"{prescription.medicine}: {suspicions[0]}")
-    return marks
+    return new_marks
 
 
 async def _cancelled_keys(session: Session, review: Review, prescription: Prescription) -> list[bytes]:
@@ -245,14 +257,14 @@ def _is_superseded(
     hasher: _MarkHasher,
     marks_by_key: dict[bytes, contract.Slip | None],
     state_key: bytes,
-    replaced: SlipStatus,
+    replaced_status: SlipStatus,
 ) -> bool:
     """Return whether the replaced slip has a mark after `state_key`. If so, it was already checked against the mark at
     that key.
     """
     later_marks = list(marks_by_key.items())[list(marks_by_key).index(state_key) + 1 :]
     return any(
-        mark is not None and mark.key == hasher.owner(later_key, replaced.state.key)
+        mark is not None and mark.key == hasher.mark_public_key(later_key, replaced_status.state.key)
         for later_key, mark in later_marks
     )
 
@@ -262,19 +274,19 @@ def _suspicion(subject: tuple[str, ...], comparison: _Comparison, prescription: 
 
     Raises Refused `prescription.duplicate_order` if it is certainly a duplicate.
     """
-    equal = comparison.equal
+    matches_by_field = comparison.matches_by_field
     if subject[0] == "content":
-        if equal["patient_id"] is False:
+        if matches_by_field["patient_id"] is False:
             return ""
-        if equal["identifier"] is None:
+        if matches_by_field["identifier"] is None:
             return "the same medication was prescribed for this patient on the same day"
-        if not equal["identifier"]:
+        if not matches_by_field["identifier"]:
             strict.note(
                 f"Another order of the same day also prescribes {prescription.medicine} for this patient."
             )
         return ""
-    is_same_numbering = equal["system"] is not False and equal["group"] is not False
-    if comparison.has_same_content and (is_same_numbering or equal["day"]):
+    is_same_numbering = matches_by_field["system"] is not False and matches_by_field["group"] is not False
+    if comparison.has_same_content and (is_same_numbering or matches_by_field["day"]):
         raise DUPLICATE_ORDER(
             f"order {prescription.request} for {prescription.medicine} has already been issued"
         )
@@ -283,7 +295,7 @@ def _suspicion(subject: tuple[str, ...], comparison: _Comparison, prescription: 
     return "an order with another patient or medication has the same identifier" if is_same_numbering else ""
 
 
-def _subjects(prescription: Prescription, *, with_content: bool) -> dict[tuple[str, ...], _Facts]:
+def _subjects(prescription: Prescription, *, with_content: bool) -> dict[tuple[str, ...], _OrderFields]:
     """Return the subjects from which an order's duplicate marks are derived, each with the order's normalised fields.
 
     An order without a FHIR request has no marks.
@@ -292,7 +304,7 @@ def _subjects(prescription: Prescription, *, with_content: bool) -> dict[tuple[s
     if not requests:
         return {}
     identifiers = sorted(_split_identifiers(fhir.identifiers_of(prescription)))[:IDENTIFIERS_MAX]
-    facts = _Facts(
+    order_fields = _OrderFields(
         system="",
         group=_normalise(requests[0]["groupIdentifier"]["value"].text()),
         patient_id=min((value for value, _ in _split_identifiers(prescription.patient)), default=""),
@@ -302,23 +314,32 @@ def _subjects(prescription: Prescription, *, with_content: bool) -> dict[tuple[s
         day=prescription.written.isoformat(),
         identifier=identifiers[0][0] if identifiers else "",
     )
-    subjects: dict[tuple[str, ...], _Facts] = {
-        ("identifier", value): facts._replace(system=system) for value, system in identifiers
+    fields_by_subject: dict[tuple[str, ...], _OrderFields] = {
+        ("identifier", value): order_fields._replace(system=system) for value, system in identifiers
     }
     if not identifiers and (resource_id := _normalise(requests[0]["id"].text())):
         # Many systems number their resources from 1, so an id identifies an order only together with its content.
-        subjects[
-            "identifier", resource_id, facts.patient_id or facts.patient_name, facts.medication, facts.day
-        ] = facts
+        fields_by_subject[
+            "identifier",
+            resource_id,
+            order_fields.patient_id or order_fields.patient_name,
+            order_fields.medication,
+            order_fields.day,
+        ] = order_fields
     if with_content:
-        subjects["content", facts.patient_name or facts.patient_id, facts.medication, facts.day] = facts
-    return subjects
+        fields_by_subject[
+            "content",
+            order_fields.patient_name or order_fields.patient_id,
+            order_fields.medication,
+            order_fields.day,
+        ] = order_fields
+    return fields_by_subject
 
 
-def _split_identifiers(names: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+def _split_identifiers(identifiers: tuple[str, ...]) -> Iterator[tuple[str, str]]:
     """Yield the normalised value and system of each `system|value`."""
-    for name in names:
-        system, _, value = _normalise(name).partition("|")
+    for identifier in identifiers:
+        system, _, value = _normalise(identifier).partition("|")
         yield _SCHEME.sub("", value), _SCHEME.sub("", system).rstrip("/")
 
 
@@ -326,7 +347,7 @@ def _normalise(text: str) -> str:
     return " ".join(unicodedata.normalize("NFKC", text).casefold().split())
 
 
-def _mark(state_key: bytes, owner: bytes, fingerprints: bytes, time_ms: int) -> contract.Issue:
+def _build_mark(state_key: bytes, public_key: bytes, fingerprints: bytes, time_ms: int) -> contract.Issue:
     """Build a duplicate mark. It lasts as long as the ledger allows, which is longer than any prescription is valid."""
     until_ms = time_ms - time_ms % DAY_MS + contract.LIFETIME_MS_MAX
-    return contract.Issue(state_key, owner, 0, until_ms, contract.WHOLE, 0, 1, 0, fingerprints)
+    return contract.Issue(state_key, public_key, 0, until_ms, contract.WHOLE, 0, 1, 0, fingerprints)

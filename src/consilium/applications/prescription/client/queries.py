@@ -116,12 +116,12 @@ def cached_state(session: Session, preloaded: Mapping[bytes, bytes | None]) -> C
     return CertifiedState(source, preloaded)
 
 
-def assume_next_keys_free(slip: View, number: int) -> list[Change]:
+def assume_next_keys_free(slip: View, move_number: int) -> list[Change]:
     """Return state entries that assume the slip's next two keys are free.
 
     They need not be fetched: if one is taken, the ledger picks another key and the next look-up finds it.
     """
-    return [(contract.SLIPS.key(slip.place(number + offset)), None) for offset in (1, 2)]
+    return [(contract.SLIPS.key(slip.place(move_number + offset)), None) for offset in (1, 2)]
 
 
 async def look(session: Session, slip: View) -> SlipStatus:
@@ -157,51 +157,55 @@ async def show(session: Session, slip: View | SlipStatus, *, others: Sequence[Rp
     )
     if not is_reader or state.text == contract.NO_TEXT:
         return replace(status, text=None, note=None)
-    text = status.slip.opened.get(state.text)
-    if text is None:
+    prescription_text = status.slip.opened.get(state.text)
+    if prescription_text is None:
         encrypted_text = await _fetch_private_data(session, status, contract.TEXT_LETTER, others)
         with reading():
-            text = document.open_text(status.slip.document_key, encrypted_text)
-            rule = partial(checks.require_text, text=text, key=state.key, clinic=state.clinic)
-            await status.known.judge(partial(rule, chain_id=session.chain_id))
-        status.slip.remember(state.text, text)
+            prescription_text = document.open_text(status.slip.document_key, encrypted_text)
+            check_text = partial(
+                checks.require_text, text=prescription_text, key=state.key, clinic=state.clinic
+            )
+            await status.known.judge(partial(check_text, chain_id=session.chain_id))
+        status.slip.remember(state.text, prescription_text)
         status.slip.key = state.key
     note = Note() if state.note is None else await read_note(session, status, contract.NOTE_LETTER, others)
-    return replace(status, text=text, note=note)
+    return replace(status, text=prescription_text, note=note)
 
 
 async def read_note(
-    session: Session, status: SlipStatus, kind: LetterKind, other_nodes: Sequence[RpcClient]
+    session: Session, status: SlipStatus, data_kind: LetterKind, other_nodes: Sequence[RpcClient]
 ) -> Note:
     """Fetch and verify the dispensing record or the pending report.
 
     Raises RefusedByReader `prescription.text_differs`, and Refused `letters.*`.
     """
-    cached_note: Note | None = status.slip.opened.get(kind.named_by(status.state, 0) or b"")
+    cached_note: Note | None = status.slip.opened.get(data_kind.named_by(status.state, 0) or b"")
     if cached_note is not None:
         return cached_note
-    encrypted_note = await _fetch_private_data(session, status, kind, other_nodes)
+    encrypted_note = await _fetch_private_data(session, status, data_kind, other_nodes)
     with reading():
         unverified_note = document.open_note(status.slip.document_key, encrypted_note)
-    rule = partial(
+    verify_entries = partial(
         checks.verified_entries, note=unverified_note, key=status.state.key, chain_id=session.chain_id
     )
-    note = await status.known.judge(rule)
+    note = await status.known.judge(verify_entries)
     status.slip.remember(letter_digest(encrypted_note), note)
     return note
 
 
 async def _fetch_private_data(
-    session: Session, status: SlipStatus, kind: LetterKind, other_nodes: Sequence[RpcClient]
+    session: Session, status: SlipStatus, data_kind: LetterKind, other_nodes: Sequence[RpcClient]
 ) -> bytes:
     """Fetch a slip's encrypted text, authenticating with the slip's key if available. Retry if the slip has moved."""
     signing_key = status.slip.signing if isinstance(status.slip, Slip) else None
-    digest = kind.named_by(status.state, 0)
+    digest = data_kind.named_by(status.state, 0)
     state_key = status.place
     attempts = BEHIND_RETRY.schedule()
     while True:
         try:
-            return await private_data.fetch(session, other_nodes, kind, state_key, signing_key, digest=digest)
+            return await private_data.fetch(
+                session, other_nodes, data_kind, state_key, signing_key, digest=digest
+            )
         except Refused as refusal:
             if refusal.code == "letters.not_named":
                 attempts.delay_s = 0.0
@@ -214,7 +218,7 @@ async def _fetch_private_data(
                 raise
 
 
-async def _status_at(session: Session, slip: View, state_key: bytes, number: int) -> SlipStatus | None:
+async def _status_at(session: Session, slip: View, state_key: bytes, move_number: int) -> SlipStatus | None:
     """Return the slip at this state key, checking its public key because another slip could have been put there."""
     state = await session.state(contract.SLIPS, state_key)
     if state is None or slip.key not in (None, state.key):
@@ -222,31 +226,33 @@ async def _status_at(session: Session, slip: View, state_key: bytes, number: int
     preloaded = {contract.SLIPS.key(state_key): codec.encode(state)}
     return SlipStatus(
         slip,
-        number,
+        move_number,
         state_key,
         state,
-        cached_state(session, preloaded).after(assume_next_keys_free(slip, number)),
+        cached_state(session, preloaded).after(assume_next_keys_free(slip, move_number)),
     )
 
 
-async def _find_by_events(session: Session, slip: View, number: int) -> SlipStatus | None:
+async def _find_by_events(session: Session, slip: View, move_number: int) -> SlipStatus | None:
     """Find the slip by following its move events from the state key with this number."""
-    state_key, cursor = slip.place(number), BEFORE_ALL
+    state_key, cursor = slip.place(move_number), BEFORE_ALL
     for _ in range(MOVES_MAX):
         moves = await session.rpc.events(cursor, 1, [contract.CHANGED.name], state_key)
         if not moves:
             break
         state_key = codec.decode(moves[0].event.data, contract.Changed, EVENT_BYTES_MAX).place
         cursor = moves[0].cursor
-        number += state_key == slip.place(number + 1)
+        move_number += state_key == slip.place(move_number + 1)
     if cursor == BEFORE_ALL:
         return None
     await wait_until_visible(session.rpc, height=cursor.height, timeout_s=MOVE_VISIBLE_TIMEOUT_S)
-    return await _status_at(session, slip, state_key, number)
+    return await _status_at(session, slip, state_key, move_number)
 
 
 async def _find_by_probing(session: Session, slip: View) -> SlipStatus | None:
     """Find the slip by probing its next names, because a node that started from a snapshot lacks older events."""
-    numbers = range(slip.seen + 1, slip.seen + 1 + NAMES_AHEAD_MAX)
-    statuses = await in_parts(numbers, lambda number: _status_at(session, slip, slip.place(number), number))
+    move_numbers = range(slip.seen + 1, slip.seen + 1 + NAMES_AHEAD_MAX)
+    statuses = await in_parts(
+        move_numbers, lambda move_number: _status_at(session, slip, slip.place(move_number), move_number)
+    )
     return next(filter(None, statuses), None)

@@ -97,9 +97,9 @@ async def submit_operations(
     keep: Keep | None = None,
 ) -> SlipStatus:
     """Submit operations, each of which moves the slip to its next state key, and return the slip's new status."""
-    number = status.number + len(operations)
+    move_number = status.number + len(operations)
     new_status = await submit_and_deliver(
-        session, status.slip, operations, status.known, number, private_texts, other_nodes, keep
+        session, status.slip, operations, status.known, move_number, private_texts, other_nodes, keep
     )
     return replace(new_status, text=status.text, note=status.note)
 
@@ -130,23 +130,26 @@ async def submit_and_deliver(
     slip: View,
     operations: Sequence[Operation],
     ledger_state: CertifiedState,
-    number: int,
+    move_number: int,
     private_texts: Sealed,
     other_nodes: Sequence[RpcClient],
     keep: Keep | None,
 ) -> SlipStatus:
-    """Submit operations that advance the slip to name number `number`, deliver their private data, and return the
-    slip's new status.
+    """Submit operations that advance the slip to its name with the index `move_number`, deliver their private data, and
+    return the slip's new status.
 
     Raises Interrupted if the transaction may have committed. After any other error it has no effect.
     """
     outbox = Outbox[Unfinished](session, keep)
-    texts_by_field = tuple((kind.digest, text) for kind, text in private_texts.items())
+    texts_by_field = tuple((data_kind.digest, ciphertext) for data_kind, ciphertext in private_texts.items())
     try:
         committed = await outbox.submit(
-            operations, lambda raw: Unfinished(UNFINISHED_VERSION, slip.code, slip.seen, raw, texts_by_field)
+            operations,
+            lambda signed_transaction: Unfinished(
+                UNFINISHED_VERSION, slip.code, slip.seen, signed_transaction, texts_by_field
+            ),
         )
-        slip.seen = number
+        slip.seen = move_number
         await _deliver(session, slip, private_texts, other_nodes)
         status = await _status_after_commit(session, slip, operations, ledger_state, committed)
         await outbox.complete()
@@ -161,12 +164,16 @@ async def redeliver(
     session: Session, slip: View, unfinished: Unfinished, other_nodes: Sequence[RpcClient] = ()
 ) -> None:
     """Deliver the private data of a resumed outbox entry whose transaction has committed."""
-    kinds_by_field = {kind.digest: kind for kind in contract.CONTRACT.letters}
+    kinds_by_field = {data_kind.digest: data_kind for data_kind in contract.CONTRACT.letters}
     await look(session, slip)
     await _deliver(
         session,
         slip,
-        {kinds_by_field[name]: text for name, text in unfinished.letters if name in kinds_by_field},
+        {
+            kinds_by_field[field_name]: ciphertext
+            for field_name, ciphertext in unfinished.letters
+            if field_name in kinds_by_field
+        },
         other_nodes,
     )
 
@@ -176,16 +183,16 @@ async def _deliver(
 ) -> None:
     """Deliver private data under the slip's current name, which a later transaction may have changed."""
     state_key = slip.place(slip.seen)
-    for kind, text in private_texts.items():
-        if not await deliver(session, other_nodes, kind, state_key, text):
+    for data_kind, ciphertext in private_texts.items():
+        if not await deliver(session, other_nodes, data_kind, state_key, ciphertext):
             status = await look(session, slip)
-            if kind.named_by(status.state, 0) == letter_digest(text):
-                await letters.leave(session, other_nodes, kind, status.place, text)
+            if data_kind.named_by(status.state, 0) == letter_digest(ciphertext):
+                await letters.leave(session, other_nodes, data_kind, status.place, ciphertext)
 
 
 def signed_for(session: Session, slip: View, operation_name: str, body: _W, time_ms: int) -> _W:
     """Sign an operation body with the slip's key, for this session only. Raises Refused `prescription.look_only`."""
-    signed = carried.sign(
+    signed_operation = carried.sign(
         slips.require_whole(slip).signing,
         session.chain_id,
         operation_name,
@@ -193,4 +200,4 @@ def signed_for(session: Session, slip: View, operation_name: str, body: _W, time
         not_after_ms=time_ms + VALIDITY_MAX_MS,
         carrier=session.identity,
     )
-    return signed.body
+    return signed_operation.body

@@ -37,9 +37,9 @@ def put(transaction: DatabaseTransaction, draft: Draft) -> None:
     transaction.upsert(DRAFTS, row)
 
 
-def waiting_for(transaction: DatabaseTransaction, prescriber: bytes, now_ms: int) -> list[Draft]:
+def waiting_for(transaction: DatabaseTransaction, prescriber_id: bytes, now_ms: int) -> list[Draft]:
     """Return a prescriber's unsigned drafts, oldest first."""
-    is_waiting = DRAFTS.c.waits_for == _prescriber_hash(transaction, prescriber)
+    is_waiting = DRAFTS.c.waits_for == _prescriber_hash(transaction, prescriber_id)
     return _select(transaction, WAITING_MAX, is_waiting, DRAFTS.c.until_ms > now_ms)
 
 
@@ -67,5 +67,5 @@ def _key(transaction: DatabaseTransaction, task_id: str) -> bytes:
     return transaction.database.lookup("prescription.draft", task_id)
 
 
-def _prescriber_hash(transaction: DatabaseTransaction, prescriber: bytes) -> bytes:
-    return transaction.database.lookup("prescription.prescriber", prescriber)
+def _prescriber_hash(transaction: DatabaseTransaction, prescriber_id: bytes) -> bytes:
+    return transaction.database.lookup("prescription.prescriber", prescriber_id)

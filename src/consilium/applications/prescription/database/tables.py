@@ -102,21 +102,21 @@ class SlipTables:
         """Return the slips that name a patient's id on the ledger, each with its key in the table."""
         return [(row.key, self._unpack(row).kept) for row in self._transaction.rows_of(SLIPS, patient)]
 
-    def merge(self, saved: Saved) -> None:
+    def merge(self, saved_slip: Saved) -> None:
         """Import an earlier release's file. If the slip is already saved, keep both names and the newer state."""
-        slip = saved.stored_slip.slip()
+        slip = saved_slip.stored_slip.slip()
         row, patient_ref = self._load_row(slip)
-        imported_row = _Row((saved.name,), saved.stored_slip, saved.changed_s)
+        imported_row = _Row((saved_slip.name,), saved_slip.stored_slip, saved_slip.changed_s)
         self._write(slip, imported_row if row is None else _merged(row, imported_row), patient_ref)
 
-    def _write(self, slip: View, row: _Row, patient: PatientRef | None) -> None:
-        key_columns, holder = {"key": self._key(slip), "patient": patient}, row.kept.holder
+    def _write(self, slip: View, row: _Row, patient_ref: PatientRef | None) -> None:
+        key_columns, holder = {"key": self._key(slip), "patient": patient_ref}, row.kept.holder
         values = {
             "holder": holder and self._holder_hash(holder),
-            "slip": self._transaction.pack(patient, row),
+            "slip": self._transaction.pack(patient_ref, row),
         }
         self._transaction.upsert(SLIPS, {**key_columns, **values})
-        prefixes = {self._prefix(name) for name in row.names}
+        prefixes = {self._prefix_hash(name) for name in row.names}
         if row.kept.seen is not None and row.kept.seen.refill_ms:
             prefixes.add(self._patient_hash(refills.patient_key(row.kept.seen)))
         self._transaction.upsert(PREFIXES, [{**key_columns, "prefix": prefix} for prefix in prefixes])
@@ -125,9 +125,9 @@ class SlipTables:
         database_row = self._transaction.execute(SLIPS.select().where(SLIPS.c.key == self._key(slip))).first()
         return (None, None) if database_row is None else (self._unpack(database_row), database_row.patient)
 
-    def _with_same_prefix(self, name: str) -> list[_Row]:
-        """Return the slips with a local name that starts with the same character group as `name`."""
-        return self._rows_by_prefix(self._prefix(name))
+    def _with_same_prefix(self, local_name: str) -> list[_Row]:
+        """Return the slips with a local name that starts with the same character group as `local_name`."""
+        return self._rows_by_prefix(self._prefix_hash(local_name))
 
     def _rows_by_prefix(self, prefix_hash: bytes) -> list[_Row]:
         keys = sa.select(PREFIXES.c.key).where(PREFIXES.c.prefix == prefix_hash)
@@ -144,14 +144,14 @@ class SlipTables:
     def _key(self, slip: View) -> bytes:
         return self._database.lookup("prescription.slip", slip.view.secret)
 
-    def _prefix(self, name: str) -> bytes:
-        return self._database.lookup("prescription.prefix", name.partition("-")[0])
+    def _prefix_hash(self, local_name: str) -> bytes:
+        return self._database.lookup("prescription.prefix", local_name.partition("-")[0])
 
-    def _patient_hash(self, patient: str) -> bytes:
-        return self._database.lookup("prescription.filled_for", patient)
+    def _patient_hash(self, patient_key: str) -> bytes:
+        return self._database.lookup("prescription.filled_for", patient_key)
 
-    def _holder_hash(self, pharmacy: str) -> bytes:
-        return self._database.lookup("prescription.holder", pharmacy)
+    def _holder_hash(self, pharmacy_hex: str) -> bytes:
+        return self._database.lookup("prescription.holder", pharmacy_hex)
 
 
 def _has_name_prefix(row: _Row, name_prefix: str) -> bool:

@@ -62,9 +62,9 @@ async def seed(demo: DemoNetwork) -> None:
             await _order(demo, status)
     demo.keep(visitor_slips)
     if await demo.wait_for("supply"):
-        for code in demo.shared.get("supply.packs", ())[:2]:
+        for pack_code in demo.shared.get("supply.packs", ())[:2]:
             label = {"en": "Pack: Amoxicillin 500 mg", "de": "Packung: Amoxicillin 500 mg"}
-            demo.show_code("pharmacist", label, code)
+            demo.show_code("pharmacist", label, pack_code)
 
 
 async def _accredit(demo: DemoNetwork) -> None:

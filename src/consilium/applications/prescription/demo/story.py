@@ -91,7 +91,7 @@ def _show_comparison(teller: Teller, status: SlipStatus) -> None:
     )
     exact_until_ms = status.text.limits.until_ms if status.text is not None else slip.until_ms
     last_day = datetime.fromtimestamp((exact_until_ms - 1) / 1000, UTC).date()
-    pairs = [
+    comparison_rows = [
         ("the slip says", "the chain knows"),
         (PATIENT, f"a single-use key: {slip.key.hex()[:8]}…"),
         (ORDER.medicine, f"a digest: {slip.text.hex()[:8]}…"),
@@ -99,7 +99,7 @@ def _show_comparison(teller: Teller, status: SlipStatus) -> None:
         (f"until {last_day}", f"expires by {ledger_last_day}"),
         (f"{DOCTOR}, {INSTITUTIONS[PRACTICE]}", INSTITUTIONS[PRACTICE]),
     ]
-    for slip_text, chain_text in pairs:
+    for slip_text, chain_text in comparison_rows:
         teller.row(f"{slip_text:<{LEFT_COLUMN_CHARS}}  {chain_text}")
 
 

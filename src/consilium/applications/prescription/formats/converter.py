@@ -36,8 +36,8 @@ def convert(path: Path) -> dict[str, Any] | None:
 
 
 def _mentions_type(raw: bytes, resource_type: str) -> bool:
-    text = as_utf8(raw)
-    return f'"{resource_type}"'.encode() in text or f"<{resource_type}".encode() in text
+    utf8_bytes = as_utf8(raw)
+    return f'"{resource_type}"'.encode() in utf8_bytes or f"<{resource_type}".encode() in utf8_bytes
 
 
 def _prescription_json(prescription: Prescription) -> dict[str, Any]:
@@ -65,15 +65,18 @@ def _prescription_json(prescription: Prescription) -> dict[str, Any]:
     }
 
 
-def _dispense_json(dispensed: fhir.Dispensed) -> dict[str, Any]:
-    dispense, declared_substitution = dispensed.dispense, fhir.declared_substitution(dispensed.dispense)
+def _dispense_json(parsed_dispense: fhir.Dispensed) -> dict[str, Any]:
+    dispense, declared_substitution = (
+        parsed_dispense.dispense,
+        fhir.declared_substitution(parsed_dispense.dispense),
+    )
     medication = display.medication_in(dispense.resource, "MedicationDispense")
     patient = display.person_in(dispense.resource, "MedicationDispense")
     return {
         "id": dispense.id,
-        "status": dispensed.status,
-        "orders": list(dispensed.prescriptions),
-        "day": dispensed.day and dispensed.day.isoformat(),
+        "status": parsed_dispense.status,
+        "orders": list(parsed_dispense.prescriptions),
+        "day": parsed_dispense.day and parsed_dispense.day.isoformat(),
         "patient": {"name": patient.name, "born": patient.born, "identifiers": list(dispense.patient)},
         "medication": medication and medication.description,
         "codes": list(dispense.products),

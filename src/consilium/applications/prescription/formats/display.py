@@ -35,8 +35,8 @@ def person_in(raw: bytes, resource_type: str) -> Person:
         document = document_of(raw)
         for resource in document.of(resource_type):
             subject = resource.value.get("subject")
-            target = document.follow(subject, resource)
-            patient = {} if target is None else target.value
+            patient_resource = document.follow(subject, resource)
+            patient = {} if patient_resource is None else patient_resource.value
             names = sorted(
                 values.parts(patient.get("name")),
                 key=lambda human_name: human_name.get("use") in ("old", "maiden"),
@@ -73,18 +73,18 @@ def product_of(prescription: Prescription) -> str:
     return (medication and medication.description) or prescription.medicine
 
 
-def dispensed_products(prescription: Prescription, note: Note) -> tuple[str, ...]:
+def dispensed_products(prescription: Prescription, dispensing_note: Note) -> tuple[str, ...]:
     """Return the distinct names of the products that were dispensed and not reversed."""
     fills: list[list[str]] = []
-    for entry, resources in zip(note.entries, note.resources, strict=False):
+    for entry, resources in zip(dispensing_note.entries, dispensing_note.resources, strict=False):
         if entry.act == "reverse":
             del fills[-1:]
         else:
             padded_resources = (*resources, *[b""] * len(entry.dispenses))
             fills.append(
                 [
-                    _product(prescription, *pair)
-                    for pair in zip(entry.dispenses, padded_resources, strict=False)
+                    _product_name(prescription, *dispense_and_resource)
+                    for dispense_and_resource in zip(entry.dispenses, padded_resources, strict=False)
                 ]
             )
     return tuple(dict.fromkeys(name for fill in fills for name in fill if name))
@@ -119,7 +119,7 @@ def dispensed_name(dispense: Dispense, resource: bytes) -> str:
     )
 
 
-def _product(prescription: Prescription, dispense: Dispense, resource: bytes) -> str:
+def _product_name(prescription: Prescription, dispense: Dispense, resource: bytes) -> str:
     if name := dispensed_name(dispense, resource):
         return name
     if set(dispense.products) <= set(prescription.products):

@@ -238,18 +238,23 @@ def _request_id(request: Member) -> str:
 
 
 def read_orders(
-    raw: bytes, rules: Rules | None = None, extra_marks: Callable[[Names], Collection[str]] = lambda codes: ()
+    raw: bytes,
+    rules: Rules | None = None,
+    drug_table_markers: Callable[[Names], Collection[str]] = lambda codes: (),
 ) -> list[Order]:
     """Parse all prescriptions in a document, including those that `require_dispensable` rejects.
 
-    `extra_marks` returns the markers that a drug table gives for a product's codes, such as its schedule.
+    `drug_table_markers` returns the markers that a drug table gives for a product's codes, such as its schedule.
     """
     document = document_of(raw)
     request_resources = document.require("MedicationRequest")
     effective_rules = rules or rules_for_document(document)
-    for kind in sorted({resource.kind for resource in document.found} - _KNOWN_RESOURCES):
-        strict.skipped(kind)
-    return [_parse_order(document, resource, effective_rules, extra_marks) for resource in request_resources]
+    for resource_type in sorted({resource.kind for resource in document.found} - _KNOWN_RESOURCES):
+        strict.skipped(resource_type)
+    return [
+        _parse_order(document, resource, effective_rules, drug_table_markers)
+        for resource in request_resources
+    ]
 
 
 def rules_for_document(document: Document) -> Rules:
@@ -261,7 +266,7 @@ def rules_for_document(document: Document) -> Rules:
         for profile in meta["profile"]
     }
     profiles_and_markers |= {
-        mark for resource in document.of("MedicationRequest") for mark in _marks(resource.value)
+        marker for resource in document.of("MedicationRequest") for marker in _markers(resource.value)
     }
     rules_by_country = form.shipped()
     return next(
@@ -287,7 +292,7 @@ def _open_resource(
 
 
 def _parse_order(
-    document: Document, resource: Found, rules: Rules, extra_marks: Callable[[Names], Collection[str]]
+    document: Document, resource: Found, rules: Rules, drug_table_markers: Callable[[Names], Collection[str]]
 ) -> Order:
     is_order = _reason_not_to_dispense(member_of(resource.value, resource.kind), is_new=False) is None
     with _open_resource(resource, _HARMLESS_IN_REQUESTS, is_strict=is_order) as request:
@@ -300,11 +305,11 @@ def _parse_order(
             _require_living(document.follow(request["subject"].value, resource))
         medication = read_medication(document, resource, request, is_strict=is_order)
         markers = {
-            mark
+            marker
             for related_resource in _related_resources(document, resource)
-            for mark in _marks(related_resource)
+            for marker in _markers(related_resource)
         }
-        category = rules.kind_of({*markers, *extra_marks(medication.codes)}).name
+        category = rules.kind_of({*markers, *drug_table_markers(medication.codes)}).name
         prescription = _parse_prescription(document, resource, request, rules, medication, category)
         request["identifier"].names()  # `_names` reads them from the untracked resource.
         return Order(prescription, request["status"].word(REQUEST_STATUSES), _names(document, resource))
@@ -400,10 +405,10 @@ def _date_written(document: Document, resource: Found, request: Member, period: 
     date_elements += [
         provenance[name] for provenance in provenances for name in ("occurredDateTime", "recorded")
     ]
-    for member in date_elements:
-        if (day := member.day(zone)) is not None:
+    for date_element in date_elements:
+        if (day := date_element.day(zone)) is not None:
             strict.note(
-                f"MedicationRequest.authoredOn is missing, so the date of writing is taken from {member.path}."
+                f"MedicationRequest.authoredOn is missing, so the date of writing is taken from {date_element.path}."
             )
             return day
     raise request["authoredOn"].refuse("the date of the prescription is missing")
@@ -480,18 +485,19 @@ def _substitutions(concept: Member) -> list[Substitution]:
 
 
 def read_dispenses(
-    raw: bytes, prescription: Sequence[str] = (), *, states: Collection[str] = HANDED_OVER_STATUSES
+    raw: bytes, order_identifiers: Sequence[str] = (), *, statuses: Collection[str] = HANDED_OVER_STATUSES
 ) -> list[Dispense]:
-    """Parse the MedicationDispenses whose status is in `states`, optionally only those for the named `prescription`.
+    """Parse the MedicationDispenses whose status is in `statuses`. If `order_identifiers` is given, omit the dispenses
+    that name a different order.
 
-    Raises Refused `prescription.bad_document` (also if nothing was dispensed), `prescription.bad_member`,
+    Raises Refused `order_identifiers.bad_document` (also if nothing was dispensed), `order_identifiers.bad_member`,
     `bundle.*`.
     """
     all_dispenses = read_dispensed(raw)
     accepted_dispenses = [
         parsed_dispense
         for parsed_dispense in all_dispenses
-        if parsed_dispense.status in states and parsed_dispense.dispense.amount != 0
+        if parsed_dispense.status in statuses and parsed_dispense.dispense.amount != 0
     ]
     if not accepted_dispenses:
         other_statuses = ", ".join(
@@ -499,7 +505,7 @@ def read_dispenses(
                 {
                     parsed_dispense.status
                     for parsed_dispense in all_dispenses
-                    if parsed_dispense.status not in states
+                    if parsed_dispense.status not in statuses
                 }
             )
         )
@@ -509,7 +515,7 @@ def read_dispenses(
     return [
         parsed_dispense.dispense
         for parsed_dispense in accepted_dispenses
-        if not prescription or is_same(prescription, parsed_dispense.prescriptions) is not False
+        if not order_identifiers or is_same(order_identifiers, parsed_dispense.prescriptions) is not False
     ]
 
 
@@ -553,31 +559,38 @@ def _parse_declared_substitution(substitution: Member) -> Substitution | None:
     return max(kinds, default=Substitution.GENERIC if was_substituted else Substitution.NONE)
 
 
-def _parse_dispense(document: Document, source: Found, member: Member, is_reportable: bool) -> Dispensed:
+def _parse_dispense(
+    document: Document, resource: Found, dispense_element: Member, is_reportable: bool
+) -> Dispensed:
     if is_reportable:
-        report_extensions(member, ("urn:consilium:pack",))
-        _parse_declared_substitution(member["substitution"])
-    amount, unit = amount_of(member["quantity"])
-    products = read_medication(document, source, member, is_strict=is_reportable).codes
-    excerpt = extract_resource(document, source)
+        report_extensions(dispense_element, ("urn:consilium:pack",))
+        _parse_declared_substitution(dispense_element["substitution"])
+    amount, unit = amount_of(dispense_element["quantity"])
+    products = read_medication(document, resource, dispense_element, is_strict=is_reportable).codes
+    excerpt = extract_resource(document, resource)
     dispense = Dispense(
-        id=member["id"].text() or member["identifier"]["value"].text() or hashlib.sha256(excerpt).hexdigest(),
-        patient=_party_identifiers(document, source, member["subject"]),
+        id=dispense_element["id"].text()
+        or dispense_element["identifier"]["value"].text()
+        or hashlib.sha256(excerpt).hexdigest(),
+        patient=_party_identifiers(document, resource, dispense_element["subject"]),
         products=products,
         amount=amount,
         unit=unit if amount is not None else "",
         resource=excerpt,
     )
-    handover_time = member["whenHandedOver"] or member["whenPrepared"]
+    handover_time = dispense_element["whenHandedOver"] or dispense_element["whenPrepared"]
     prescription_names = [
         name
-        for reference in member["authorizingPrescription"]
-        for name in _referenced_names(document, source, reference)
+        for reference in dispense_element["authorizingPrescription"]
+        for name in _referenced_names(document, resource, reference)
     ]
-    prescription_names += member["identifier"].names()
+    prescription_names += dispense_element["identifier"].names()
     day = handover_time.day(ZoneInfo("UTC"))
     return Dispensed(
-        dispense, member["status"].word(DISPENSE_STATUSES), tuple(dict.fromkeys(prescription_names)), day
+        dispense,
+        dispense_element["status"].word(DISPENSE_STATUSES),
+        tuple(dict.fromkeys(prescription_names)),
+        day,
     )
 
 
@@ -606,12 +619,12 @@ def read_task(raw: bytes) -> Task:
     task_identifiers = [
         name for name in task["identifier"].names() if not name.partition("|")[0].endswith(SECRET_SUFFIXES)
     ]
-    names = (*_referenced_names(document, task_resources[0], task["focus"]), *task_identifiers)
+    prescription_names = (*_referenced_names(document, task_resources[0], task["focus"]), *task_identifiers)
     return Task(
         id=task["id"].text(),
         status=task["status"].text(),
         text=task["code"]["text"].text(),
-        prescriptions=tuple(dict.fromkeys(names)),
+        prescriptions=tuple(dict.fromkeys(prescription_names)),
         requester=_party_identifiers(document, task_resources[0], task["requester"]),
         owner=_party_identifiers(document, task_resources[0], task["owner"]),
         last_day=last_day,
@@ -699,20 +712,20 @@ def _as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
 
 
-def _marks(value: Any) -> Iterator[str]:
+def _markers(json_value: Any) -> Iterator[str]:
     """Yield each coding as `system|code`, and the URL of each extension whose value is true."""
-    if isinstance(value, list):
-        for child in value:
-            yield from _marks(child)
-    elif isinstance(value, dict):
-        if isinstance(value.get("code"), str):
-            yield f"{value.get('system') or ''}|{value['code']}"
-        url, inner_extensions = value.get("url"), _as_list(value.get("extension"))
+    if isinstance(json_value, list):
+        for child in json_value:
+            yield from _markers(child)
+    elif isinstance(json_value, dict):
+        if isinstance(json_value.get("code"), str):
+            yield f"{json_value.get('system') or ''}|{json_value['code']}"
+        url, inner_extensions = json_value.get("url"), _as_list(json_value.get("extension"))
         if isinstance(url, str) and any(
             isinstance(extension, dict) and extension.get("valueBoolean") is True
-            for extension in (value, *inner_extensions)
+            for extension in (json_value, *inner_extensions)
         ):
             yield url
-        for child in value.values():
+        for child in json_value.values():
             if isinstance(child, dict | list):
-                yield from _marks(child)
+                yield from _markers(child)

@@ -67,7 +67,9 @@ class Interactions:
                     (row_index, Interaction(medicine, other_medicine, severity, sentence))
                 )
         unlisted_medicines = [
-            name for name, (first, second) in rows_by_medicine.items() if not first | second
+            name
+            for name, (first_column_rows, second_column_rows) in rows_by_medicine.items()
+            if not first_column_rows | second_column_rows
         ]
         return InteractionReport(
             [interaction for _, interaction in sorted(numbered_interactions)], unlisted_medicines
@@ -98,12 +100,12 @@ def read(path: Path) -> Interactions:
         raise Refused("cli.bad_value", f"{path}: the header row must contain {','.join(TITLES)}")
     rows = []
     for line_number, cells in table.rows:
-        first, second, severity, sentence = row = [cells[index] for index in column_indexes]
+        first_code, second_code, severity, sentence = row = [cells[index] for index in column_indexes]
         if not all(row):
             raise Refused(
                 "cli.bad_value", f"{path}, line {line_number}: all {len(TITLES)} cells must be filled in"
             )
-        rows.append((first, second, severity, sentence))
+        rows.append((first_code, second_code, severity, sentence))
     return Interactions(rows)
 
 

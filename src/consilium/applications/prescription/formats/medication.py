@@ -49,25 +49,31 @@ class Medication:
     codes: Names
 
 
-def read_medication(document: Document, source: Found, resource: Member, *, is_strict: bool) -> Medication:
+def read_medication(
+    document: Document, source_resource: Found, resource: Member, *, is_strict: bool
+) -> Medication:
     """Read the medication that a resource names. With `is_strict`, the unread elements of a referenced Medication are
     reported.
 
     Raises Refused `prescription.bad_member`.
     """
     reference = resource["medicationReference"]
-    target = document.follow(reference.value, source)
-    if target is None:
+    medication_resource = document.follow(reference.value, source_resource)
+    if medication_resource is None:
         return _build_medication(
-            resource["medicationCodeableConcept"], reference, member_of(None, ""), document, source
+            resource["medicationCodeableConcept"], reference, member_of(None, ""), document, source_resource
         )
-    lenient_reader = nullcontext(member_of(target.value, target.kind))
-    with read_resource(target.value, BAD_MEMBER, _HARMLESS) if is_strict else lenient_reader as medication:
+    lenient_reader = nullcontext(member_of(medication_resource.value, medication_resource.kind))
+    with (
+        read_resource(medication_resource.value, BAD_MEMBER, _HARMLESS)
+        if is_strict
+        else lenient_reader as medication
+    ):
         if is_strict:
             report_extensions(medication, _KNOWN_EXTENSIONS)
             if (status := medication["status"].text()) not in ("", "active"):
                 raise medication["status"].refuse(f"the medication is {status}")
-        return _build_medication(medication["code"], reference, medication, document, target)
+        return _build_medication(medication["code"], reference, medication, document, medication_resource)
 
 
 def _build_medication(
@@ -75,7 +81,9 @@ def _build_medication(
 ) -> Medication:
     codes = tuple(code for code in concept["coding"].names() if not code.startswith(NO_PRODUCTS))
     title = _label(concept) or reference["display"].text()
-    ingredients = [_ingredient(ingredient, document, source) for ingredient in medication["ingredient"]]
+    ingredients = [
+        _format_ingredient(ingredient, document, source) for ingredient in medication["ingredient"]
+    ]
     ingredients_text = ", ".join(filter(None, ingredients))
     name = title or ingredients_text or next(iter(codes), "")
     if title and not all(_is_in(ingredient_text, title) for ingredient_text in ingredients):
@@ -84,14 +92,14 @@ def _build_medication(
     if not _is_in(form, name):
         name = f"{name}, {form}" if name else form
     pack_details = [
-        _ratio(medication["amount"]),
+        _format_ratio(medication["amount"]),
         *map(_extension_text, medication.extensions(*_PACK_EXTENSIONS)),
     ]
     short_name = name if len(name) <= WORD_CHARS_MAX else name[: WORD_CHARS_MAX - 1] + "…"
     return Medication(short_name, "; ".join(filter(None, (name, *pack_details))), codes[:NAMES_MAX])
 
 
-def _ingredient(ingredient: Member, document: Document, source: Found) -> str:
+def _format_ingredient(ingredient: Member, document: Document, source: Found) -> str:
     reference, concept = ingredient["itemReference"], ingredient["itemCodeableConcept"]
     if (target := document.follow(reference.value, source)) is not None:
         concept = member_of(target.value, target.kind)["code"]
@@ -99,7 +107,7 @@ def _ingredient(ingredient: Member, document: Document, source: Found) -> str:
     strength = ingredient["strength"]
     parts = (
         name,
-        _ratio(strength),
+        _format_ratio(strength),
         *map(_extension_text, strength.extensions("KBV_EX_ERP_Medication_Ingredient_Amount")),
         *map(_extension_text, ingredient.extensions("KBV_EX_ERP_Medication_Ingredient_Form")),
         "(inactive)" if ingredient["isActive"].truth() is False else "",
@@ -107,21 +115,25 @@ def _ingredient(ingredient: Member, document: Document, source: Found) -> str:
     return " ".join(filter(None, parts))
 
 
-def _ratio(ratio: Member) -> str:
+def _format_ratio(ratio: Member) -> str:
     """Format a Ratio, such as `5 mg` or `250 mg/5 mL`."""
-    numerator, denominator = _quantity(ratio["numerator"]), _quantity(ratio["denominator"])
+    numerator, denominator = _format_quantity(ratio["numerator"]), _format_quantity(ratio["denominator"])
     return numerator if not numerator or denominator in ("", "1") else f"{numerator}/{denominator}"
 
 
-def _quantity(quantity: Member) -> str:
+def _format_quantity(quantity: Member) -> str:
     number = quantity["value"].number()
     sizes = [
         _extension_text(extension) for extension in quantity.extensions("KBV_EX_ERP_Medication_PackagingSize")
     ]
     sizes += map(_extension_text, quantity.extensions("medication-packaging-size-extension"))
-    value = next(iter(sizes), "") if number is None else format_quantity(number)
+    value_text = next(iter(sizes), "") if number is None else format_quantity(number)
     unit = quantity["unit"].text() or quantity["code"].text()
-    return f"{quantity['comparator'].text()}{value} {'' if unit == '1' else unit}".strip() if value else ""
+    return (
+        f"{quantity['comparator'].text()}{value_text} {'' if unit == '1' else unit}".strip()
+        if value_text
+        else ""
+    )
 
 
 def _label(concept: Member) -> str:

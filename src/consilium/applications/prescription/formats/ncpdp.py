@@ -97,9 +97,9 @@ def as_fhir(raw: bytes) -> bytes:
     if message.root.find(f"{_DRUG}/DoNotFill") is not None:
         raise BAD_MEMBER(f"{_DRUG}/DoNotFill: the prescriber does not want this order dispensed now")
     order_number = message.text("Header/PrescriberOrderNumber") or message.required("Header/MessageID")
-    substitutions = message.text(f"{_DRUG}/Substitutions")
-    if substitutions not in ("", "0", "1"):
-        raise BAD_MEMBER(f"{_DRUG}/Substitutions: {substitutions[:40]!r} is neither 0 nor 1")
+    substitution_code = message.text(f"{_DRUG}/Substitutions")
+    if substitution_code not in ("", "0", "1"):
+        raise BAD_MEMBER(f"{_DRUG}/Substitutions: {substitution_code[:40]!r} is neither 0 nor 1")
     request = {
         "resourceType": "MedicationRequest",
         "meta": {"profile": [PROFILE]},
@@ -114,7 +114,7 @@ def as_fhir(raw: bytes) -> bytes:
         "note": [{"text": message.text(f"{_DRUG}/Note")}],
         "dosageInstruction": [{"text": message.text(f"{_DRUG}/Sig/SigText")}],
         "dispenseRequest": _dispense_request(message),
-        "substitution": {"allowedBoolean": substitutions != "1"},
+        "substitution": {"allowedBoolean": substitution_code != "1"},
     }
     message.report_unread(message.root)
     return encode_document(_without_blanks(request))

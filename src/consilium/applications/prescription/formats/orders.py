@@ -43,7 +43,7 @@ def as_fhir(raw: bytes) -> bytes:
 async def parse_orders(
     session: Session,
     order: typed_orders.Order | Path | bytes,
-    doctor: str,
+    doctor_name: str,
     until_ms: int | None,
     country: str | None,
     on_skipped: Callable[[fhir.Order], None] = lambda request: None,
@@ -61,10 +61,10 @@ async def parse_orders(
     elif isinstance(order, bytes):
         raw = order
     else:
-        raw = typed_orders.request(order, doctor, datetime.fromtimestamp(time_ms / 1000, UTC))
+        raw = typed_orders.request(order, doctor_name, datetime.fromtimestamp(time_ms / 1000, UTC))
     document_country = fhir.rules_for_document(document_of(raw)).country
-    in_force = await rules_in_force(session.rpc, document_country if country is None else country)
-    rules = in_force.rules
+    adopted_rules = await rules_in_force(session.rpc, document_country if country is None else country)
+    rules = adopted_rules.rules
     if country and rules.country == PLAIN != country.lower():
         known_countries = ", ".join(name for name in form.shipped() if name != PLAIN)
         raise Refused(
@@ -72,14 +72,14 @@ async def parse_orders(
             f"{country[:40]!r}: rules exist for {known_countries}; omit the country to use the general rules",
         )
     tables = tables or terminology.Tables()
-    requests = fhir.read_orders(raw, rules, partial(schedules.marks, tables))
+    parsed_orders = fhir.read_orders(raw, rules, partial(schedules.marks, tables))
     prescriptions = [
         parsed_order.prescription
-        for parsed_order in requests
+        for parsed_order in parsed_orders
         if parsed_order.status not in fhir.ENDED_STATUSES
     ]
     # Check every request before the caller issues the first. If all have ended, the error names a status.
-    for prescription in prescriptions or [requests[0].prescription]:
+    for prescription in prescriptions or [parsed_orders[0].prescription]:
         fhir.require_dispensable(prescription, is_new=True)
         if prescription.amount is None:
             raise BAD_MEMBER(
@@ -87,7 +87,7 @@ async def parse_orders(
             )
         if notice := schedules.notice(prescription, rules, tables):
             strict.note(notice)
-    for request in requests:
+    for request in parsed_orders:
         if request.status in fhir.ENDED_STATUSES:
             on_skipped(request)
     if until_ms is not None:
@@ -97,8 +97,8 @@ async def parse_orders(
         prescriptions = [
             msgspec.structs.replace(prescription, last_day=last_day) for prescription in prescriptions
         ]
-    source = "" if rules.country == PLAIN else in_force.source
+    rules_source = "" if rules.country == PLAIN else adopted_rules.source
     return [
-        Ordered(prescription, limits_of(prescription, rules, now_ms=time_ms), source)
+        Ordered(prescription, limits_of(prescription, rules, now_ms=time_ms), rules_source)
         for prescription in prescriptions
     ]

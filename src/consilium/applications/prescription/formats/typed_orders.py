@@ -64,7 +64,7 @@ class Order(NamedTuple):
     """The patient's id on the ledger. It lets a data export or an erasure for that patient find the prescription."""
 
 
-def request(order: Order, doctor: str, authored_on: datetime) -> bytes:
+def request(order: Order, doctor_name: str, authored_on: datetime) -> bytes:
     """Build a Bundle with the MedicationRequest for an order."""
     dispense_request: dict[str, Any] = {
         "quantity": _quantity(order.amount),
@@ -86,7 +86,7 @@ def request(order: Order, doctor: str, authored_on: datetime) -> bytes:
         "medicationCodeableConcept": concept(order.medicine, () if order.code is None else (order.code,)),
         "subject": {"display": order.patient},
         "authoredOn": authored_on.isoformat(timespec="seconds"),
-        "requester": {"display": doctor},
+        "requester": {"display": doctor_name},
         "dispenseRequest": dispense_request,
         "substitution": {"allowedBoolean": order.may_substitute},
     }
@@ -101,20 +101,21 @@ def request(order: Order, doctor: str, authored_on: datetime) -> bytes:
 
 
 def dispense(
-    prescription: Prescription | None, quantity: Amount | None, handed_over: datetime, event: str = ""
+    prescription: Prescription | None, quantity: Amount | None, handover_time: datetime, event_id: str = ""
 ) -> Dispense:
     """Build a dispense for a quantity, or for all that is available if `quantity` is None.
 
-    If `event` is given, the id is derived from it, so that a repeated command is recognised as a duplicate.
+    If `event_id` is given, the dispense's id is derived from it, so that a repeated command is recognised as a
+    duplicate.
     """
     products = () if prescription is None else prescription.products
     medicine = AS_PRESCRIBED if prescription is None else prescription.medicine
     resource: dict[str, Any] = {
         "resourceType": "MedicationDispense",
-        "id": str(uuid.uuid5(uuid.NAMESPACE_OID, f"{event}/{quantity}") if event else uuid.uuid4()),
+        "id": str(uuid.uuid5(uuid.NAMESPACE_OID, f"{event_id}/{quantity}") if event_id else uuid.uuid4()),
         "status": "completed",
         "medicationCodeableConcept": concept(medicine, products),
-        "whenHandedOver": handed_over.isoformat(timespec="seconds"),
+        "whenHandedOver": handover_time.isoformat(timespec="seconds"),
     }
     if prescription is not None:
         resource["authorizingPrescription"] = [{"reference": f"MedicationRequest/{prescription.request}"}]

@@ -38,22 +38,22 @@ def require_amount(amount: Decimal) -> Decimal:
     return amount
 
 
-def parts_of(dispensed: Decimal | Fraction, total: Decimal) -> int:
+def parts_of(dispensed_quantity: Decimal | Fraction, total: Decimal) -> int:
     """Convert a cumulative dispensed quantity to parts, rounding down."""
-    return int(WHOLE * Fraction(dispensed) // Fraction(total))
+    return int(WHOLE * Fraction(dispensed_quantity) // Fraction(total))
 
 
-def blurred_parts(dispensed: Decimal | Fraction, limits: Limits, key: bytes) -> int:
+def blurred_parts(dispensed_quantity: Decimal | Fraction, limits: Limits, document_key: bytes) -> int:
     """Return the number of parts that the ledger records for a cumulative quantity, lowered by a secret offset to hide
     the pack size.
 
-    `key` is the slip's document key. The result is exact at the boundaries of portions.
+    `document_key` is the slip's document key. The result is exact at the boundaries of portions.
     """
-    portion, exact_quantity = Fraction(limits.portion), Fraction(dispensed)
+    portion, exact_quantity = Fraction(limits.portion), Fraction(dispensed_quantity)
     if exact_quantity >= limits.total:
         return parts_of(exact_quantity, limits.total)
     used_of_portion = exact_quantity % portion
-    blur_fraction = Fraction(int.from_bytes(_BLUR_TAG.digest(key)[:8], "big"), 2**64)
+    blur_fraction = Fraction(int.from_bytes(_BLUR_TAG.digest(document_key)[:8], "big"), 2**64)
     return parts_of(
         exact_quantity - blur_fraction * min(used_of_portion, portion - used_of_portion, Fraction(1)),
         limits.total,

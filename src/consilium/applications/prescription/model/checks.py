@@ -57,13 +57,13 @@ def require_sound(limits: Limits) -> None:
 
 
 def require_text(state: StateReader, *, text: Text, key: bytes, clinic: bytes, chain_id: bytes) -> None:
-    """Check that the text was signed for this slip by an accredited doctor of the issuing institution.
+    """Check that an accredited doctor of the issuing institution signed the prescription for this slip.
 
     The time of signing counts, so a prescription stays valid after its doctor leaves. Backdating the end of an
     accreditation invalidates prescriptions that were signed after that time.
     """
     if (text.key, text.clinic) != (key, clinic):
-        raise TEXT_DIFFERS("the text belongs to another slip")
+        raise TEXT_DIFFERS("the signed prescription belongs to another slip")
     if not is_signed(text, chain_id):
         raise NOT_SIGNED("the signature is invalid")
     doctor = identity.IDENTITIES.get(state, text.doctor)
@@ -109,7 +109,7 @@ def _was_valid_key(state: StateReader, key: bytes, owner: bytes, time_ms: int) -
     return all(end_ms is None or time_ms < end_ms for end_ms in (key_entry.revoked_ms, key_entry.not_after))
 
 
-def require_time(limits: Limits, note: Note, time_ms: int) -> None:
+def require_time(limits: Limits, dispensing_note: Note, time_ms: int) -> None:
     """Check that the prescription can be dispensed at this time.
 
     Raises Refused `prescription.before_its_time`, `prescription.past_its_end`, `prescription.rest_too_late`.
@@ -120,34 +120,39 @@ def require_time(limits: Limits, note: Note, time_ms: int) -> None:
         raise contract.PAST_ITS_END(
             f"its last day was {_day(limits.until_ms - 1, limits)}{_cite_rules(limits)}"
         )
-    if limits.rest_until_ms is not None and time_ms >= limits.rest_until_ms and note.given() > 0:
+    if limits.rest_until_ms is not None and time_ms >= limits.rest_until_ms and dispensing_note.given() > 0:
         raise REST_TOO_LATE(
             f"the last day for the rest was {_day(limits.rest_until_ms - 1, limits)}{_cite_rules(limits)}"
         )
 
 
-def require_transfers(limits: Limits, count: int) -> None:
-    """Check that `count` transfers between pharmacies are allowed. Raises Refused `prescription.too_often`."""
-    if count > limits.transfers:
+def require_transfers(limits: Limits, transfer_count: int) -> None:
+    """Check that `transfer_count` transfers between pharmacies are allowed. Raises Refused `prescription.too_often`."""
+    if transfer_count > limits.transfers:
         raise contract.TOO_OFTEN(f"{limits.transfers} transfers are allowed{_cite_rules(limits)}")
 
 
-def require_dispenses(text: Text, note: Note, dispenses: Sequence[Dispense]) -> None:
+def require_dispenses(prescription_text: Text, dispensing_note: Note, dispenses: Sequence[Dispense]) -> None:
     """Check that the dispenses are new, and that their identifiers do not name another patient.
 
     Raises Refused `prescription.other_patient`, `prescription.given_already`.
     """
-    recorded_ids = note.dispenses()
+    recorded_ids = dispensing_note.dispenses()
     for dispense in dispenses:
         if dispense.id in recorded_ids:
             raise GIVEN_ALREADY(f"{dispense.id} is already recorded")
         recorded_ids.add(dispense.id)
-        if is_same(text.prescription.patient, dispense.patient) is False:
+        if is_same(prescription_text.prescription.patient, dispense.patient) is False:
             raise OTHER_PATIENT(f"{dispense.id} is for another patient")
 
 
 def amount_of(
-    text: Text, note: Note, dispenses: Sequence[Dispense], time_ms: int, *, is_emergency: bool = False
+    prescription_text: Text,
+    dispensing_note: Note,
+    dispenses: Sequence[Dispense],
+    time_ms: int,
+    *,
+    is_emergency: bool = False,
 ) -> Decimal:
     """Return the dispenses' total quantity, or all that is available now if one of them has no quantity.
 
@@ -155,11 +160,11 @@ def amount_of(
     emergency.
     """
     for dispense in dispenses:
-        require_unit(text.limits, dispense.unit)
+        require_unit(prescription_text.limits, dispense.unit)
     amounts = [dispense.amount for dispense in dispenses if dispense.amount is not None]
     if len(amounts) == len(dispenses):
         return require_amount(sum(amounts, Decimal(0)))
-    amount, next_due_day = available_now(text.limits, note, time_ms)
+    amount, next_due_day = available_now(prescription_text.limits, dispensing_note, time_ms)
     if amount <= 0 and next_due_day and not is_emergency:
         raise contract.TOO_EARLY(f"the next fill is due on {next_due_day}")
     if amount <= 0:
@@ -167,11 +172,11 @@ def amount_of(
     return amount
 
 
-def available_now(limits: Limits, note: Note, time_ms: int) -> tuple[Decimal, str]:
+def available_now(limits: Limits, dispensing_note: Note, time_ms: int) -> tuple[Decimal, str]:
     """Return the quantity that can be dispensed now, and the date of the next portion if it is not yet due."""
-    portion_remainder, next_portion_ms = _portion_state(limits, note.entries)
+    portion_remainder, next_portion_ms = _portion_state(limits, dispensing_note.entries)
     must_wait = time_ms < next_portion_ms
-    amount = min(portion_remainder if must_wait else limits.portion, limits.total - note.given())
+    amount = min(portion_remainder if must_wait else limits.portion, limits.total - dispensing_note.given())
     return max(amount, Decimal(0)), _day(next_portion_ms, limits) if must_wait else ""
 
 
@@ -187,21 +192,21 @@ def require_unit(limits: Limits, unit: str) -> None:
         raise OTHER_UNIT(f"{unit} instead of {limits.unit}")
 
 
-def require_amount_left(limits: Limits, note: Note, amount: Decimal, time_ms: int) -> None:
+def require_amount_left(limits: Limits, dispensing_note: Note, amount: Decimal, time_ms: int) -> None:
     """Check that this quantity can be dispensed now.
 
     Raises Refused `prescription.more_than_prescribed`, `prescription.too_early`, `prescription.no_amount`.
     """
     require_amount(amount)
-    remaining = limits.total - note.given()
-    if amount > remaining or amount > limits.portion:
+    remaining_quantity = limits.total - dispensing_note.given()
+    if amount > remaining_quantity or amount > limits.portion:
         raise contract.MORE_THAN_PRESCRIBED(
             (
-                f"{format_quantity(max(remaining, Decimal(0)))} {limits.unit} are left, "
+                f"{format_quantity(max(remaining_quantity, Decimal(0)))} {limits.unit} are left, "
                 f"{format_quantity(limits.portion)} at a time"
             ).replace("  ", " ")
         )
-    portion_remainder, next_portion_ms = _portion_state(limits, note.entries)
+    portion_remainder, next_portion_ms = _portion_state(limits, dispensing_note.entries)
     if amount > portion_remainder and time_ms < next_portion_ms:
         available_text = (
             f"; until then {format_quantity(portion_remainder)} {limits.unit}".rstrip()
@@ -231,9 +236,9 @@ def is_same(identifiers: Sequence[str], other_identifiers: Sequence[str]) -> boo
     )
 
 
-def _normalise_identifier(name: str) -> str:
-    system, bar, value = name.partition("|")
-    return f"{terminology.system_name(system)}|{value}" if bar else name
+def _normalise_identifier(identifier: str) -> str:
+    system, bar, value = identifier.partition("|")
+    return f"{terminology.system_name(system)}|{value}" if bar else identifier
 
 
 def _portion_state(limits: Limits, entries: Sequence[Entry]) -> tuple[Decimal, int]:
@@ -253,15 +258,15 @@ def _next_portion_ms(time_ms: int, limits: Limits) -> int:
     """Return the start of the day on which the next portion is due."""
     if not limits.every_days:
         return time_ms
-    day = _local(time_ms, limits).replace(hour=0, minute=0, second=0, microsecond=0)
+    day = _local_time(time_ms, limits).replace(hour=0, minute=0, second=0, microsecond=0)
     return int((day + timedelta(days=limits.every_days)).timestamp() * 1000)
 
 
 def _day(time_ms: int, limits: Limits) -> str:
-    return _local(time_ms, limits).date().isoformat()
+    return _local_time(time_ms, limits).date().isoformat()
 
 
-def _local(time_ms: int, limits: Limits) -> datetime:
+def _local_time(time_ms: int, limits: Limits) -> datetime:
     zone: tzinfo
     try:
         zone = ZoneInfo(limits.zone)

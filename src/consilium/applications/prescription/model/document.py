@@ -199,9 +199,11 @@ def sign_text(
     )
 
 
-def is_signed(text: Text, chain_id: bytes) -> bool:
+def is_signed(prescription_text: Text, chain_id: bytes) -> bool:
     """Return whether the doctor's signature is valid. The caller must check on the ledger who owns the key."""
-    return verify(text.doctor_key, _digest(_TEXT, chain_id, text), text.signature)
+    return verify(
+        prescription_text.doctor_key, _digest(_TEXT, chain_id, prescription_text), prescription_text.signature
+    )
 
 
 def with_signed_entry(
@@ -233,33 +235,35 @@ def with_signed_entry(
     return Note((*note.entries, entry), (*note.resources, resources))
 
 
-def is_entry_signed(entry: Entry, chain_id: bytes, key: bytes) -> bool:
+def is_entry_signed(entry: Entry, chain_id: bytes, slip_key: bytes) -> bool:
     """Return whether an entry's signature is valid for this slip. The caller must check who owns the signing key."""
-    return verify(entry.pharmacy_key, _digest(_ENTRY, chain_id, entry, key), entry.signature)
+    return verify(entry.pharmacy_key, _digest(_ENTRY, chain_id, entry, slip_key), entry.signature)
 
 
-def _digest(tag: Tag, chain_id: bytes, signed: Text | Entry, key: bytes = b"") -> Digest:
-    return tag.digest(codec.encode((chain_id, key, msgspec.structs.replace(signed, signature=_UNSIGNED))))
+def _digest(tag: Tag, chain_id: bytes, signed_value: Text | Entry, slip_key: bytes = b"") -> Digest:
+    return tag.digest(
+        codec.encode((chain_id, slip_key, msgspec.structs.replace(signed_value, signature=_UNSIGNED)))
+    )
 
 
 # --- encryption -------------------------------------------------------------------------------------------------------
 
 
-def seal_text(key: bytes, text: Text) -> bytes:
+def seal_text(document_key: bytes, prescription_text: Text) -> bytes:
     """Encrypt a prescription under a slip's document key. Raises Refused `prescription.too_long`."""
-    return _seal(key, text, _TEXT)
+    return _seal(document_key, prescription_text, _TEXT)
 
 
-def seal_note(key: bytes, note: Note) -> bytes:
+def seal_note(document_key: bytes, dispensing_note: Note) -> bytes:
     """Encrypt a dispensing record under a slip's document key. Raises Refused `prescription.too_long`.
 
     If it is too long, the oldest FHIR resources are dropped. Quantities, times and pharmacies are always kept.
     """
 
     def try_encrypt(dropped_count: int) -> bytes | None:
-        remaining_resources = ((),) * dropped_count + note.resources[dropped_count:]
+        remaining_resources = ((),) * dropped_count + dispensing_note.resources[dropped_count:]
         try:
-            return _seal(key, Note(note.entries, remaining_resources), _ENTRY)
+            return _seal(document_key, Note(dispensing_note.entries, remaining_resources), _ENTRY)
         except Refused:
             return None
 
@@ -267,22 +271,24 @@ def seal_note(key: bytes, note: Note) -> bytes:
     if complete_ciphertext is not None:
         return complete_ciphertext
     fewest_dropped = bisect(
-        range(len(note.entries)), False, key=lambda dropped_count: try_encrypt(dropped_count) is not None
+        range(len(dispensing_note.entries)),
+        False,
+        key=lambda dropped_count: try_encrypt(dropped_count) is not None,
     )
     shortened_ciphertext = try_encrypt(fewest_dropped)
     if shortened_ciphertext is None:
-        raise TOO_LONG(f"{len(note.entries)} fills")
+        raise TOO_LONG(f"{len(dispensing_note.entries)} fills")
     return shortened_ciphertext
 
 
-def open_text(key: bytes, ciphertext: bytes) -> Text:
+def open_text(document_key: bytes, ciphertext: bytes) -> Text:
     """Decrypt the output of `seal_text`. Raises Refused `prescription.text_differs`, `codec.newer_version`."""
-    return _open(key, ciphertext, Text, _TEXT)
+    return _open(document_key, ciphertext, Text, _TEXT)
 
 
-def open_note(key: bytes, ciphertext: bytes) -> Note:
+def open_note(document_key: bytes, ciphertext: bytes) -> Note:
     """Decrypt the output of `seal_note`. Raises Refused `prescription.text_differs`, `codec.newer_version`."""
-    return _open(key, ciphertext, Note, _ENTRY)
+    return _open(document_key, ciphertext, Note, _ENTRY)
 
 
 def _seal(key: bytes, value: codec.Wire, tag: Tag) -> bytes:

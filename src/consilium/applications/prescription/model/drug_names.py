@@ -86,7 +86,9 @@ def start_alike(name: str, other_name: str) -> bool:
 
 
 def agree(ordered_name: str, dispensed_name: str) -> bool:
-    """Return whether the dispensed product's name has the words that precede the strength in the ordered one."""
+    """Return whether the dispensed product's name contains the words that precede the strength in the ordered product's
+    name.
+    """
     before_strength = re.split(r"[0-9,(]", ordered_name, maxsplit=1)[0]
     words = _words(before_strength) or _words(ordered_name)
     if before_strength == ordered_name:

@@ -26,12 +26,13 @@ def issue(slip: Slip, limits: Limits, text_digest: bytes, time_ms: int) -> contr
     text.
     """
     today_ms = time_ms - time_ms % DAY_MS
-    days = -(-(limits.until_ms - today_ms) // DAY_MS)
+    validity_days = -(-(limits.until_ms - today_ms) // DAY_MS)
     return contract.Issue(
         place=slip.place(0),
         key=slip.signing.public,
         from_ms=limits.from_ms - limits.from_ms % DAY_MS if limits.from_ms > time_ms else 0,
-        until_ms=today_ms + next((period for period in PERIODS_DAYS if period >= days), days) * DAY_MS,
+        until_ms=today_ms
+        + next((period for period in PERIODS_DAYS if period >= validity_days), validity_days) * DAY_MS,
         most=amounts.max_parts_of(limits.portion, limits.total),
         every_ms=INTERVAL_DAYS * DAY_MS if limits.every_days > INTERVAL_DAYS else 0,
         fills=min(limits.fills, contract.FILLS_MAX),

@@ -34,13 +34,16 @@ def limits_of(prescription: Prescription, rules: Rules, *, now_ms: int | None = 
     Raises Refused `prescription.against_the_rules`, `prescription.bad_limits`, `prescription.bad_product_number`,
     `prescription.no_refills`, `prescription.past_its_end`, `prescription.too_many_refills`.
     """
-    kind = rules.kind(prescription.category)
-    if kind.forbidden:
-        raise AGAINST_THE_RULES(kind.forbidden + (f" ({kind.sources[0].rule})" if kind.sources else ""))
+    prescription_kind = rules.kind(prescription.category)
+    if prescription_kind.forbidden:
+        raise AGAINST_THE_RULES(
+            prescription_kind.forbidden
+            + (f" ({prescription_kind.sources[0].rule})" if prescription_kind.sources else "")
+        )
     _require_products(prescription, rules)
-    _require_refills(prescription, kind)
+    _require_refills(prescription, prescription_kind)
     first_day = prescription.first_day or prescription.written
-    last_day = _last_day(prescription, kind, first_day)
+    last_day = _last_day(prescription, prescription_kind, first_day)
     zone = ZoneInfo(rules.zone)
     until_ms = _day_start_ms(last_day + timedelta(days=1), zone)
     if now_ms is not None and now_ms >= until_ms:
@@ -56,14 +59,17 @@ def limits_of(prescription: Prescription, rules: Rules, *, now_ms: int | None = 
         from_ms=_day_start_ms(first_day, zone),
         until_ms=until_ms,
         every_days=prescription.every_days,
-        fills=contract.FILLS_MAX if kind.in_portions else min(fill_count, contract.FILLS_MAX),
-        transfers=contract.TRANSFERS_MAX if kind.transfers is None else kind.transfers,
+        fills=contract.FILLS_MAX if prescription_kind.in_portions else min(fill_count, contract.FILLS_MAX),
+        transfers=contract.TRANSFERS_MAX
+        if prescription_kind.transfers is None
+        else prescription_kind.transfers,
         rest_until_ms=None
-        if kind.rest is None
-        else _day_start_ms(_end_of(kind.rest, prescription.written) + timedelta(days=1), zone),
-        may_substitute=kind.may_substitute and (prescription.may_substitute or rules.by_substance),
+        if prescription_kind.rest is None
+        else _day_start_ms(_end_of(prescription_kind.rest, prescription.written) + timedelta(days=1), zone),
+        may_substitute=prescription_kind.may_substitute
+        and (prescription.may_substitute or rules.by_substance),
         zone=rules.zone,
-        rules=_display_rules(kind),
+        rules=_display_rules(prescription_kind),
     )
 
 
@@ -79,16 +85,18 @@ def _require_products(prescription: Prescription, rules: Rules) -> None:
                 )
 
 
-def _require_refills(prescription: Prescription, kind: Kind) -> None:
+def _require_refills(prescription: Prescription, prescription_kind: Kind) -> None:
     refill_count = prescription.repeats
-    if kind.refills is None or refill_count <= kind.refills:
+    if prescription_kind.refills is None or refill_count <= prescription_kind.refills:
         return
-    if not kind.refills:
-        raise NO_REFILLS(f"{refill_count} ordered, none allowed: {_cite_kind(kind)}")
-    raise TOO_MANY_REFILLS(f"{refill_count} ordered, {kind.refills} allowed: {_cite_kind(kind)}")
+    if not prescription_kind.refills:
+        raise NO_REFILLS(f"{refill_count} ordered, none allowed: {_cite_kind(prescription_kind)}")
+    raise TOO_MANY_REFILLS(
+        f"{refill_count} ordered, {prescription_kind.refills} allowed: {_cite_kind(prescription_kind)}"
+    )
 
 
-def _last_day(prescription: Prescription, kind: Kind, first_day: date) -> date:
+def _last_day(prescription: Prescription, prescription_kind: Kind, first_day: date) -> date:
     """Return the prescriber's expiry date, or the legal one if that is earlier or the prescriber gave none."""
     if prescription.last_day is not None and prescription.last_day < first_day:
         raise contract.BAD_LIMITS(
@@ -98,14 +106,18 @@ def _last_day(prescription: Prescription, kind: Kind, first_day: date) -> date:
         raise contract.BAD_LIMITS(
             f"the prescription ends on {prescription.last_day}, before {prescription.written}, when it was written"
         )
-    start_day = max(first_day, prescription.written) if kind.counts_from_first_day else prescription.written
-    last_day = prescription.last_day or _end_of(kind.valid, start_day)
-    if kind.at_most is not None:
-        last_day = min(last_day, _end_of(kind.at_most, start_day))
+    start_day = (
+        max(first_day, prescription.written)
+        if prescription_kind.counts_from_first_day
+        else prescription.written
+    )
+    last_day = prescription.last_day or _end_of(prescription_kind.valid, start_day)
+    if prescription_kind.at_most is not None:
+        last_day = min(last_day, _end_of(prescription_kind.at_most, start_day))
     last_day = min(last_day, prescription.written + timedelta(days=LIFETIME_DAYS))
     if last_day < first_day:
         raise contract.BAD_LIMITS(
-            f"the prescription begins on {first_day}, but by law it expires on {last_day}: {kind.title}"
+            f"the prescription begins on {first_day}, but by law it expires on {last_day}: {prescription_kind.title}"
         )
     return last_day
 
@@ -129,6 +141,9 @@ def _cite_kind(kind: Kind) -> str:
     return f"{kind.title} ({kind.sources[0].rule})" if kind.sources else kind.title
 
 
-def _display_rules(kind: Kind) -> tuple[str, ...]:
-    rule_texts = [*(source.rule for source in kind.sources), *([kind.to_know] if kind.to_know else [])]
+def _display_rules(prescription_kind: Kind) -> tuple[str, ...]:
+    rule_texts = [
+        *(source.rule for source in prescription_kind.sources),
+        *([prescription_kind.to_know] if prescription_kind.to_know else []),
+    ]
     return tuple(text[:WORD_CHARS_MAX] for text in rule_texts)[:NAMES_MAX]

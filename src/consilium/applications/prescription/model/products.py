@@ -53,9 +53,9 @@ class Product:
     @classmethod
     def of(cls, name: str, codes: Sequence[str], tables: terminology.Tables) -> Product:
         """Look up a product whose codes are written as `system|code`."""
-        parsed = tuple(map(terminology.Code.parse, codes))
-        drug = tables.drug(parsed)
-        return cls(name or (drug.name if drug else ""), parsed, drug)
+        parsed_codes = tuple(map(terminology.Code.parse, codes))
+        drug = tables.drug(parsed_codes)
+        return cls(name or (drug.name if drug else ""), parsed_codes, drug)
 
     @property
     def strengths(self) -> set[drug_names.Strength]:
@@ -74,8 +74,8 @@ class Product:
 def require_permitted(
     ordered: Product,
     dispensed: Product,
-    allowed: Substitution,
-    declared: Substitution | None,
+    allowed_substitution: Substitution,
+    declared_substitution: Substitution | None,
     *,
     has_brands: bool,
 ) -> bool:
@@ -85,8 +85,8 @@ def require_permitted(
     Args:
         ordered: The prescribed product.
         dispensed: The dispensed product.
-        allowed: The widest substitution that the prescription allows.
-        declared: The substitution that the pharmacy declares, if any.
+        allowed_substitution: The widest substitution that the prescription allows.
+        declared_substitution: The substitution that the pharmacy declares, if any.
         has_brands: Whether pharmacies commonly dispense brands without declaring a substitution.
 
     Raises:
@@ -103,23 +103,23 @@ def require_permitted(
     has_same_strength = not ordered.strengths.isdisjoint(dispensed.strengths)
     may_be_brand = has_brands and has_same_strength
     is_suspect = is_equivalent is False or (is_equivalent is None and has_other_name and not may_be_brand)
-    needed_substitution = declared or Substitution.NONE
+    needed_substitution = declared_substitution or Substitution.NONE
     if needed_substitution is Substitution.EQUIVALENT and not is_suspect:
         needed_substitution = Substitution.GENERIC
     if is_equivalent is False:
         needed_substitution = Substitution.THERAPEUTIC
     elif is_same_code is False or is_suspect:
         needed_substitution = max(needed_substitution, Substitution.GENERIC)
-    if allowed in _ALLOWED and needed_substitution > allowed:
+    if allowed_substitution in _ALLOWED and needed_substitution > allowed_substitution:
         product_labels = (
             (dispensed, ordered)
             if dispensed.name
             else (dispensed, f"{ordered} ({', '.join(code.code for code in ordered.codes)})")
         )
         raise SUBSTITUTION_FORBIDDEN(
-            f"{product_labels[0]} instead of {product_labels[1]}: the prescription allows {_ALLOWED[allowed]}"
+            f"{product_labels[0]} instead of {product_labels[1]}: the prescription allows {_ALLOWED[allowed_substitution]}"
         )
-    if is_suspect and not declared:
+    if is_suspect and not declared_substitution:
         raise SUBSTITUTION_FORBIDDEN(
             f"{dispensed} instead of {ordered}, and the dispense declares no substitution. "
             "If the product is a permitted substitute, give its kind in MedicationDispense.substitution.type"
@@ -148,19 +148,19 @@ def _is_equivalent(ordered: Product, dispensed: Product, *, is_lenient: bool) ->
 
 
 def _strengths_differ(ordered: Product, dispensed: Product, is_lenient: bool) -> bool:
-    ordered_set, dispensed_set = ordered.strengths, dispensed.strengths
+    ordered_strengths, dispensed_strengths = ordered.strengths, dispensed.strengths
     masses = [
         {strength for strength in strengths if strength[1].startswith("mg/")}
-        for strengths in (ordered_set, dispensed_set)
+        for strengths in (ordered_strengths, dispensed_strengths)
     ]
     if all(masses):
-        ordered_set, dispensed_set = masses
-    elif {unit for _, unit in ordered_set}.isdisjoint(unit for _, unit in dispensed_set):
+        ordered_strengths, dispensed_strengths = masses
+    elif {unit for _, unit in ordered_strengths}.isdisjoint(unit for _, unit in dispensed_strengths):
         return False
     return (
-        not (ordered_set <= dispensed_set or dispensed_set <= ordered_set)
+        not (ordered_strengths <= dispensed_strengths or dispensed_strengths <= ordered_strengths)
         if is_lenient
-        else ordered_set != dispensed_set
+        else ordered_strengths != dispensed_strengths
     )
 
 

@@ -17,13 +17,13 @@ DAYS_MAX: Final = 3_660
 """The maximum number of days that a fill is assumed to last."""
 
 
-def last_fill(limits: Limits, note: Note, portion_days: int) -> tuple[int, int]:
+def last_fill(limits: Limits, dispensing_note: Note, portion_days: int) -> tuple[int, int]:
     """Return the times of the last fill and of its refill, or zeros if either is unknown.
 
     `portion_days` is the number of days after which a whole portion may be refilled.
     """
     fills: list[Entry] = []
-    for entry in note.entries:
+    for entry in dispensing_note.entries:
         fills = fills[:-1] if entry.act == "reverse" else [*fills, entry]
     if not fills or not portion_days:
         return 0, 0
@@ -48,16 +48,18 @@ def warnings(summary: Seen, other_summaries: Iterable[Seen]) -> tuple[str, ...]:
     )
 
 
-def _is_same_therapy(first: Seen, second: Seen) -> bool:
-    if patient_key(first) != patient_key(second) or (
-        first.born and second.born and first.born != second.born
+def _is_same_therapy(first_summary: Seen, second_summary: Seen) -> bool:
+    if patient_key(first_summary) != patient_key(second_summary) or (
+        first_summary.born and second_summary.born and first_summary.born != second_summary.born
     ):
         return False
-    codes = [set(map(terminology.Code.parse, summary.products)) for summary in (first, second)]
+    codes = [
+        set(map(terminology.Code.parse, summary.products)) for summary in (first_summary, second_summary)
+    ]
     return bool(
         codes[0] & codes[1]
-        or drug_names.substances(first.medicine) & drug_names.substances(second.medicine)
-        or drug_names.agree(first.medicine, second.medicine)
+        or drug_names.substances(first_summary.medicine) & drug_names.substances(second_summary.medicine)
+        or drug_names.agree(first_summary.medicine, second_summary.medicine)
     )
 
 

@@ -31,19 +31,21 @@ _TYPES: Final[Mapping[str, type]] = {
 
 
 class Parameters:
-    """The input parameters of a FHIR operation. `expected` maps each parameter's name to its element, such as
+    """The input parameters of a FHIR operation. `elements_by_name` maps each parameter's name to its element, such as
     `valueString`.
 
     A body that is not a Parameters resource is treated as the operation's only resource parameter.
     """
 
-    def __init__(self, request: Request, expected: Mapping[str, str], repeating_name: str = "") -> None:
+    def __init__(
+        self, request: Request, elements_by_name: Mapping[str, str], repeating_name: str = ""
+    ) -> None:
         self._values: dict[str, list[Any]] = {}
         body = request.value or {"resourceType": "Parameters"}
         if query_names := [name for name in request.query if not name.startswith("_")]:
             raise invalid(query_names[0][:100], "send it in the body, as a Parameters resource")
         if body["resourceType"] != "Parameters":
-            name = next((name for name, element in expected.items() if element == "resource"), None)
+            name = next((name for name, element in elements_by_name.items() if element == "resource"), None)
             if name is None:
                 raise RouteError(BAD_MEMBER("expected Parameters"), field="resourceType")
             self._values[name] = [body]
@@ -55,10 +57,10 @@ class Parameters:
             raise RouteError(BAD_MEMBER("expected a list of parameters"), field="Parameters.parameter")
         for parameter in parameters:
             name = str(parameter.get("name"))[:100]
-            if name not in expected:
-                raise invalid(name, f"is unknown; the parameters are {', '.join(expected) or 'none'}")
-            if not isinstance(value := parameter.get(expected[name]), _TYPES[expected[name]]):
-                raise invalid(name, f"needs a {expected[name]}")
+            if name not in elements_by_name:
+                raise invalid(name, f"is unknown; the parameters are {', '.join(elements_by_name) or 'none'}")
+            if not isinstance(value := parameter.get(elements_by_name[name]), _TYPES[elements_by_name[name]]):
+                raise invalid(name, f"needs a {elements_by_name[name]}")
             self._values.setdefault(name, []).append(value)
             if len(self._values[name]) > (REPEATS_MAX if name == repeating_name else 1):
                 raise invalid(name, "is given too often")
@@ -148,7 +150,7 @@ def bundle(resources: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
 
 def with_notes(resource: Mapping[str, Any]) -> dict[str, Any]:
     """Return a Task with the notes that the request has produced."""
-    notes = [{"text": line} for line in strict.notes_so_far()]
+    notes = [{"text": note} for note in strict.notes_so_far()]
     return {**resource, **({"note": notes} if notes else {})}
 
 
@@ -158,5 +160,5 @@ def bare_task(status: SlipStatus, time_ms: int) -> dict[str, Any]:
 
 
 def _outcome(notes: Sequence[str]) -> list[dict[str, Any]]:
-    issues = [{"severity": "warning", "code": "informational", "details": {"text": line}} for line in notes]
+    issues = [{"severity": "warning", "code": "informational", "details": {"text": note}} for note in notes]
     return [{"resourceType": "OperationOutcome", "issue": issues}] if issues else []

@@ -105,12 +105,12 @@ async def cancel(context: Context, request: Request) -> Response:
 async def dispense(context: Context, request: Request) -> Response:
     """Dispense, sell the scanned packs in the same transaction, and release any remainder."""
     parameters = messages.Parameters(request, _DISPENSE_PARAMETERS, repeating_name="pack")
-    slip, resource, packs = parameters.slip(), parameters.get("dispense"), parameters.all("pack")
+    slip, resource, pack_codes = parameters.slip(), parameters.get("dispense"), parameters.all("pack")
     amount = _amount(parameters.get("quantity"))
     is_unidentified = (
         resource is None
         and "idempotency-key" not in request.headers
-        and not await _has_serial_numbers(context, packs)
+        and not await _has_serial_numbers(context, pack_codes)
     )
     if amount is not None and is_unidentified:
         raise messages.invalid(
@@ -121,10 +121,10 @@ async def dispense(context: Context, request: Request) -> Response:
     tables = await terminology_of(context.database)
     dispense_input = DispenseInput(amount, document, tables=tables, event=context.idempotency_key)
     async with _locked_status(context, dispensing_point, slip) as previous_status:
-        if (text := previous_status.text) is None:
+        if (prescription_text := previous_status.text) is None:
             raise contract.NOT_THE_HOLDER()
         if is_unidentified and _is_refill(
-            text, previous_status.note or Note(), dispensing_point.session.identity
+            prescription_text, previous_status.note or Note(), dispensing_point.session.identity
         ):
             raise messages.invalid(
                 "dispense",
@@ -133,9 +133,12 @@ async def dispense(context: Context, request: Request) -> Response:
                 409,
             )
         dispenses = dispense_input.dispenses(
-            text.prescription, datetime.fromtimestamp(dispensing_point.session.clock_ms / 1_000, UTC)
+            prescription_text.prescription,
+            datetime.fromtimestamp(dispensing_point.session.clock_ms / 1_000, UTC),
         )
-        patient = await _patient_account(context, text, dispenses) if parameters.get("chart") else None
+        patient = (
+            await _patient_account(context, prescription_text, dispenses) if parameters.get("chart") else None
+        )
         recorded_resources = _recorded_resources(
             previous_status.note or Note(),
             dispenses,
@@ -143,12 +146,12 @@ async def dispense(context: Context, request: Request) -> Response:
             is_typed=resource is None,
         )
         if recorded_resources is not None:
-            await _require_same_packs(context, packs, recorded_resources)
+            await _require_same_packs(context, pack_codes, recorded_resources)
             strict.note("This dispensing had already been recorded.")
             status = previous_status
-        elif packs:
+        elif pack_codes:
             status = await dispense_input.from_packs(
-                dispensing_point, context.database, packs, previous_status, dispensing_point.slips
+                dispensing_point, context.database, pack_codes, previous_status, dispensing_point.slips
             )
         else:
             status = await dispense_input.record(
@@ -162,7 +165,7 @@ async def dispense(context: Context, request: Request) -> Response:
             await file_in_chart(
                 context,
                 chart_entries.dispenses(
-                    status, text, dispensing_point.session.identity, patient, dispense_ids
+                    status, prescription_text, dispensing_point.session.identity, patient, dispense_ids
                 ),
             )
         return await _respond(dispensing_point, status)
@@ -182,8 +185,8 @@ async def _locked_status(
 async def _respond(dispensing_point: DispensingPoint, status: SlipStatus) -> Response:
     status = await dispensing_point.with_text(status)
     _, summary = await dispensing_point.save(status)
-    for line in (await dispensing_point.with_refill_warnings(status.slip, summary)).notes:
-        strict.note(line)
+    for note in (await dispensing_point.with_refill_warnings(status.slip, summary)).notes:
+        strict.note(note)
     time_ms = await dispensing_point.session.tip_ms()
     if status.text is None:
         return Response(messages.bundle([messages.bare_task(status, time_ms)]))
@@ -191,14 +194,17 @@ async def _respond(dispensing_point: DispensingPoint, status: SlipStatus) -> Res
     return Response(messages.whole_prescription(status, time_ms), patients=[account] if account else [])
 
 
-def _is_refill(text: Text, note: Note, pharmacy: bytes) -> bool:
+def _is_refill(prescription_text: Text, dispensing_note: Note, pharmacy: bytes) -> bool:
     """Return whether a prescription has refills left, and this pharmacy has dispensed it before."""
-    has_refills = text.limits.portion < text.limits.total and note.given() < text.limits.total
-    return has_refills and any(entry.pharmacy == pharmacy for entry in note.entries)
+    has_refills = (
+        prescription_text.limits.portion < prescription_text.limits.total
+        and dispensing_note.given() < prescription_text.limits.total
+    )
+    return has_refills and any(entry.pharmacy == pharmacy for entry in dispensing_note.entries)
 
 
 def _recorded_resources(
-    note: Note, dispenses: Sequence[Dispense], pharmacy: bytes, *, is_typed: bool
+    dispensing_note: Note, dispenses: Sequence[Dispense], pharmacy: bytes, *, is_typed: bool
 ) -> bytes | None:
     """Return the stored FHIR resources if this pharmacy has already recorded exactly these dispenses, or else None.
 
@@ -213,7 +219,9 @@ def _recorded_resources(
         ]
 
     unreversed_fills: list[tuple[list[object], bytes]] = []
-    for entry, resources in zip(note.entries, chain(note.resources, repeat(())), strict=False):
+    for entry, resources in zip(
+        dispensing_note.entries, chain(dispensing_note.resources, repeat(())), strict=False
+    ):
         if entry.pharmacy == pharmacy:
             recorded_fill = (comparable_form(entry.dispenses), b"".join(resources))
             unreversed_fills = (
@@ -229,17 +237,17 @@ def _recorded_resources(
     )
 
 
-async def _has_serial_numbers(context: Context, packs: Sequence[str]) -> bool:
-    if not packs:
+async def _has_serial_numbers(context: Context, pack_codes: Sequence[str]) -> bool:
+    if not pack_codes:
         return False
-    async with pack_sale(context.session, context.database, packs) as sale:
+    async with pack_sale(context.session, context.database, pack_codes) as sale:
         return sale.has_serial_numbers
 
 
-async def _require_same_packs(context: Context, packs: Sequence[str], recorded_resources: bytes) -> None:
+async def _require_same_packs(context: Context, pack_codes: Sequence[str], recorded_resources: bytes) -> None:
     """Reject a repeated dispense with other packs, because those packs would stay in stock."""
-    if packs:
-        async with pack_sale(context.session, context.database, packs) as sale:
+    if pack_codes:
+        async with pack_sale(context.session, context.database, pack_codes) as sale:
             if not sale.is_recorded_in(recorded_resources.decode(errors="replace")):
                 raise GIVEN_ALREADY(
                     "this dispense was recorded with other packs; give the new one another id"
@@ -261,9 +269,11 @@ def _amount(quantity: dict[str, object] | None) -> typed_orders.Amount | None:
     return typed_orders.Amount(Decimal(str(value)), unit)
 
 
-async def _patient_account(context: Context, text: Text, dispenses: Sequence[Dispense]) -> bytes:
+async def _patient_account(context: Context, prescription_text: Text, dispenses: Sequence[Dispense]) -> bytes:
     """Return the account that the prescription names, or else the one that the pharmacy's own dispense names."""
-    prescribed_account = await find_account(context, text.prescription.patient, are_own_ids=False)
+    prescribed_account = await find_account(
+        context, prescription_text.prescription.patient, are_own_ids=False
+    )
     dispensed_account = await find_account(
         context,
         [name for pharmacy_dispense in dispenses for name in pharmacy_dispense.patient],

@@ -64,11 +64,11 @@ class WaitingDraft(msgspec.Struct, frozen=True):
 async def create(context: Context, request: Request) -> Response:
     """Store a draft for each MedicationRequest of a document, all or none. A repeated document gets the same drafts."""
     parameters = messages.Parameters(request, _DRAFT_PARAMETERS)
-    prescriber, is_for_chart = (
+    prescriber_id, is_for_chart = (
         _prescriber(context, parameters.get("prescriber")),
         bool(parameters.get("chart")),
     )
-    dispensing_point = await _prescribing_context(context, prescriber)
+    dispensing_point = await _prescribing_context(context, prescriber_id)
     session = context.session
     review = order_marks.Review(
         parameters.get("not-duplicate"), saved_slips=dispensing_point.slips.undispensed_for
@@ -86,19 +86,23 @@ async def create(context: Context, request: Request) -> Response:
         session, raw, "", None, parameters.get("country"), note_skipped, tables
     ):
         limits = review.recorded_in(order.limits)
-        task_id = _task_id(context, prescriber, order.prescription, limits, is_for_chart=is_for_chart)
+        task_id = _task_id(context, prescriber_id, order.prescription, limits, is_for_chart=is_for_chart)
         draft = await _load_draft(context, task_id)
         if draft is None or (draft.state == "cancelled" and is_deliberate):
             slip = slips.new()
             await order_marks.reserve(session, order.prescription, slip.signing.public, None, review, time_ms)
-            text = prescribing.unsigned_text(slip, session, prescriber, time_ms, order.prescription, limits)
-            document.seal_text(slip.document_key, text)  # Refuse a document that is too long to be issued.
-            patient = await _patient_account(context, text, is_for_chart)
+            unsigned_text = prescribing.unsigned_text(
+                slip, session, prescriber_id, time_ms, order.prescription, limits
+            )
+            document.seal_text(
+                slip.document_key, unsigned_text
+            )  # Refuse a document that is too long to be issued.
+            patient = await _patient_account(context, unsigned_text, is_for_chart)
             until_ms = min(time_ms + DRAFT_LIFETIME_MS, order.limits.until_ms)
             draft = Draft(
                 id=task_id,
                 code=slip.code,
-                text=text,
+                text=unsigned_text,
                 patient=patient,
                 is_for_chart=is_for_chart,
                 until_ms=until_ms,
@@ -113,7 +117,7 @@ async def create(context: Context, request: Request) -> Response:
     def save(transaction: DatabaseTransaction) -> list[Draft]:
         if (
             new_drafts
-            and len(drafts.waiting_for(transaction, prescriber, time_ms)) + len(new_drafts)
+            and len(drafts.waiting_for(transaction, prescriber_id, time_ms)) + len(new_drafts)
             > drafts.WAITING_MAX
         ):
             raise TOO_MANY_DRAFTS(f"at most {drafts.WAITING_MAX} can wait for one prescriber")
@@ -131,7 +135,7 @@ async def create(context: Context, request: Request) -> Response:
         ]
 
     saved_drafts = await _store(context).run(save, write=True)
-    await _replace_earlier_drafts(context, dispensing_point, prescriber, saved_drafts, time_ms)
+    await _replace_earlier_drafts(context, dispensing_point, prescriber_id, saved_drafts, time_ms)
     tasks = [
         await _task(context, saved_draft, await _issued_status(context, saved_draft))
         for saved_draft in saved_drafts
@@ -201,9 +205,9 @@ async def cancel(context: Context, request: Request) -> Response:
 
 async def waiting(context: Context, request: Request) -> Response:
     """List the drafts that wait for the caller's signature."""
-    person, time_ms = context.caller.person, await context.session.tip_ms()
+    caller_id, time_ms = context.caller.person, await context.session.tip_ms()
     waiting_drafts = await _store(context).run(
-        lambda transaction: drafts.waiting_for(transaction, person, time_ms)
+        lambda transaction: drafts.waiting_for(transaction, caller_id, time_ms)
     )
     visible_patients = await context.visible(_patients(*waiting_drafts))
     rows = [
@@ -228,12 +232,19 @@ async def sweep(context: JobContext) -> None:
 
 async def update_chart(context: Context, dispensing_point: DispensingPoint, slip_status: SlipStatus) -> None:
     """File a prescription's current status, if this institution drafted it for the patient's chart."""
-    if (text := slip_status.text) is None:
+    if (prescription_text := slip_status.text) is None:
         return
     draft = await _load_draft(
-        context, _task_id(context, text.doctor, text.prescription, text.limits, is_for_chart=True)
+        context,
+        _task_id(
+            context,
+            prescription_text.doctor,
+            prescription_text.prescription,
+            prescription_text.limits,
+            is_for_chart=True,
+        ),
     )
-    if draft is not None and draft.text.key == text.key:
+    if draft is not None and draft.text.key == prescription_text.key:
         await _record_issued(context, dispensing_point, draft, slip_status)
 
 
@@ -362,9 +373,9 @@ def _text_to_sign(draft: Draft, time_ms: int) -> bytes:
     return codec.encode(replace(draft.text, signed_ms=max(time_ms, draft.text.signed_ms)))
 
 
-def _signed_text(encoded: str) -> Text:
+def _signed_text(base64_text: str) -> Text:
     try:
-        return codec.decode(base64.b64decode(encoded, validate=True), Text, texts.OPEN_BYTES_MAX)
+        return codec.decode(base64.b64decode(base64_text, validate=True), Text, texts.OPEN_BYTES_MAX)
     except (binascii.Error, ValueError, Refused):
         raise messages.invalid("text", "is not a signed prescription in base64") from None
 
@@ -403,8 +414,8 @@ async def _with_patient(
     return {**resource, "subject": subject_additions | subject}
 
 
-async def _patient_account(context: Context, text: Text, is_for_chart: bool) -> bytes | None:
-    account = await find_account(context, text.prescription.patient, are_own_ids=True)
+async def _patient_account(context: Context, prescription_text: Text, is_for_chart: bool) -> bytes | None:
+    account = await find_account(context, prescription_text.prescription.patient, are_own_ids=True)
     if account is not None:
         await require_not_erased(context.session, account)
     elif is_for_chart:

@@ -125,11 +125,13 @@ async def fill(desk: Desk, request: Filling) -> Shown:
         typed_orders.amount(request.amount) if request.amount else None, None, tables=tables
     )
 
-    async def dispense(status: SlipStatus, keep: Keep) -> SlipStatus:
+    async def dispense(status: SlipStatus, outbox_store: Keep) -> SlipStatus:
         _require_newest(status, request.number)
         if not request.packs:
-            return await dispense_input.record(client.fill, dispensing_point, status, keep)
-        return await dispense_input.from_packs(dispensing_point, _database(desk), request.packs, status, keep)
+            return await dispense_input.record(client.fill, dispensing_point, status, outbox_store)
+        return await dispense_input.from_packs(
+            dispensing_point, _database(desk), request.packs, status, outbox_store
+        )
 
     await dispensing_point.act(slip.code, dispense)
     with suppress(Refused):  # it is fully dispensed, or this pharmacy still holds it and the page shows that
@@ -148,9 +150,9 @@ async def reverse(desk: Desk, request: On) -> Shown:
     """Reverse this pharmacy's last dispensing."""
     dispensing_point, slip = await _dispensing_point(desk), slips.read(request.slip)
 
-    async def reverse_last(status: SlipStatus, keep: Keep) -> SlipStatus:
+    async def reverse_last(status: SlipStatus, outbox_store: Keep) -> SlipStatus:
         _require_newest(status, request.number)
-        return await client.reverse(dispensing_point.session, status, keep=keep)
+        return await client.reverse(dispensing_point.session, status, keep=outbox_store)
 
     await dispensing_point.act(slip.code, reverse_last)
     return await _portal_view(dispensing_point, slip)

@@ -226,7 +226,7 @@ class Replay(Adapter):
         dispenses = [
             one
             for raw in _documents(step, "MedicationDispense")
-            for one in fhir.read_dispenses(raw, states=fhir.REPORTABLE_STATUSES)
+            for one in fhir.read_dispenses(raw, statuses=fhir.REPORTABLE_STATUSES)
         ]
         session, held = self._parties.session(by), self._held(meant, step)
         meant.keep(by, await client.report(session, held, dispenses))

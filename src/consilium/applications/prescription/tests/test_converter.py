@@ -184,7 +184,7 @@ def test_unread_resources_and_elements_are_reported(read):
     ]
 
 
-def test_other_files_are_named_or_left_to_other_applications(read):
+def test_the_converter_identifies_or_skips_files_that_are_not_prescriptions(read):
     assert read({"resourceType": "Claim"}) is None
     assert read(b"%PDF-1.7") is None
     with pytest.raises(Refused, match=r"a PDF.*NCPDP SCRIPT NewRx"):
@@ -212,7 +212,7 @@ def test_a_new_rx_is_read_under_us_rules(read):
     assert (one["patient"]["name"], one["patient"]["born"], notes.lines) == ("Bo Sample", "1980-02-03", [])
 
 
-def test_no_meaningful_field_is_ignored(read):
+def test_the_converter_ignores_no_meaningful_field(read):
     order = {
         **BY_INGREDIENT,
         "contained": [MEDICATION],

@@ -178,7 +178,7 @@ def test_a_substitute_that_cannot_be_verified_is_reported():
         ({"identifier": {"system": f"{RX.upper()}/party/", "value": "kim"}}, "other_patient"),
     ],
 )
-def test_the_patient_must_be_the_same(subject, expected):
+def test_a_dispense_must_name_the_patient_of_the_prescription(subject, expected):
     ordered = order(subject={**request()["subject"], "display": "Ada Example"})
     assert verdict(ordered, given(subject=subject)) == expected
 
@@ -273,7 +273,7 @@ async def test_the_prescriber_sees_the_substitute_and_everyone_sees_patient_and_
 
 
 @pytest.mark.parametrize("command", ["fill", "supply"])
-def test_the_command_refuses_another_product_and_another_order(command):
+def test_fill_rejects_a_dispense_for_another_product_or_order(command):
     node = commands.node(lambda here: issued(here, order()))
     other_order = [{"identifier": {"system": f"{RX}/prescription", "value": "rx2"}}]
     for resource, code in (

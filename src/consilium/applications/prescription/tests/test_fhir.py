@@ -277,7 +277,7 @@ def test_read_dispenses_skips_void_dispenses_and_filters_by_prescription() -> No
 
 def test_a_dispense_in_preparation_can_be_reported_but_not_filled() -> None:
     prepared = raw(dispense(1, status="preparation"))
-    assert [one.id for one in fhir.read_dispenses(prepared, states=fhir.REPORTABLE_STATUSES)] == ["fill1"]
+    assert [one.id for one in fhir.read_dispenses(prepared, statuses=fhir.REPORTABLE_STATUSES)] == ["fill1"]
     with pytest.raises(Refused, match=r"bad_document: nothing was dispensed: the status is preparation"):
         fhir.read_dispenses(prepared)
     with pytest.raises(Refused, match="nothing was dispensed: the quantity is 0"):

@@ -48,7 +48,7 @@ async def issue(here, resource, reason=None, **options):
     return await client.issue(here.clinic, here.doctor, prescription, here.limits(), review=review, **options)
 
 
-async def test_an_order_is_recognised_in_every_spelling_and_from_another_doctor():
+async def test_a_duplicate_order_is_detected_in_any_spelling_and_from_another_doctor():
     async with town() as here:
         await client.fill(here.linden, (await issue(here, order())).slip, given(1, 60))
         colleague = replace(here, doctor=await staff(here.clinic, "kim"))
@@ -73,7 +73,7 @@ async def test_the_sdk_refuses_an_exact_duplicate_without_a_review():
         assert outcomes == [OK, DUPLICATE]
 
 
-async def test_of_two_concurrent_commands_one_issues(monkeypatch):
+async def test_only_one_of_two_concurrent_commands_issues_the_same_order(monkeypatch):
     both_checked, reserve, checks = asyncio.Event(), order_marks.reserve, []
 
     async def reserve_together(*arguments):
@@ -90,7 +90,7 @@ async def test_of_two_concurrent_commands_one_issues(monkeypatch):
         assert sorted(outcomes) == [DUPLICATE, OK]
 
 
-async def test_different_orders_are_issued():
+async def test_distinct_orders_are_not_treated_as_duplicates():
     async with town() as here:
         for one in (order(1), order(2), numbered("urn:other", medicationCodeableConcept=IBUPROFEN)):
             assert await said(issue(here, one)) == OK
@@ -114,7 +114,7 @@ async def test_a_suspected_duplicate_needs_a_reason_that_the_pharmacist_sees():
         assert "Note: Not a duplicate: Our system reuses numbers" in status_text.describe_status(seen)
 
 
-async def test_a_lost_slip_is_replaced_but_a_dispensed_part_needs_a_reason():
+async def test_replacing_a_partly_dispensed_slip_requires_a_reason():
     async with town() as here:
         latest = await issue(here, order())
         for _ in range(2):
@@ -125,7 +125,7 @@ async def test_a_lost_slip_is_replaced_but_a_dispensed_part_needs_a_reason():
         assert await said(issue(here, order(), replaces=unrelated.slip.view)) == DUPLICATE
 
 
-async def test_marks_share_no_value_and_depend_on_the_issuer():
+async def test_duplicate_marks_share_no_value_and_depend_on_the_issuer():
     async with town() as here:
         prescription = fhir.read_prescription(raw(order()))
         marks = [
@@ -181,7 +181,7 @@ async def test_a_cancelled_prescription_is_suspected_only_if_it_was_dispensed(
         assert [await said(issue_typed()) for _ in range(2)] == [expected, SUSPECTED]
 
 
-def test_the_command_takes_the_prescribers_reason():
+def test_issue_accepts_the_prescribers_reason_for_a_suspected_duplicate():
     async def issued_first(here):
         await issue(here, order(medicationCodeableConcept={"text": "Amoxicillin 500 mg"}))
 

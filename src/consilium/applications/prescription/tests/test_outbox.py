@@ -66,7 +66,7 @@ async def test_a_fill_is_not_repeated_if_the_node_lacks_old_blocks(here, pharmac
     assert await pharmacy.fill() == "20"
 
 
-async def test_an_entry_of_a_newer_release_is_kept(here, pharmacy, monkeypatch):
+async def test_an_outbox_entry_written_by_a_newer_release_is_not_deleted(here, pharmacy, monkeypatch):
     lose_response(here.care)
     await code_of(pharmacy.fill())
     entry = await pharmacy.slips.unfinished(slips.read(pharmacy.code))

@@ -61,8 +61,8 @@ async def check(
         if patient is None:
             cards += decision_support.not_checked(_NO_ACCOUNT)
         else:
-            reader = Session(session.rpc, session.genesis, doctor, clock_ms=lambda: session.clock_ms)
-            cards += await advise(reader, patient, resources, tables, node)
+            doctor_session = Session(session.rpc, session.genesis, doctor, clock_ms=lambda: session.clock_ms)
+            cards += await advise(doctor_session, patient, resources, tables, node)
     return cards
 
 
@@ -73,12 +73,12 @@ def with_override(
 
     Raises Refused `prescription.critical_alert` if there is such an order and no reason.
     """
-    critical_by_order = {card.order: card.summary for card in cards if card.indicator == "critical"}
-    if critical_by_order and override_reason is None:
-        raise CRITICAL_ALERT("; ".join(critical_by_order.values()))
+    critical_alerts_by_order = {card.order: card.summary for card in cards if card.indicator == "critical"}
+    if critical_alerts_by_order and override_reason is None:
+        raise CRITICAL_ALERT("; ".join(critical_alerts_by_order.values()))
     updated_orders = list(orders)
     for position, order in enumerate(orders):
-        if f"MedicationRequest/{_order_id(position)}" in critical_by_order:
+        if f"MedicationRequest/{_order_id(position)}" in critical_alerts_by_order:
             # The last entry is reserved for the reason why an order is not a duplicate.
             rules = (*order.limits.rules[: NAMES_MAX - 2], f"{OVERRIDE_PREFIX}{override_reason}")
             updated_orders[position] = order._replace(

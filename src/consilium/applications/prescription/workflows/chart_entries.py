@@ -34,41 +34,48 @@ _DISPENSE_ELEMENTS: Final = (
 _REFERENCES: Final = frozenset({"authorReference", "performer", "responsibleParty"})
 
 
-def request(status: SlipStatus, text: Text, patient: bytes, time_ms: int) -> dict[str, Any]:
+def request(status: SlipStatus, prescription_text: Text, patient: bytes, time_ms: int) -> dict[str, Any]:
     """Return the MedicationRequest with its current status."""
-    original = json.loads(fhir_export.write_request(status, time_ms), parse_float=Decimal)
+    original_request = json.loads(fhir_export.write_request(status, time_ms), parse_float=Decimal)
     return {
         "resourceType": "MedicationRequest",
         "id": _resource_id(status),
         "identifier": [{"system": ORDER_SYSTEM, "value": _resource_id(status)}],
-        "authoredOn": text.prescription.written.isoformat(),
-        **_copy_elements(original, _REQUEST_ELEMENTS),
-        "medicationCodeableConcept": _prescribed_concept(text),
+        "authoredOn": prescription_text.prescription.written.isoformat(),
+        **_copy_elements(original_request, _REQUEST_ELEMENTS),
+        "medicationCodeableConcept": _prescribed_concept(prescription_text),
         "subject": {"reference": f"Patient/{patient.hex()}"},
-        "requester": _party(text.doctor),
+        "requester": _party(prescription_text.doctor),
     }
 
 
 def dispenses(
-    status: SlipStatus, text: Text, pharmacy: bytes, patient: bytes, dispense_ids: set[str]
+    status: SlipStatus, prescription_text: Text, pharmacy: bytes, patient: bytes, dispense_ids: set[str]
 ) -> list[dict[str, Any]]:
     """Return a pharmacy's recorded MedicationDispenses that have these ids."""
-    entries = []
-    note = status.note
-    for entry, resources in zip(note.entries, note.resources, strict=False) if note else ():
+    chart_resources = []
+    dispensing_note = status.note
+    for entry, resources in (
+        zip(dispensing_note.entries, dispensing_note.resources, strict=False) if dispensing_note else ()
+    ):
         for dispense, raw in zip(entry.dispenses, [*resources, *[b""] * len(entry.dispenses)], strict=False):
             if entry.pharmacy != pharmacy or dispense.id not in dispense_ids:
                 continue
-            original = fhir_export.dispense_resource(text.prescription, entry, dispense, raw)
+            original_dispense = fhir_export.dispense_resource(
+                prescription_text.prescription, entry, dispense, raw
+            )
             product = typed_orders.concept(display.dispensed_name(dispense, raw), dispense.products)
-            quantity = {"value": entry.amount, **({"unit": text.limits.unit} if text.limits.unit else {})}
-            entries.append(
+            quantity = {
+                "value": entry.amount,
+                **({"unit": prescription_text.limits.unit} if prescription_text.limits.unit else {}),
+            }
+            chart_resources.append(
                 {
                     "resourceType": "MedicationDispense",
                     "id": _resource_id(status, dispense.id),
                     **({"quantity": quantity} if len(entry.dispenses) == 1 else {}),
-                    **_copy_elements(original, _DISPENSE_ELEMENTS),
-                    "medicationCodeableConcept": product or _prescribed_concept(text),
+                    **_copy_elements(original_dispense, _DISPENSE_ELEMENTS),
+                    "medicationCodeableConcept": product or _prescribed_concept(prescription_text),
                     "subject": {"reference": f"Patient/{patient.hex()}"},
                     "performer": [{"actor": _party(pharmacy)}],
                     "authorizingPrescription": [
@@ -76,11 +83,13 @@ def dispenses(
                     ],
                 }
             )
-    return entries
+    return chart_resources
 
 
-def _prescribed_concept(text: Text) -> dict[str, Any]:
-    return typed_orders.concept(display.product_of(text.prescription), text.prescription.products)
+def _prescribed_concept(prescription_text: Text) -> dict[str, Any]:
+    return typed_orders.concept(
+        display.product_of(prescription_text.prescription), prescription_text.prescription.products
+    )
 
 
 def _resource_id(status: SlipStatus, dispense_id: str = "") -> str:

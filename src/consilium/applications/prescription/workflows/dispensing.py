@@ -44,11 +44,11 @@ def parse_past_time(text: str) -> int:
 
 
 def pack_sale(
-    session: Session, node: Node | Database, codes: Sequence[str]
+    session: Session, node: Node | Database, pack_codes: Sequence[str]
 ) -> AbstractAsyncContextManager[Sale]:
     """Look up scanned packs without selling them. Raises Refused `application.not_offered`, `supply.*`."""
     open_sale = hooks.PACKS.provider()
-    return open_sale(session, node, codes)
+    return open_sale(session, node, pack_codes)
 
 
 class DispenseInput(NamedTuple):
@@ -70,7 +70,7 @@ class DispenseInput(NamedTuple):
         operation: Callable[..., Awaitable[SlipStatus]],
         dispensing_point: DispensingPoint,
         status: SlipStatus,
-        keep: Keep,
+        outbox_store: Keep,
         *,
         at_ms: int | None = None,
     ) -> SlipStatus:
@@ -84,17 +84,17 @@ class DispenseInput(NamedTuple):
             and not (self.notes or self.gtins or self.event)
         )
         if is_unspecified and operation is client.fill and status.state.reported is not None:
-            return await operation(dispensing_point.session, status, keep=keep)
+            return await operation(dispensing_point.session, status, keep=outbox_store)
         # the operation raises the same error, unless the ledger has a more specific one
         with suppress(Refused):
             status = await client.show(dispensing_point.session, status)
-        handed_over = datetime.fromtimestamp((at_ms or await dispensing_point.session.tip_ms()) / 1000, UTC)
+        handover_time = datetime.fromtimestamp((at_ms or await dispensing_point.session.tip_ms()) / 1000, UTC)
         prescription = None if status.text is None else status.text.prescription
         accepted_statuses = (
             fhir.REPORTABLE_STATUSES if operation is client.report else fhir.HANDED_OVER_STATUSES
         )
-        event = self.event if at_ms is None else f"{dispensing_point.session.identity.hex()}/{at_ms}"
-        dispenses = self._dispenses(prescription, handed_over, event, accepted_statuses)
+        event_id = self.event if at_ms is None else f"{dispensing_point.session.identity.hex()}/{at_ms}"
+        dispenses = self._dispenses(prescription, handover_time, event_id, accepted_statuses)
         if self.gtins and status.text is not None:
             with reading_private_data():
                 dispense_checks.require_packs(
@@ -102,45 +102,49 @@ class DispenseInput(NamedTuple):
                 )
         if self.notes:
             dispenses = [typed_orders.with_packs(dispenses[0], self.notes), *dispenses[1:]]
-        return await operation(dispensing_point.session, status, dispenses, tables=self.tables, keep=keep)
+        return await operation(
+            dispensing_point.session, status, dispenses, tables=self.tables, keep=outbox_store
+        )
 
     async def from_packs(
         self,
         dispensing_point: DispensingPoint,
         node: Node | Database,
-        codes: Sequence[str],
+        pack_codes: Sequence[str],
         status: SlipStatus,
-        keep: Keep,
+        outbox_store: Keep,
     ) -> SlipStatus:
         """Fill the prescription and sell these packs atomically.
 
         The dispensing record gives the patient their receipts.
         """
-        async with pack_sale(dispensing_point.session, node, codes) as sale:
+        async with pack_sale(dispensing_point.session, node, pack_codes) as sale:
             input_with_packs = self._replace(notes=tuple(map(str, sale.notes)), gtins=tuple(sale.gtins))
 
             async def fill(atomic_session: Session) -> SlipStatus:
                 return await input_with_packs.record(
-                    client.fill, replace(dispensing_point, session=atomic_session), status, keep
+                    client.fill, replace(dispensing_point, session=atomic_session), status, outbox_store
                 )
 
             fill_result, _ = await as_one(dispensing_point.session, fill, sale.sell)
         new_status: SlipStatus = fill_result
         return new_status
 
-    def dispenses(self, prescription: Prescription, handed_over: datetime) -> list[Dispense]:
+    def dispenses(self, prescription: Prescription, handover_time: datetime) -> list[Dispense]:
         """Return the dispenses that a fill would record, before any packs are added."""
-        return self._dispenses(prescription, handed_over, self.event, fhir.HANDED_OVER_STATUSES)
+        return self._dispenses(prescription, handover_time, self.event, fhir.HANDED_OVER_STATUSES)
 
     def _dispenses(
         self,
         prescription: Prescription | None,
-        handed_over: datetime,
-        event: str,
+        handover_time: datetime,
+        event_id: str,
         accepted_statuses: Collection[str],
     ) -> list[Dispense]:
         if self.dispense_file is None:
-            return [typed_orders.dispense(self._substituted(prescription), self.amount, handed_over, event)]
+            return [
+                typed_orders.dispense(self._substituted(prescription), self.amount, handover_time, event_id)
+            ]
         dispense_file = self.dispense_file
         raw, source = (
             (dispense_file, "the request")
@@ -148,10 +152,10 @@ class DispenseInput(NamedTuple):
             else (read_given(dispense_file, DOCUMENT_BYTES_MAX), str(dispense_file))
         )
         recognition.refuse_other_formats(raw, expected="a FHIR R4 MedicationDispense")
-        all_dispenses = fhir.read_dispenses(raw, states=accepted_statuses)
+        all_dispenses = fhir.read_dispenses(raw, statuses=accepted_statuses)
         # A resource id is local to one system, so only business identifiers show that an order is another one.
         order_identifiers = () if prescription is None else fhir.identifiers_of(prescription)
-        matching_dispenses = fhir.read_dispenses(raw, order_identifiers, states=accepted_statuses)
+        matching_dispenses = fhir.read_dispenses(raw, order_identifiers, statuses=accepted_statuses)
         if not matching_dispenses:
             raise OTHER_ORDER(f"{source} has no MedicationDispense for {', '.join(order_identifiers)}")
         if len(matching_dispenses) < len(all_dispenses):

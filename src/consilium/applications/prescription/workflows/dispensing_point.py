@@ -137,8 +137,8 @@ class DispensingPoint:
     @classmethod
     def at(cls, desk: Desk) -> DispensingPoint:
         """Create the context for a gateway's request, without checking the person's accreditation."""
-        saved = SlipStore(desk.database or StoreLocation(desk.folder / FOLDER))
-        return cls(desk.session, saved, Report(as_json=True))
+        slip_store = SlipStore(desk.database or StoreLocation(desk.folder / FOLDER))
+        return cls(desk.session, slip_store, Report(as_json=True))
 
     async def dispense(
         self, slip_reference: str, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]
@@ -149,7 +149,7 @@ class DispensingPoint:
         """
         known_version = await self.slips.operation_count_at(await self.slips.find(slip_reference), began_s())
 
-        async def perform_unless_repeat(status: SlipStatus, keep: Keep) -> SlipStatus:
+        async def perform_unless_repeat(status: SlipStatus, outbox_store: Keep) -> SlipStatus:
             state, time_ms = status.state, await self.session.tip_ms()
             is_last_dispenser = state.last is not None and state.last.pharmacy == self.session.identity
             was_just_filled = (
@@ -160,7 +160,7 @@ class DispensingPoint:
                     status
                 )  # the user has now been warned, so a repeat is deliberate
                 raise GIVEN_MEANWHILE(status_text.short_status(summary))
-            return await perform(status, keep)
+            return await perform(status, outbox_store)
 
         return await self.act(slip_reference, perform_unless_repeat)
 
@@ -205,9 +205,9 @@ class DispensingPoint:
 
     async def answer(self, status: SlipStatus, *, save_full_slip: bool = False) -> Answer:
         """Save a slip's current state and describe it."""
-        name, summary = await self.save(status, save_full_slip=save_full_slip)
+        local_name, summary = await self.save(status, save_full_slip=save_full_slip)
         summary = await self.with_refill_warnings(status.slip, summary)
-        return Answer(summary_json(name, summary), status_text.describe_status(summary))
+        return Answer(summary_json(local_name, summary), status_text.describe_status(summary))
 
     async def with_refill_warnings(self, slip: View, summary: Seen) -> Seen:
         """Add a note for each of the patient's other saved slips whose last fill is not yet due for a refill."""
@@ -276,11 +276,11 @@ class DispensingPoint:
 
     async def resume(self, slip: View) -> SlipStatus | None:
         """Resume the slip's outbox entry. Return None if there is no entry, or if its transaction had no effect."""
-        outbox, unfinished = Outbox[Unfinished](self.session, self.slips), await self.slips.unfinished(slip)
-        if unfinished is None or await outbox.resume(unfinished) is None:
+        outbox, outbox_entry = Outbox[Unfinished](self.session, self.slips), await self.slips.unfinished(slip)
+        if outbox_entry is None or await outbox.resume(outbox_entry) is None:
             return None
-        slip = unfinished.slip()  # The entry may hold the whole slip, even if the caller has only its view.
-        await redeliver(self.session, slip, unfinished)
+        slip = outbox_entry.slip()  # The entry may hold the whole slip, even if the caller has only its view.
+        await redeliver(self.session, slip, outbox_entry)
         status = await self.with_text(await client.look(self.session, slip))
         await outbox.complete()
         return status
@@ -302,7 +302,7 @@ async def portal_dispensing_point(desk: Desk, task: contract.Task) -> Dispensing
     if not await cached_state(desk.session, {}).judge(
         lambda state: contract.may(state, desk.person, task, time_ms)
     ):
-        raise contract.NOT_ACCREDITED(f"{desk.person.hex()} to {task}")
+        raise contract.NOT_ACCREDITED(f"{desk.person.hex()} is not accredited to {task}")
     return DispensingPoint.at(desk)
 
 

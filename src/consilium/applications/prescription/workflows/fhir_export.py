@@ -53,7 +53,7 @@ _STATES: Final[dict[State, _StatusCodes]] = {
 
 def write_request(status: SlipStatus, time_ms: int) -> bytes:
     """Return the doctor's MedicationRequest with its status at the given block time."""
-    request = dict(_original_request(_text(status).prescription))
+    request = dict(_original_request(_require_text(status).prescription))
     status_codes = _STATES[state_of(status, time_ms)]
     # In FHIR, `cancelled` implies that nothing has been dispensed.
     is_begun = status_codes.request == "cancelled" and bool(status.given)
@@ -65,7 +65,7 @@ def write_request(status: SlipStatus, time_ms: int) -> bytes:
 
 def write_dispenses(status: SlipStatus) -> bytes:
     """Return a Bundle of all dispensings, including emergency supplies. Reversed ones are `entered-in-error`."""
-    prescription = _text(status).prescription
+    prescription = _require_text(status).prescription
     fills: list[tuple[bytes, list[dict[str, Any]]]] = []
     if status.note is not None:
         for entry, resources in zip(status.note.entries, status.note.resources, strict=True):
@@ -95,17 +95,17 @@ def write_dispenses(status: SlipStatus) -> bytes:
 
 def write_task(status: SlipStatus, time_ms: int) -> bytes:
     """Return a Task with the prescription's status at the given block time."""
-    text = _text(status)
-    limits = text.limits
+    prescription_text = _require_text(status)
+    limits = prescription_text.limits
     task: dict[str, Any] = {
         "resourceType": "Task",
-        "id": text.prescription.request,
+        "id": prescription_text.prescription.request,
         **task_status(status, time_ms),
         "intent": "order",
         "code": {"coding": [{"system": TASK_CODES, "code": "fulfill"}]},
-        "focus": {"reference": f"MedicationRequest/{text.prescription.request}"},
-        "authoredOn": _instant(text.signed_ms),
-        "requester": _institution(text.clinic),
+        "focus": {"reference": f"MedicationRequest/{prescription_text.prescription.request}"},
+        "authoredOn": _instant(prescription_text.signed_ms),
+        "requester": _institution(prescription_text.clinic),
         "restriction": {"period": {"start": _instant(limits.from_ms), "end": _instant(limits.until_ms - 1)}},
         "output": [
             _quantity("given", status.given or Fraction(0), limits.unit),
@@ -122,10 +122,10 @@ def dispense_resource(
 ) -> dict[str, Any]:
     """Return the pharmacy's original MedicationDispense, or rebuild it from the signed entry if it was dropped."""
     with suppress(Refused):
-        originals = document_of(raw).of("MedicationDispense") if raw else []
-        for original in originals:
-            if original.id in ("", dispense.id):
-                return original.value | {"status": "completed"}
+        original_dispenses = document_of(raw).of("MedicationDispense") if raw else []
+        for original_dispense in original_dispenses:
+            if original_dispense.id in ("", dispense.id):
+                return original_dispense.value | {"status": "completed"}
     resource: dict[str, Any] = {
         "resourceType": "MedicationDispense",
         "id": dispense.id,
@@ -178,7 +178,7 @@ def as_xml(resource_json: bytes) -> bytes:
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-def _text(status: SlipStatus) -> Text:
+def _require_text(status: SlipStatus) -> Text:
     if status.text is None:
         raise BAD_DOCUMENT("the caller is not allowed to read the prescription")
     return status.text

@@ -70,7 +70,7 @@ async def issue(
 ) -> SlipStatus:
     """Issue an order. Retry once if a concurrent order took the state key of one of its duplicate marks."""
 
-    async def attempt(keep: Keep) -> SlipStatus:
+    async def attempt(outbox_store: Keep) -> SlipStatus:
         return await client.issue(
             dispensing_point.session,
             doctor,
@@ -78,7 +78,7 @@ async def issue(
             order.limits,
             replaces=replaces,
             review=review,
-            keep=keep,
+            keep=outbox_store,
         )
 
     try:

@@ -99,8 +99,8 @@ async def draft(desk: Desk, request: Ordered) -> Draft:
         request.reason.strip() or None, saved_slips=dispensing_point.slips.undispensed_for
     )
     await order_marks.reserve(session, prescription, slip.signing.public, None, review, time_ms)
-    text = unsigned_text(slip, session, desk.person, time_ms, prescription, review.recorded_in(limits))
-    return Draft(slip.code, codec.encode(text).hex())
+    draft_text = unsigned_text(slip, session, desk.person, time_ms, prescription, review.recorded_in(limits))
+    return Draft(slip.code, codec.encode(draft_text).hex())
 
 
 async def issue(desk: Desk, request: Signed) -> Issued:
@@ -109,12 +109,12 @@ async def issue(desk: Desk, request: Signed) -> Issued:
         await portal_dispensing_point(desk, "prescribe"),
         slips.require_whole(slips.read(request.slip)),
     )
-    text = codec.decode(bytes.fromhex(request.text), Text, texts.OPEN_BYTES_MAX)
-    if text.doctor != desk.person:
+    signed_text = codec.decode(bytes.fromhex(request.text), Text, texts.OPEN_BYTES_MAX)
+    if signed_text.doctor != desk.person:
         raise NOT_SIGNED("the signer is not the user who is logged in")
-    await require_own_key(dispensing_point.session, text)
+    await require_own_key(dispensing_point.session, signed_text)
     await dispensing_point.save(
-        await dispensing_point.resume(slip) or await issue_signed(dispensing_point, slip, text)
+        await dispensing_point.resume(slip) or await issue_signed(dispensing_point, slip, signed_text)
     )
     return Issued(slip.code)
 
@@ -133,31 +133,38 @@ def unsigned_text(
     )
 
 
-async def require_own_key(session: Session, text: Text) -> None:
-    """Check that the doctor's own key signed a text. A session key does not count, because a server may hold it.
+async def require_own_key(session: Session, signed_text: Text) -> None:
+    """Check that the doctor signed the prescription with their own key. A session key does not count, because a server
+    may hold it.
 
     Raises Refused `prescription.not_signed`.
     """
-    key = await session.state(identity.KEYS, text.doctor_key)
-    is_own = key is not None and (key.identity, key.not_after, key.revoked_ms) == (text.doctor, None, None)
-    if not is_own or not is_signed(text, session.chain_id):
+    key_entry = await session.state(identity.KEYS, signed_text.doctor_key)
+    is_own = key_entry is not None and (key_entry.identity, key_entry.not_after, key_entry.revoked_ms) == (
+        signed_text.doctor,
+        None,
+        None,
+    )
+    if not is_own or not is_signed(signed_text, session.chain_id):
         raise NOT_SIGNED("the prescriber's own key has not signed the prescription")
 
 
 async def issue_signed(
-    dispensing_point: DispensingPoint, slip: slips.Slip, text: Text, siblings: tuple[bytes, ...] = ()
+    dispensing_point: DispensingPoint, slip: slips.Slip, signed_text: Text, siblings: tuple[bytes, ...] = ()
 ) -> SlipStatus:
-    """Issue a signed prescription, or return its status if it has already been issued. `siblings` are as in
-    `Review`.
+    """Issue a signed prescription, or return its status if it has already been issued. `siblings` holds the public keys
+    of the slips that were drafted from the same document.
     """
     review = replace(
-        order_marks.Review.from_limits(text.limits),
+        order_marks.Review.from_limits(signed_text.limits),
         siblings=siblings,
         saved_slips=dispensing_point.slips.undispensed_for,
     )
     try:
         return await dispensing_point.issue(
-            lambda keep: client.issue_signed(dispensing_point.session, slip, text, review=review, keep=keep)
+            lambda keep: client.issue_signed(
+                dispensing_point.session, slip, signed_text, review=review, keep=keep
+            )
         )
     except Refused as refusal:
         if refusal.code != contract.PLACE_TAKEN.code:

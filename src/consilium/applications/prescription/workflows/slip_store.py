@@ -89,7 +89,7 @@ class SlipStore:
         else:
             self._storage = LazyStore(location, SCHEMA_MODULE, self._path)
 
-    async def find(self, text: str) -> View:
+    async def find(self, slip_reference: str) -> View:
         """Resolve a code, a link, a file that contains either, or the first characters of a saved slip.
 
         Raises Refused `prescription.bad_code`, `cli.ambiguous`, `config.*`.
@@ -97,11 +97,11 @@ class SlipStore:
 
         def find(records: SlipRecords) -> View:
             try:
-                slip = slips.read(text)
+                slip = slips.read(slip_reference)
             except Refused as refusal:
-                slip = self._resolve_name(records, text, refusal)
-            saved = records.get(slip)
-            slip.seen = max(slip.seen, saved.stored_slip.number if saved else 0)
+                slip = self._resolve_name(records, slip_reference, refusal)
+            saved_slip = records.get(slip)
+            slip.seen = max(slip.seen, saved_slip.stored_slip.number if saved_slip else 0)
             return slip
 
         return await self._run(find)
@@ -149,20 +149,20 @@ class SlipStore:
 
     async def last_summary(self, slip: View) -> Seen | None:
         """Return a slip's last saved summary, or None."""
-        saved = await self._get(slip)
-        return None if saved is None else saved.stored_slip.seen
+        saved_slip = await self._get(slip)
+        return None if saved_slip is None else saved_slip.stored_slip.seen
 
     async def operation_count_at(self, slip: View, time_s: float) -> int:
         """Return the slip's saved operation count as of `time_s`, or 0 if it is not saved or has changed since."""
-        saved = await self._get(slip)
-        return 0 if saved is None or saved.changed_s >= time_s else saved.stored_slip.number
+        saved_slip = await self._get(slip)
+        return 0 if saved_slip is None or saved_slip.changed_s >= time_s else saved_slip.stored_slip.number
 
     async def unfinished(self, slip: View) -> Unfinished | None:
         """Return the slip's pending outbox entry, or None."""
-        saved = await self._get(slip)
-        if saved is None or saved.stored_slip.unfinished is None:
+        saved_slip = await self._get(slip)
+        if saved_slip is None or saved_slip.stored_slip.unfinished is None:
             return None
-        return codec.decode(saved.stored_slip.unfinished, Unfinished, FILE_BYTES_MAX)
+        return codec.decode(saved_slip.stored_slip.unfinished, Unfinished, FILE_BYTES_MAX)
 
     async def save_summary(
         self,
@@ -196,18 +196,24 @@ class SlipStore:
         """Delete a saved slip that has neither a summary nor a pending operation, and return a local name for it."""
 
         def discard(records: SlipRecords) -> str:
-            saved = records.get(slip)
-            if saved is not None and saved.stored_slip.seen is None and saved.stored_slip.unfinished is None:
+            saved_slip = records.get(slip)
+            if (
+                saved_slip is not None
+                and saved_slip.stored_slip.seen is None
+                and saved_slip.stored_slip.unfinished is None
+            ):
                 records.delete(slip)
-            return next(iter(local_names(slip))) if saved is None else saved.name
+            return next(iter(local_names(slip))) if saved_slip is None else saved_slip.name
 
         return await self._run(discard, write=True)
 
     async def save(self, unfinished: Unfinished) -> None:
         """Store an outbox entry with its slip."""
-        slip, entry = unfinished.slip(), codec.encode(unfinished)
+        slip, encoded_entry = unfinished.slip(), codec.encode(unfinished)
         await self._run(
-            lambda records: records.put(slip, replace(_stored_or_new(records, slip), unfinished=entry)),
+            lambda records: records.put(
+                slip, replace(_stored_or_new(records, slip), unfinished=encoded_entry)
+            ),
             write=True,
         )
 
@@ -240,10 +246,10 @@ class SlipStore:
 
         return await self._storage.run(in_tables, write=write)
 
-    def _resolve_name(self, records: SlipRecords, text: str, parse_error: Refused) -> View:
-        """Return the slip in the file that `text` names, or the saved slip whose name starts with it."""
-        file = named_file(text)
-        name_prefix = (self._local_name(text) or text).strip()
+    def _resolve_name(self, records: SlipRecords, slip_reference: str, parse_error: Refused) -> View:
+        """Return the slip in the file that `slip_reference` names, or the saved slip whose name starts with it."""
+        file = named_file(slip_reference)
+        name_prefix = (self._local_name(slip_reference) or slip_reference).strip()
         matching_slips = (
             records.starting_with(name_prefix.upper().translate(_LOOKALIKES))
             if _NAME_PREFIX.fullmatch(name_prefix)
@@ -255,7 +261,7 @@ class SlipStore:
             raise parse_error from None
         if len(matching_slips) > 1:
             raise Refused(
-                "cli.ambiguous", f"{text}: {', '.join(name for name, _ in matching_slips[:5])}"
+                "cli.ambiguous", f"{slip_reference}: {', '.join(name for name, _ in matching_slips[:5])}"
             ) from None
         if not matching_slips:
             storage_name = (
@@ -266,11 +272,11 @@ class SlipStore:
             ) from None
         return matching_slips[0][1].slip()
 
-    def _local_name(self, text: str) -> str | None:
+    def _local_name(self, slip_reference: str) -> str | None:
         """Return the name in a path such as `slips/NAME.slip`, which refers to a saved slip even if no such file
         exists.
         """
-        path = Path(text)
+        path = Path(slip_reference)
         return path.stem if path.suffix == SUFFIX and path.parent == self._path else None
 
 
@@ -280,8 +286,8 @@ def _words(name: str) -> list[str]:
 
 def _stored_or_new(records: SlipRecords, slip: View) -> Kept:
     """Return a slip's saved entry, or a new entry with only its view. Either has the slip's current operation count."""
-    saved = records.get(slip)
-    return replace(saved.stored_slip if saved else Kept(code=slip.view.code), number=slip.seen)
+    saved_slip = records.get(slip)
+    return replace(saved_slip.stored_slip if saved_slip else Kept(code=slip.view.code), number=slip.seen)
 
 
 def _read_from_file(path: Path) -> View:
@@ -290,9 +296,9 @@ def _read_from_file(path: Path) -> View:
         return read_saved(path).stored_slip.slip()
     text = read_bounded(path, FILE_BYTES_MAX).decode("utf-8", "replace")[:PHOTO_CHARS_MAX]
     refusals = []
-    for candidate in secret_codes.in_text(text):
+    for possible_code in secret_codes.in_text(text):
         try:
-            return slips.read(candidate)
+            return slips.read(possible_code)
         except Refused as refusal:
             refusals.append(refusal)
     if refusals:

@@ -41,41 +41,50 @@ def summarise(
     status: SlipStatus,
     time_ms: int,
     previous_summary: Seen | None = None,
-    reported: Decimal | Fraction = _NOTHING,
+    reported_quantity: Decimal | Fraction = _NOTHING,
 ) -> Seen:
-    """Summarise the result of `client.show` at a block time. `reported` is the pending quantity.
+    """Summarise the result of `client.show` at a block time. `reported_quantity` is the quantity of a pending
+    dispensing.
 
     `previous_summary` supplies the clinical fields for a caller that can no longer read them, such as a pharmacy that
     has released the slip.
     """
-    slip, text = status.state, status.text
+    slip, prescription_text = status.state, status.text
     until_ms = _until_ms(status)
     ledger_summary = Seen(
         state=state_of(status, time_ms),
         clinic=slip.clinic.hex(),
         pharmacy=slip.pharmacy.hex() if slip.pharmacy else None,
         gave_last=slip.last.pharmacy.hex() if slip.last else None,
-        from_ms=slip.from_ms if text is None else text.limits.from_ms,
+        from_ms=slip.from_ms if prescription_text is None else prescription_text.limits.from_ms,
         until_ms=until_ms,
-        last_day=_day(until_ms - 1) if text is None else checks.last_day(text.limits),
+        last_day=_day(until_ms - 1)
+        if prescription_text is None
+        else checks.last_day(prescription_text.limits),
         seen_ms=time_ms,
     )
-    if text is None:
+    if prescription_text is None:
         return (
             ledger_summary
             if previous_summary is None
             else _with_earlier_fields(ledger_summary, previous_summary, status)
         )
-    prescription = text.prescription
-    available_amount, next_due_day = checks.available_now(text.limits, status.note or Note(), time_ms)
+    prescription = prescription_text.prescription
+    available_amount, next_due_day = checks.available_now(
+        prescription_text.limits, status.note or Note(), time_ms
+    )
     patient, product = (
         display.person_in(prescription.bundle, "MedicationRequest"),
         display.product_of(prescription),
     )
     dispensed_products = display.dispensed_products(prescription, status.note or Note())
-    reasons = [rule for rule in text.limits.rules if rule.startswith((REASON_PREFIX, OVERRIDE_PREFIX))]
-    portion_days = text.limits.every_days or fhir.supply_days(prescription) * fhir.REFILL_PERCENT // 100
-    filled_ms, refill_ms = refills.last_fill(text.limits, status.note or Note(), portion_days)
+    reasons = [
+        rule for rule in prescription_text.limits.rules if rule.startswith((REASON_PREFIX, OVERRIDE_PREFIX))
+    ]
+    portion_days = (
+        prescription_text.limits.every_days or fhir.supply_days(prescription) * fhir.REFILL_PERCENT // 100
+    )
+    filled_ms, refill_ms = refills.last_fill(prescription_text.limits, status.note or Note(), portion_days)
     return msgspec.structs.replace(
         ledger_summary,
         filled_ms=filled_ms,
@@ -89,16 +98,16 @@ def summarise(
         directions=display.directions_of(prescription),
         notes=(*display.notes_of(prescription), *reasons),
         substitutes=() if set(dispensed_products) <= {prescription.medicine} else dispensed_products,
-        doctor=text.doctor.hex(),
-        total=amounts.format_quantity(text.limits.total),
+        doctor=prescription_text.doctor.hex(),
+        total=amounts.format_quantity(prescription_text.limits.total),
         given=amounts.format_quantity(status.given or Fraction(0)),
         left=amounts.format_quantity(status.left or Fraction(0)),
         ready=amounts.format_quantity(available_amount),
-        reported=amounts.format_quantity(reported) if reported else "",
+        reported=amounts.format_quantity(reported_quantity) if reported_quantity else "",
         again_day=next_due_day,
-        portion=amounts.format_quantity(text.limits.portion),
-        every_days=text.limits.every_days,
-        unit=text.limits.unit,
+        portion=amounts.format_quantity(prescription_text.limits.portion),
+        every_days=prescription_text.limits.every_days,
+        unit=prescription_text.limits.unit,
     )
 
 
@@ -129,9 +138,9 @@ def _with_earlier_fields(ledger_summary: Seen, previous_summary: Seen, status: S
     fields["until_ms"] = min(ledger_summary.until_ms, previous_summary.until_ms)
     if previous_summary.total:
         total, excess_parts = Decimal(previous_summary.total), status.state.over
-        dispensed = amounts.quantity_of(contract.WHOLE - status.state.left + excess_parts, total)
-        fields["given"] = amounts.format_quantity(dispensed)
-        fields["left"] = amounts.format_quantity(max(Fraction(total) - dispensed, Fraction(0)))
+        dispensed_quantity = amounts.quantity_of(contract.WHOLE - status.state.left + excess_parts, total)
+        fields["given"] = amounts.format_quantity(dispensed_quantity)
+        fields["left"] = amounts.format_quantity(max(Fraction(total) - dispensed_quantity, Fraction(0)))
     return msgspec.structs.replace(ledger_summary, **fields)
 
 

@@ -16,11 +16,18 @@ from consilium.applications.questions.errors import NO_RESULT
 from consilium.applications.questions.model.secure.values import Missing
 
 
-def opened(table_id: bytes, until_ms: int, missing: Sequence[Missing]) -> Answer:
+def opened(table_id: bytes, until_ms: int, missing_counts: Sequence[Missing]) -> Answer:
     """Confirm a new secure table, and show how many values are missing from its columns."""
-    json_value = {"table": table_id.hex(), "until_ms": until_ms, "missing": msgspec.to_builtins(missing)}
+    json_value = {
+        "table": table_id.hex(),
+        "until_ms": until_ms,
+        "missing": msgspec.to_builtins(missing_counts),
+    }
     return Answer(
-        json_value, Group(f"table {table_id.hex()} is open until {when(until_ms)}", *_missing(missing))
+        json_value,
+        Group(
+            f"table {table_id.hex()} is open until {when(until_ms)}", *_missing_value_tables(missing_counts)
+        ),
     )
 
 
@@ -89,13 +96,13 @@ def report(aggregation_report: AggregationReport) -> Answer:
         )
     else:
         output_parts += [
-            _findings(aggregation_report.findings),
-            *_missing(aggregation_report.findings.missing),
+            _findings_table(aggregation_report.findings),
+            *_missing_value_tables(aggregation_report.findings.missing),
         ]
     return Answer(json_value, Group(*output_parts))
 
 
-def _findings(findings: Findings) -> Any:
+def _findings_table(findings: Findings) -> Any:
     if findings.counts:
         counts = [
             (group_count.question, group_count.group, _count(group_count.count))
@@ -115,10 +122,10 @@ def _findings(findings: Findings) -> Any:
     return table(title, ("term", "coefficient", "standard error", "95% interval"), rows)
 
 
-def _missing(missing: Sequence[Missing]) -> list[Any]:
+def _missing_value_tables(missing_counts: Sequence[Missing]) -> list[Any]:
     rows = [
         (column_counts.column, _count(column_counts.absent), _count(column_counts.out_of_range))
-        for column_counts in missing
+        for column_counts in missing_counts
         if (column_counts.absent, column_counts.out_of_range) != (0, 0)
     ]
     return [table("Missing values", ("column", "absent", "out of range"), rows)] if rows else []

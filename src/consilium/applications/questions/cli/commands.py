@@ -105,24 +105,24 @@ class _RowSource:
     patients: Path | None
     everyone: bool
 
-    async def rows(self, session: Session, node: Node, study: Design) -> Sequence[Row]:
+    async def rows(self, session: Session, node: Node, study_design: Design) -> Sequence[Row]:
         """Load the rows. Raises `questions.bad_data`, or any error of `charts.read`."""
         if [self.data is not None, self.patients is not None, self.everyone].count(True) != 1:
             raise BAD_DATA(
                 "give exactly one source of patient data: a CSV file (--data) or charts (--charts or --all-charts)"
             )
         terminology_tables = await terminology_of(node, session)
-        matching.report_gaps(study, terminology_tables)
+        matching.report_gaps(study_design, terminology_tables)
         if self.data is not None:
             return rows.read(
-                read_given(self.data, rows.DATA_BYTES_MAX), study, identity_id, terminology_tables
+                read_given(self.data, rows.DATA_BYTES_MAX), study_design, identity_id, terminology_tables
             )
         if self.everyone:
-            return await client.read_charts(session, study, terminology_tables)
+            return await client.read_charts(session, study_design, terminology_tables)
         patients = patients_in(self.patients or Path())
         if not patients:
             raise BAD_DATA(f"{self.patients} contains no patient ids")
-        return await charts.read(session, patients, study, terminology_tables)
+        return await charts.read(session, patients, study_design, terminology_tables)
 
 
 def _row_source(
@@ -192,8 +192,8 @@ async def cost(
     ] = 1,
 ) -> Answer:
     """Show a count's margin of error at a given privacy cost, and the total privacy loss of several answers."""
-    study = design.design_of({"columns": {"sex": {}}, "questions": [{"count": {}}]})
-    (noise_scale,) = privacy_budget.scales(study, micro_rho)
+    study_design = design.design_of({"columns": {"sex": {}}, "questions": [{"count": {}}]})
+    (noise_scale,) = privacy_budget.scales(study_design, micro_rho)
     epsilon = privacy_budget.epsilon_of_gaussian(noise_scale.count, answers)
     margin = privacy_budget.Z_95 * noise_scale.count
     json_value = {
@@ -232,8 +232,10 @@ async def check(session: Session, chosen: Node, document: DocumentArgument, peop
 
     Each patient's research consent is checked on the ledger. No other data leaves the institution.
     """
-    study = await client.read_document(session, document)
-    return output.counting(await client.check(session, study, await people.rows(session, chosen, study)))
+    study_design = await client.read_document(session, document)
+    return output.counting(
+        await client.check(session, study_design, await people.rows(session, chosen, study_design))
+    )
 
 
 @app.command(
@@ -272,13 +274,13 @@ async def open_(
     A table never does both. An exact list is checked first, and is not opened if an answer could identify a
     patient.
     """
-    study = await client.read_document(session, document)
+    study_design = await client.read_document(session, document)
     table = await client.open(
         session,
         name,
         document,
         until,
-        await people.rows(session, chosen, study),
+        await people.rows(session, chosen, study_design),
         _answer_store(session, chosen, shelf),
         budget=budget,
         askers=[identity_id(requester) for requester in asker or ()],
@@ -342,10 +344,12 @@ async def ask(
 ) -> Answer:
     """Send an inquiry to several tables. Each institution commits to its answer before it sees any other."""
     parse_table_id = identifier("a table's id")
-    raw = None if questions is None else read_given(questions, design.FILE_BYTES_MAX)
+    questions_json = None if questions is None else read_given(questions, design.FILE_BYTES_MAX)
     table_ids = [parse_table_id(table_text) for table_text in asked]
-    inquiry = await client.ask(session, table_ids, raw, price, commit_ms=to_commit, open_ms=to_open)
-    return Answer({"inquiry": inquiry.hex()}, f"inquiry {inquiry.hex()}")
+    inquiry_id = await client.ask(
+        session, table_ids, questions_json, price, commit_ms=to_commit, open_ms=to_open
+    )
+    return Answer({"inquiry": inquiry_id.hex()}, f"inquiry {inquiry_id.hex()}")
 
 
 @app.command(
@@ -361,20 +365,20 @@ async def commit(
     shelf: ShelfOption = None,
 ) -> Answer:
     """Compute this institution's answer and commit to it, excluding patients who have withdrawn consent."""
-    study = await client.asked_of(session, inquiry, table)
-    counting = await client.commit(
+    study_design = await client.asked_of(session, inquiry, table)
+    count_result = await client.commit(
         session,
         inquiry,
-        await people.rows(session, chosen, study),
+        await people.rows(session, chosen, study_design),
         _answer_store(session, chosen, shelf),
         table,
     )
     json_value = {
         "inquiry": inquiry.hex(),
-        "persons": counting.persons if counting else None,
-        "unknown": list(counting.unknown) if counting else None,
+        "persons": count_result.persons if count_result else None,
+        "unknown": list(count_result.unknown) if count_result else None,
     }
-    return Answer(json_value, output.committed(counting))
+    return Answer(json_value, output.committed(count_result))
 
 
 @app.command("refuse", epilog=example("consilium questions refuse 5b0c… --node demo/node-0"))
@@ -433,12 +437,14 @@ async def extract(
 
     Run this before every use, because one patient's withdrawal can break the guarantee for others.
     """
-    study = design.read_file(read_given(file, design.FILE_BYTES_MAX))
-    extract_rows = await client.extract(session, study, await people.rows(session, chosen, study))
-    write_new(out, rows.to_csv(study, extract_rows), SECRET_MODE)
+    study_design = design.read_file(read_given(file, design.FILE_BYTES_MAX))
+    extract_rows = await client.extract(
+        session, study_design, await people.rows(session, chosen, study_design)
+    )
+    write_new(out, rows.to_csv(study_design, extract_rows), SECRET_MODE)
     return Answer(
         {"persons": len(extract_rows), "out": str(out)},
-        f"{out} has {len(extract_rows)} patients, in groups of at least {study.k}",
+        f"{out} has {len(extract_rows)} patients, in groups of at least {study_design.k}",
     )
 
 
@@ -450,11 +456,11 @@ async def rows_(
     session: Session, chosen: Node, document: DocumentArgument, people: People, out: options.OutFile
 ) -> Answer:
     """Write the rows of the patients who currently consent, without ids, for this institution's own program."""
-    study = await client.read_document(session, document)
+    study_design = await client.read_document(session, document)
     consenting_rows = await client.consenting_rows(
-        session, await people.rows(session, chosen, snapshots.exact_values(study))
+        session, await people.rows(session, chosen, snapshots.exact_values(study_design))
     )
-    write_new(out, rows.to_csv(study, consenting_rows), SECRET_MODE)
+    write_new(out, rows.to_csv(study_design, consenting_rows), SECRET_MODE)
     return Answer(
         {"persons": len(consenting_rows), "out": str(out)}, f"{out} has {len(consenting_rows)} patients"
     )
@@ -481,17 +487,17 @@ async def open_secure(
     shelf: ShelfOption = None,
 ) -> Answer:
     """Open a table for regression models and counts that are summed securely over three or more institutions."""
-    study = snapshots.exact_values(await client.read_document(session, document))
-    table, missing = await client.open_secure(
+    study_design = snapshots.exact_values(await client.read_document(session, document))
+    table_id, missing_counts = await client.open_secure(
         session,
         name,
         document,
         until,
-        await people.rows(session, chosen, study),
+        await people.rows(session, chosen, study_design),
         _answer_store(session, chosen, shelf),
         askers=[identity_id(requester) for requester in asker or ()],
     )
-    return aggregation_output.opened(table, until, missing)
+    return aggregation_output.opened(table_id, until, missing_counts)
 
 
 @app.command(
@@ -515,9 +521,9 @@ async def aggregate(
     ] = "7d",  # type: ignore[assignment]
 ) -> Answer:
     """Request a regression model or counts by secure aggregation, which hides each institution's own sums."""
-    raw = None if model is None else read_given(model, design.FILE_BYTES_MAX)
+    model_json = None if model is None else read_given(model, design.FILE_BYTES_MAX)
     table_ids = [identifier("a table's id")(table_text) for table_text in asked]
-    aggregation_id = await client.aggregate(session, table_ids, raw, within_ms=within)
+    aggregation_id = await client.aggregate(session, table_ids, model_json, within_ms=within)
     return Answer({"aggregation": aggregation_id.hex()}, f"aggregation {aggregation_id.hex()}")
 
 

@@ -197,24 +197,31 @@ def _result_json(question_result: QuestionResult) -> dict[str, Any]:
     }
 
 
-def _rows(number: int, question_result: QuestionResult) -> list[tuple[object, ...]]:
+def _rows(question_number: int, question_result: QuestionResult) -> list[tuple[object, ...]]:
     rows: list[tuple[object, ...]] = [
-        (number, bar.label if len(question_result.bars) > 1 else question_result.label, _count(bar), bar.of)
+        (
+            question_number,
+            bar.label if len(question_result.bars) > 1 else question_result.label,
+            _format_count(bar),
+            bar.of,
+        )
         for bar in question_result.bars
     ]
     if question_result.mean is not None:
         (bar,) = question_result.bars
-        mean = f"{question_result.mean:.2f}{_margin(question_result.mean_margin, 2)}, of {_count(bar)}"
-        rows = [(number, question_result.label, mean, bar.of)]
+        mean_text = f"{question_result.mean:.2f}{_format_margin(question_result.mean_margin, 2)}, of {_format_count(bar)}"
+        rows = [(question_number, question_result.label, mean_text, bar.of)]
     return rows
 
 
-def _count(bar: Bar) -> str:
+def _format_count(bar: Bar) -> str:
     reasons = "; ".join(dict.fromkeys(bar.withheld))
     if not bar.of:
         return f"withheld: {reasons}" if reasons else "nothing yet"
-    return f"{bar.count}{_margin(bar.margin, 0)}" + (f" (others withheld: {reasons})" if reasons else "")
+    return f"{bar.count}{_format_margin(bar.margin, 0)}" + (
+        f" (others withheld: {reasons})" if reasons else ""
+    )
 
 
-def _margin(margin: float, decimal_places: int) -> str:
+def _format_margin(margin: float, decimal_places: int) -> str:
     return f" ± {margin:.{decimal_places}f}" if margin else ""

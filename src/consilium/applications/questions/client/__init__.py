@@ -206,10 +206,12 @@ async def check(
     Returns:
         The counts, with the numbers of patients counted and excluded.
     """
-    consenting = await _consenting(session, rows)
-    counts = await _count_exactly(asked, consenting, told, earlier)
-    unknown_per_cell = await asyncio.to_thread(unknown_counts, asked, consenting)
-    return Counting(asked, counts, len(consenting), len(rows) - len(consenting), unknown=unknown_per_cell)
+    consented_rows = await _consenting(session, rows)
+    counts = await _count_exactly(asked, consented_rows, told, earlier)
+    unknown_per_cell = await asyncio.to_thread(unknown_counts, asked, consented_rows)
+    return Counting(
+        asked, counts, len(consented_rows), len(rows) - len(consented_rows), unknown=unknown_per_cell
+    )
 
 
 async def open(
@@ -249,20 +251,20 @@ async def open(
         contract.table_id(session.identity, name), document, mode, budget, list(askers), until_ms
     )
     await _dry_run(session, "questions.open", body)
-    study = await read_document(session, document)
-    if mode == EXACT and not study.questions:
+    study_design = await read_document(session, document)
+    if mode == EXACT and not study_design.questions:
         raise BAD_QUESTIONS(
             "a table without a budget answers a list of questions, and this document has none"
         )
     patients = [row.patient for row in rows]
     if mode == EXACT:
-        design.require_exact_answers(study)
+        design.require_exact_answers(study_design)
     earlier_designs, earlier_counts = await _earlier_answers(
-        session, shelf, body.table, mode, document, study, patients
+        session, shelf, body.table, mode, document, study_design, patients
     )
     if mode == EXACT and not leave_out:
-        require_whole(await check(session, study, rows, earlier_counts, earlier_designs))
-    design.with_earlier_questions(study, earlier_designs)
+        require_whole(await check(session, study_design, rows, earlier_counts, earlier_designs))
+    design.with_earlier_questions(study_design, earlier_designs)
     await asyncio.to_thread(shelf.save_table, body.table, mode, document, patients)
     await _send_operation(session, "questions.open", body)
     return await table_of(session, body.table)
@@ -279,8 +281,8 @@ def require_whole(counting: Counting) -> None:
     """
     if withheld_cells := counting.withheld:
         reasons = [f"question {number}: {cell.told}" for number, cell in withheld_cells]
-        smallest = counting.design.smallest
-        raise SINGLES_OUT(f"{'. '.join(reasons)}. Counts of 0 and from {smallest} on are answered")
+        smallest_count = counting.design.smallest
+        raise SINGLES_OUT(f"{'. '.join(reasons)}. Counts of 0 and from {smallest_count} on are answered")
 
 
 async def close(session: Session, table: bytes) -> Committed:
@@ -332,15 +334,15 @@ async def ask(
     if identifier and existing_inquiry is not None and existing_inquiry.asker == session.identity:
         return identifier
     query_tables = [await table_of(session, table_id) for table_id in dict.fromkeys(asked)]
-    document = query_tables[0].about.document
+    document_digest = query_tables[0].about.document
     if query_tables[0].about.way == EXACT and questions is not None:
         raise contract.NOT_LISTED(f"table {query_tables[0].id.hex()} answers its own list")
     if query_tables[0].about.way == NOISY:
-        document = await _publish_for(session, query_tables, questions, cost)
+        document_digest = await _publish_for(session, query_tables, questions, cost)
     now_ms = await session.tip_ms()
     commit_until_ms = now_ms + commit_ms
     body = contract.Ask(
-        identifier or new_id(), document, list(asked), cost, commit_until_ms, commit_until_ms + open_ms
+        identifier or new_id(), document_digest, list(asked), cost, commit_until_ms, commit_until_ms + open_ms
     )
     await _submit(session, "questions.ask", body)
     return body.inquiry
@@ -359,8 +361,8 @@ async def asked_of(session: Session, inquiry: bytes, table: bytes | None = None)
     Raises:
         Refused: `questions.unknown` if there are none.
     """
-    _, _, study = await _load_own_part(session, inquiry, table)
-    return study
+    _, _, study_design = await _load_own_part(session, inquiry, table)
+    return study_design
 
 
 async def commit(
@@ -381,40 +383,40 @@ async def commit(
         Refused: `questions.unknown`, `questions.not_yours`, `questions.not_now`, `questions.done_already`, and as
             `Session.submit`.
     """
-    inquiry_state, own_table, study = await _load_own_part(session, inquiry, table)
-    saved_answer, counting = await asyncio.to_thread(shelf.answer, inquiry, own_table.id), None
+    inquiry_state, own_table, study_design = await _load_own_part(session, inquiry, table)
+    saved_answer, count_result = await asyncio.to_thread(shelf.answer, inquiry, own_table.id), None
     trial_commit = contract.Commit(inquiry, own_table.id, bytes(32))
     await _dry_run(session, "questions.commit", trial_commit)
     if saved_answer is None:
         mode, patients = own_table.about.way, [row.patient for row in rows]
         earlier_designs, earlier_counts = await _earlier_answers(
-            session, shelf, own_table.id, mode, inquiry_state.document, study, patients
+            session, shelf, own_table.id, mode, inquiry_state.document, study_design, patients
         )
         await asyncio.to_thread(shelf.save_table, own_table.id, mode, own_table.about.document, patients)
-        consenting = await _consenting(session, rows)
+        consented_rows = await _consenting(session, rows)
         if mode == EXACT:
-            counts = await _count_exactly(study, consenting, earlier_counts, earlier_designs)
+            counts = await _count_exactly(study_design, consented_rows, earlier_counts, earlier_designs)
             used_rows, counts = (
-                consenting,
-                await _with_safe_means(shelf, own_table.id, study, consenting, counts),
+                consented_rows,
+                await _with_safe_means(shelf, own_table.id, study_design, consented_rows, counts),
             )
         else:
-            used_rows = await _within_budget(session, shelf, consenting)
-            counts = await engine.noisy(study, columns(study, used_rows), inquiry_state.cost)
+            used_rows = await _within_budget(session, shelf, consented_rows)
+            counts = await engine.noisy(study_design, columns(study_design, used_rows), inquiry_state.cost)
         disclosure = Disclosure("questions", inquiry, inquiry_state.asker, RESEARCH)
         await research.record_use(session, disclosure, [row.patient for row in used_rows])
-        unknown_per_cell = await asyncio.to_thread(unknown_counts, study, used_rows)
-        counting = Counting(
-            study,
+        unknown_per_cell = await asyncio.to_thread(unknown_counts, study_design, used_rows)
+        count_result = Counting(
+            study_design,
             counts,
             len(used_rows),
-            len(rows) - len(consenting),
-            len(consenting) - len(used_rows),
+            len(rows) - len(consented_rows),
+            len(consented_rows) - len(used_rows),
             unknown_per_cell,
         )
         saved_answer = await _save_answer(shelf, inquiry, inquiry_state, own_table.id, counts)
     await _commit_to(session, inquiry, saved_answer)
-    return counting
+    return count_result
 
 
 async def refuse(session: Session, inquiry: bytes, shelf: AnswerStore, table: bytes | None = None) -> None:
@@ -430,10 +432,10 @@ async def refuse(session: Session, inquiry: bytes, shelf: AnswerStore, table: by
     Raises:
         Refused: as `commit`. The code is `questions.done_already` if the institution has already computed its answer.
     """
-    inquiry_state, own_table, study = await _load_own_part(session, inquiry, table)
+    inquiry_state, own_table, study_design = await _load_own_part(session, inquiry, table)
     await _dry_run(session, "questions.commit", contract.Commit(inquiry, own_table.id, bytes(32)))
     withheld_counts = Counted(
-        [Cell(None, results.REFUSED) for _ in study.cells], [None for _ in study.questions]
+        [Cell(None, results.REFUSED) for _ in study_design.cells], [None for _ in study_design.questions]
     )
     saved_answer = await _save_answer(shelf, inquiry, inquiry_state, own_table.id, withheld_counts)
     if saved_answer.content.encode() != results.encode_answer(withheld_counts):
@@ -503,14 +505,14 @@ async def open_secure(
         Refused: `questions.not_active`, `questions.both_ways` or other `questions.*` codes.
     """
     await _require_version_2(session)
-    table = contract.table_id(session.identity, name)
-    body = version_2.OpenSecure(table, document, list(askers), until_ms)
+    table_id = contract.table_id(session.identity, name)
+    body = version_2.OpenSecure(table_id, document, list(askers), until_ms)
     await _dry_run(session, "questions.open_secure", body)
     missing_values = await snapshots.save(
-        session, shelf, table, document, await read_document(session, document), rows
+        session, shelf, table_id, document, await read_document(session, document), rows
     )
     await _send_operation(session, "questions.open_secure", body)
-    return table, missing_values
+    return table_id, missing_values
 
 
 async def aggregate(
@@ -547,8 +549,8 @@ async def aggregate(
     await _dry_run(session, "questions.aggregate", body)
     await asyncio.to_thread(reports.analysis_of, first_table.design, model)
     if model is not None:
-        document = await _publish_document(session, model)
-        body = version_2.Aggregate(body.aggregation, document, body.tables, until_ms)
+        document_digest = await _publish_document(session, model)
+        body = version_2.Aggregate(body.aggregation, document_digest, body.tables, until_ms)
     await _submit(session, "questions.aggregate", body)
     return body.aggregation
 
@@ -672,11 +674,11 @@ async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> li
             'the file has no anonymity requirement: add, for example, "anonymous": {"k": 5, "by": ["sex", '
             '"age"]}'
         )
-    consenting = await _consenting(session, rows)
-    require_alike(await engine.alike(promised, columns(promised, consenting)), promised.k)
+    consented_rows = await _consenting(session, rows)
+    require_alike(await engine.alike(promised, columns(promised, consented_rows)), promised.k)
     own_use = Disclosure("questions", new_id(), session.identity, RESEARCH)
-    await research.record_use(session, own_use, [row.patient for row in consenting])
-    return consenting
+    await research.record_use(session, own_use, [row.patient for row in consented_rows])
+    return consented_rows
 
 
 def require_alike(found: Alike, k: int) -> None:
@@ -700,77 +702,84 @@ def require_alike(found: Alike, k: int) -> None:
 
 
 async def _load_own_part(
-    session: Session, inquiry: bytes, table: bytes | None
+    session: Session, inquiry_id: bytes, requested_table_id: bytes | None
 ) -> tuple[contract.Inquiry, Table, Design]:
     """Return an inquiry, the session's table in it, and the questions for that table."""
-    inquiry_state = await session.state(contract.INQUIRIES, inquiry)
+    inquiry_state = await session.state(contract.INQUIRIES, inquiry_id)
     if inquiry_state is None:
-        raise contract.UNKNOWN(f"inquiry {inquiry.hex()}")
+        raise contract.UNKNOWN(f"inquiry {inquiry_id.hex()}")
     for table_id in inquiry_state.tables:
-        if table in (None, table_id):
+        if requested_table_id in (None, table_id):
             candidate_table = await table_of(session, table_id)
             if candidate_table.about.owner == session.identity:
-                (study,) = await read_questions(session, inquiry_state, [candidate_table])
-                return inquiry_state, candidate_table, study
+                (study_design,) = await read_questions(session, inquiry_state, [candidate_table])
+                return inquiry_state, candidate_table, study_design
     raise contract.UNKNOWN(
-        f"inquiry {inquiry.hex()} asks no {'such table' if table else 'table'} of this institution"
+        f"inquiry {inquiry_id.hex()} asks no {'such table' if requested_table_id else 'table'} of this institution"
     )
 
 
 async def _save_answer(
     answer_store: AnswerStore,
-    inquiry: bytes,
+    inquiry_id: bytes,
     inquiry_state: contract.Inquiry,
-    table: bytes,
+    table_id: bytes,
     cell_counts: Counted,
 ) -> Answer:
     content, salt = results.encode_answer(cell_counts), secrets.token_bytes(SALT_BYTES)
     counts = [cell.count for cell in cell_counts.cells] if inquiry_state.way == EXACT else []
-    answer = Answer(table.hex(), inquiry_state.document.hex(), salt.hex(), content.decode(), counts)
-    return await asyncio.to_thread(answer_store.save_answer_once, inquiry, answer)
+    answer = Answer(table_id.hex(), inquiry_state.document.hex(), salt.hex(), content.decode(), counts)
+    return await asyncio.to_thread(answer_store.save_answer_once, inquiry_id, answer)
 
 
-async def _commit_to(session: Session, inquiry: bytes, answer: Answer) -> None:
-    table = bytes.fromhex(answer.table)
-    commitment = contract.commitment_of(inquiry, table, bytes.fromhex(answer.salt), answer.content.encode())
-    await _send_operation(session, "questions.commit", contract.Commit(inquiry, table, bytes(commitment)))
+async def _commit_to(session: Session, inquiry_id: bytes, answer: Answer) -> None:
+    table_id = bytes.fromhex(answer.table)
+    commitment = contract.commitment_of(
+        inquiry_id, table_id, bytes.fromhex(answer.salt), answer.content.encode()
+    )
+    await _send_operation(
+        session, "questions.commit", contract.Commit(inquiry_id, table_id, bytes(commitment))
+    )
 
 
 async def _earlier_answers(
     session: Session,
     answer_store: AnswerStore,
-    table: bytes,
+    table_id: bytes,
     mode: Way,
-    document: bytes,
-    study: Design,
+    document_digest: bytes,
+    study_design: Design,
     patients: Sequence[bytes],
 ) -> tuple[list[Design], list[list[int | None]]]:
     """Return the question lists of overlapping tables and all earlier answers, as `engine.exact` takes them."""
-    earlier_documents = await asyncio.to_thread(answer_store.check_overlap, table, mode, patients)
+    earlier_documents = await asyncio.to_thread(answer_store.check_overlap, table_id, mode, patients)
     earlier_designs = [await read_document(session, digest) for digest in earlier_documents]
     earlier_counts: list[list[int | None]] = []
     later_cell_count = 0
     for list_document, list_design in reversed(
-        [*zip(earlier_documents, earlier_designs, strict=True), (document, study)]
+        [*zip(earlier_documents, earlier_designs, strict=True), (document_digest, study_design)]
     ):
-        answers = await asyncio.to_thread(answer_store.earlier_counts, list_document, table, patients)
+        answers = await asyncio.to_thread(answer_store.earlier_counts, list_document, table_id, patients)
         earlier_counts += [[*counts, *[None] * later_cell_count] for counts in answers]
         later_cell_count += len(list_design.cells)
     return earlier_designs, earlier_counts
 
 
 async def _publish_for(
-    session: Session, query_tables: Sequence[Table], questions: bytes | None, cost: int
+    session: Session, query_tables: Sequence[Table], questions_json: bytes | None, cost: int
 ) -> bytes:
     """Publish questions after checking that every table can interpret them and has enough budget."""
     group_labels: list[set[str]] = []
     for table in query_tables:
-        if questions is None or not (study := design.read(questions, table.design)).questions:
+        if (
+            questions_json is None
+            or not (study_design := design.read(questions_json, table.design)).questions
+        ):
             raise BAD_QUESTIONS(
                 "these tables have no published list of questions, so you must provide the questions"
             )
-        group_labels = group_labels or results.groups(study)
-        if results.groups(study) != group_labels:
+        group_labels = group_labels or results.groups(study_design)
+        if results.groups(study_design) != group_labels:
             raise BAD_QUESTIONS(
                 f"tables {query_tables[0].id.hex()} and {table.id.hex()} describe their columns differently, so their "
                 "counts cannot be added up: query them separately"
@@ -779,7 +788,7 @@ async def _publish_for(
             raise contract.BUDGET_SPENT(
                 f"{table.about.left} left of table {table.id.hex()}, for an answer that costs {cost}"
             )
-    return await publish(session, questions or b"", query_tables[0].design)
+    return await publish(session, questions_json or b"", query_tables[0].design)
 
 
 async def _consenting(session: Session, rows: Sequence[Row]) -> list[Row]:
@@ -788,7 +797,7 @@ async def _consenting(session: Session, rows: Sequence[Row]) -> list[Row]:
 
 
 async def _count_exactly(
-    study: Design,
+    study_design: Design,
     rows: Sequence[Row],
     earlier_counts: Sequence[Sequence[int | None]],
     earlier_designs: Sequence[Design],
@@ -796,13 +805,15 @@ async def _count_exactly(
     """Compute exact counts. The disclosure audit counts the earlier questions again, so their columns are prepared
     too.
     """
-    design.require_exact_answers(study)
-    values = await asyncio.to_thread(columns, design.with_earlier_questions(study, earlier_designs), rows)
-    return await engine.exact(study, values, earlier_counts, earlier_designs)
+    design.require_exact_answers(study_design)
+    column_values = await asyncio.to_thread(
+        columns, design.with_earlier_questions(study_design, earlier_designs), rows
+    )
+    return await engine.exact(study_design, column_values, earlier_counts, earlier_designs)
 
 
 async def _with_safe_means(
-    answer_store: AnswerStore, table: bytes, study: Design, rows: Sequence[Row], counts: Counted
+    answer_store: AnswerStore, table_id: bytes, study_design: Design, rows: Sequence[Row], counts: Counted
 ) -> Counted:
     """Withhold each mean that would reveal individual values when compared with an earlier answer.
 
@@ -810,11 +821,11 @@ async def _with_safe_means(
     """
     if any(cell_sum is not None for cell_sum in counts.sums):
         earlier_values = await asyncio.to_thread(answer_store.used_values, [row.patient for row in rows])
-        counts = await without_revealing_means(study, rows, counts, earlier_values)
+        counts = await without_revealing_means(study_design, rows, counts, earlier_values)
     if any(cell_sum is not None for cell_sum in counts.sums):
-        column_names = [column.name for column in study.columns]
+        column_names = [column.name for column in study_design.columns]
         values_by_patient = {row.patient: dict(zip(column_names, row.values, strict=True)) for row in rows}
-        await asyncio.to_thread(answer_store.save_used_values, table, values_by_patient)
+        await asyncio.to_thread(answer_store.save_used_values, table_id, values_by_patient)
     return counts
 
 
@@ -826,13 +837,17 @@ async def _within_budget(session: Session, answer_store: AnswerStore, rows: Sequ
     """
     person_budget = (await research.rules(session)).person_budget
     tables_by_patient = await asyncio.to_thread(answer_store.memberships, [row.patient for row in rows])
-    table_ids = sorted({table for patient_tables in tables_by_patient.values() for table in patient_tables})
+    table_ids = sorted(
+        {table_id for patient_tables in tables_by_patient.values() for table_id in patient_tables}
+    )
     states = zip(table_ids, await session.states(contract.TABLES, table_ids), strict=True)
-    spent_by_table = {table: 0 if state is None else state.budget - state.left for table, state in states}
+    spent_by_table = {
+        table_id: 0 if state is None else state.budget - state.left for table_id, state in states
+    }
     rows_within_budget = [
         row
         for row in rows
-        if sum(spent_by_table[table] for table in tables_by_patient[row.patient]) <= person_budget
+        if sum(spent_by_table[table_id] for table_id in tables_by_patient[row.patient]) <= person_budget
     ]
     if rows and not rows_within_budget:
         raise contract.BUDGET_SPENT(
@@ -841,16 +856,16 @@ async def _within_budget(session: Session, answer_store: AnswerStore, rows: Sequ
     return rows_within_budget
 
 
-async def _send_operation(session: Session, name: str, body: codec.Wire) -> Committed:
-    return await session.act(name, body, certified=True)
+async def _send_operation(session: Session, operation_name: str, body: codec.Wire) -> Committed:
+    return await session.act(operation_name, body, certified=True)
 
 
-async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
-    await _dry_run(session, name, body)
-    return await _send_operation(session, name, body)
+async def _submit(session: Session, operation_name: str, body: codec.Wire) -> Committed:
+    await _dry_run(session, operation_name, body)
+    return await _send_operation(session, operation_name, body)
 
 
-async def _dry_run(session: Session, name: str, body: codec.Wire) -> None:
+async def _dry_run(session: Session, operation_name: str, body: codec.Wire) -> None:
     """Dry-run an operation against the current state."""
-    operations = [registry.operation(name, body)]
+    operations = [registry.operation(operation_name, body)]
     await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())

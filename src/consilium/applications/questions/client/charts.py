@@ -89,14 +89,21 @@ class ChartReader:
         except ValueError as error:
             raise BAD_QUESTIONS(f"the chart of {patient.hex()}: {error}") from None
 
-    def _demographic(self, kind: str, chart: Sequence[Resource]) -> Any:
-        persons = [person for person in chart if person.get("resourceType") == "Patient"]
-        if kind == SEX:
-            return _unanimous_value(str(person["gender"]) for person in persons if person.get("gender"))
-        birth_dates = [str(person["birthDate"]) for person in persons if person.get("birthDate")]
+    def _demographic(self, source_kind: str, chart: Sequence[Resource]) -> Any:
+        patient_resources = [resource for resource in chart if resource.get("resourceType") == "Patient"]
+        if source_kind == SEX:
+            return _unanimous_value(
+                str(resource["gender"]) for resource in patient_resources if resource.get("gender")
+            )
+        birth_dates = [
+            str(resource["birthDate"]) for resource in patient_resources if resource.get("birthDate")
+        ]
         if any(birth_date.count("-") < 2 for birth_date in birth_dates):
             strict.note("Some birth dates have no day. Those ages may be one year too high.")
-        if any(person.get("deceasedBoolean") is True or person.get("deceasedDateTime") for person in persons):
+        if any(
+            resource.get("deceasedBoolean") is True or resource.get("deceasedDateTime")
+            for resource in patient_resources
+        ):
             strict.note("Some patients have died. They are counted, with the age that they would have today.")
         return _unanimous_value(age_in_years(birth_date, self._today) for birth_date in birth_dates)
 

@@ -62,7 +62,10 @@ async def without_revealing_means(
 
 
 def _changed_groups(
-    design: Design, rows: Sequence[Row], earlier_values: Mapping[bytes, Mapping[str, Value]], column: int
+    design: Design,
+    rows: Sequence[Row],
+    earlier_values: Mapping[bytes, Mapping[str, Value]],
+    mean_column_index: int,
 ) -> Iterator[list[Row]]:
     """Yield the patients who differ in the mean's column, and those who differ in any column.
 
@@ -70,7 +73,7 @@ def _changed_groups(
     """
     if not earlier_values:
         return
-    for column_indexes in ([column], range(len(design.columns))):
+    for column_indexes in ([mean_column_index], range(len(design.columns))):
         indexes_by_name = {design.columns[index].name: index for index in column_indexes}
         changed_rows = [
             row

@@ -59,13 +59,13 @@ async def table_ids(session: Session, owner: bytes | None = None) -> list[bytes]
     return [active_table.id for owner_tables in tables_per_owner for active_table in owner_tables]
 
 
-async def table(session: Session, identifier: bytes) -> Table:
+async def table(session: Session, table_id: bytes) -> Table:
     """Return a table, even if it is closed. Raises `questions.unknown` or `questions.bad_questions`."""
-    table_state = await session.state(contract.TABLES, identifier)
+    table_state = await session.state(contract.TABLES, table_id)
     if table_state is None:
-        raise contract.UNKNOWN(f"table {identifier.hex()}")
+        raise contract.UNKNOWN(f"table {table_id.hex()}")
     _, content = await documents.fetch(session.rpc, table_state.document)
-    return Table(identifier, table_state, design.read(content))
+    return Table(table_id, table_state, design.read(content))
 
 
 async def inquiries(session: Session) -> list[tuple[bytes, Inquiry]]:

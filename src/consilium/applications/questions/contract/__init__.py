@@ -285,9 +285,9 @@ def openers(state: StateReader) -> list[bytes]:
     return [] if owner_index is None else owner_index.institutions
 
 
-def commitment_of(inquiry: bytes, table: bytes, salt: bytes, content: bytes) -> Digest:
+def commitment_of(inquiry_id: bytes, table: bytes, salt: bytes, content: bytes) -> Digest:
     """Return the commitment to an answer. It covers the inquiry and table, so it cannot be reused elsewhere."""
-    return _ANSWER.digest(inquiry, table, salt, content)
+    return _ANSWER.digest(inquiry_id, table, salt, content)
 
 
 def table_of(state: StateReader, table: bytes) -> AskedTable:
@@ -298,11 +298,11 @@ def table_of(state: StateReader, table: bytes) -> AskedTable:
     return table_state
 
 
-def inquiry_of(state: StateReader, inquiry: bytes) -> Inquiry:
+def inquiry_of(state: StateReader, inquiry_id: bytes) -> Inquiry:
     """Return an inquiry, even if it has ended. Raises `questions.unknown` if it does not exist."""
-    inquiry_state = INQUIRIES.get(state, inquiry)
+    inquiry_state = INQUIRIES.get(state, inquiry_id)
     if inquiry_state is None:
-        raise UNKNOWN(f"inquiry {inquiry.hex()}")
+        raise UNKNOWN(f"inquiry {inquiry_id.hex()}")
     return inquiry_state
 
 
@@ -398,8 +398,8 @@ def _reveal(body: Reveal, context: OperationContext) -> None:
     if not may_reveal(inquiry, context.time_ms):
         uncommitted_count = len(inquiry.tables) - inquiry.committed
         raise NOT_NOW(
-            f"{uncommitted_count} have yet to commit, until {inquiry.commit_until_ms} ms; "
-            f"it ends at {inquiry.until_ms} ms"
+            f"{uncommitted_count} institutions have yet to commit, until {inquiry.commit_until_ms} ms; "
+            f"the inquiry ends at {inquiry.until_ms} ms"
         )
     # A mismatch is recorded instead of rejected, because a rejection would leave no trace in state.
     matches_commitment = commitment_of(body.inquiry, body.table, body.salt, body.content) == answer.commitment
@@ -472,18 +472,18 @@ def _spend(table: bytes, mode: str, body: Ask, context: OperationContext) -> Non
     TABLES.put(context.state, msgspec.structs.replace(table_state, left=table_state.left - body.cost), table)
 
 
-def keep_questions(document: bytes, context: OperationContext) -> None:
+def keep_questions(document_digest: bytes, context: OperationContext) -> None:
     """Pin the questions document so that it stays readable for as long as the answers."""
-    if documents.served(context.state, document).publisher != context.sender:
-        raise NOT_YOURS(f"document {document.hex()}")
-    documents.keep(context, document)
+    if documents.served(context.state, document_digest).publisher != context.sender:
+        raise NOT_YOURS(f"document {document_digest.hex()}")
+    documents.keep(context, document_digest)
 
 
-def _require_own_inquiry_table(inquiry: bytes, table: bytes, context: OperationContext) -> Inquiry:
+def _require_own_inquiry_table(inquiry_id: bytes, table: bytes, context: OperationContext) -> Inquiry:
     """Return an inquiry after checking that it includes this table and that the sender owns the table."""
-    inquiry_state = inquiry_of(context.state, inquiry)
+    inquiry_state = inquiry_of(context.state, inquiry_id)
     if table not in inquiry_state.tables:
-        raise UNKNOWN(f"inquiry {inquiry.hex()} does not include table {table.hex()}")
+        raise UNKNOWN(f"inquiry {inquiry_id.hex()} does not include table {table.hex()}")
     _require_own_table(table, context)
     return inquiry_state
 

@@ -287,11 +287,17 @@ def may_drop_silent(state: StateReader, partners: bytes, aggregation: Aggregatio
     history, owners = _history(state, partners), set(owners_of(aggregation))
     if not 0 < len(history) <= STALLED_MAX:
         return False
-    for identifier in history:
-        earlier = AGGREGATIONS.get(state, identifier)
-        if earlier is None or round_of(earlier) > 0 or status_of(earlier, time_ms) == "running":
+    for earlier_id in history:
+        earlier_aggregation = AGGREGATIONS.get(state, earlier_id)
+        if (
+            earlier_aggregation is None
+            or round_of(earlier_aggregation) > 0
+            or status_of(earlier_aggregation, time_ms) == "running"
+        ):
             return False
-        if not owners.isdisjoint(awaited(earlier)) or not owners.issubset(owners_of(earlier)):
+        if not owners.isdisjoint(awaited(earlier_aggregation)) or not owners.issubset(
+            owners_of(earlier_aggregation)
+        ):
             return False
     return True
 
@@ -337,22 +343,22 @@ def _aggregate(body: Aggregate, context: OperationContext) -> None:
         raise BAD_TIME(f"until {body.until_ms} ms")
     context.charge(contract.TABLE_WEIGHT * len(body.tables))
     tables = [_require_open_table(state, table_id, context.time_ms) for table_id in body.tables]
-    owners, study = {table.owner for table in tables}, tables[0].document
+    owners, study_digest = {table.owner for table in tables}, tables[0].document
     if len(owners) < max(SITES_MIN, len(tables)):
         raise EXPOSES_SITE(
             f"an aggregation needs one table from each of at least {SITES_MIN} institutions; "
             f"the request names {len(tables)} from {len(owners)}"
         )
     participants = []
-    for identifier, table in zip(body.tables, tables, strict=True):
+    for table_id, table in zip(body.tables, tables, strict=True):
         if table.askers and requester not in table.askers:
-            raise NOT_YOURS(f"table {identifier.hex()} is restricted to other requesters")
-        if table.document != study:
-            raise OTHER_STUDY(f"tables {body.tables[0].hex()} and {identifier.hex()}")
-        participants.append(Participant(table.owner, identifier, None, 0))
-    aggregation = Aggregation(requester, study, body.document, participants, body.until_ms, None, None)
+            raise NOT_YOURS(f"table {table_id.hex()} is restricted to other requesters")
+        if table.document != study_digest:
+            raise OTHER_STUDY(f"tables {body.tables[0].hex()} and {table_id.hex()}")
+        participants.append(Participant(table.owner, table_id, None, 0))
+    aggregation = Aggregation(requester, study_digest, body.document, participants, body.until_ms, None, None)
     _require_partners(state, aggregation, context.time_ms)
-    if body.document != study:
+    if body.document != study_digest:
         contract.keep_questions(body.document, context)
     for key in (requester, *body.tables):
         LISTED.add(context, body.aggregation, body.until_ms + contract.LISTED_MS, key)
@@ -414,17 +420,17 @@ def _decline(body: Decline, context: OperationContext) -> None:
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _require_table(state: StateReader, identifier: bytes) -> SecureTable:
-    table = SECURE_TABLES.get(state, identifier)
+def _require_table(state: StateReader, table_id: bytes) -> SecureTable:
+    table = SECURE_TABLES.get(state, table_id)
     if table is None:
-        raise UNKNOWN(f"there is no secure table {identifier.hex()}")
+        raise UNKNOWN(f"there is no secure table {table_id.hex()}")
     return table
 
 
-def _require_open_table(state: StateReader, identifier: bytes, time_ms: int) -> SecureTable:
-    table = _require_table(state, identifier)
+def _require_open_table(state: StateReader, table_id: bytes, time_ms: int) -> SecureTable:
+    table = _require_table(state, table_id)
     if table.until_ms <= time_ms:
-        raise UNKNOWN(f"table {identifier.hex()} is closed")
+        raise UNKNOWN(f"table {table_id.hex()} is closed")
     return table
 
 
@@ -447,10 +453,10 @@ def _require_partners(state: StateReader, aggregation: Aggregation, time_ms: int
         raise TOO_MANY(f"these institutions have already started {HISTORY_MAX} aggregations")
 
 
-def _require_unfinished(identifier: bytes, context: OperationContext) -> Aggregation:
-    aggregation = AGGREGATIONS.get(context.state, identifier)
+def _require_unfinished(aggregation_id: bytes, context: OperationContext) -> Aggregation:
+    aggregation = AGGREGATIONS.get(context.state, aggregation_id)
     if aggregation is None:
-        raise UNKNOWN(f"aggregation {identifier.hex()}")
+        raise UNKNOWN(f"aggregation {aggregation_id.hex()}")
     if (status := status_of(aggregation, context.time_ms)) not in ("joining", "running"):
         raise NOT_NOW(f"the aggregation has {status}")
     return aggregation
@@ -471,9 +477,9 @@ def _with_participant(aggregation: Aggregation, updated_participant: Participant
     return msgspec.structs.replace(aggregation, participants=participants)
 
 
-def _save(identifier: bytes, aggregation: Aggregation, context: OperationContext) -> None:
-    AGGREGATIONS.put(context.state, aggregation, identifier)
-    CHANGED.emit(context, [identifier, context.sender], AggregationChanged(identifier))
+def _save(aggregation_id: bytes, aggregation: Aggregation, context: OperationContext) -> None:
+    AGGREGATIONS.put(context.state, aggregation, aggregation_id)
+    CHANGED.emit(context, [aggregation_id, context.sender], AggregationChanged(aggregation_id))
 
 
 _CHANGED_HANDLERS: Final[dict[str, Callable[[Any, OperationContext], codec.Wire | None]]] = {

@@ -18,9 +18,9 @@ class AggregationTables:
     def __init__(self, transaction: DatabaseTransaction) -> None:
         self._transaction = transaction
 
-    def has_table(self, table: bytes) -> bool:
+    def has_table(self, table_id: bytes) -> bool:
         """Return whether the institution has opened this table with this store."""
-        return self._transaction.execute(TABLES.select().where(TABLES.c.id == table)).first() is not None
+        return self._transaction.execute(TABLES.select().where(TABLES.c.id == table_id)).first() is not None
 
     def put_rows(self, source_id: bytes, rows: Mapping[bytes, UsedRow]) -> None:
         """Replace the rows of a table or aggregation, which are keyed by patient id."""
@@ -54,17 +54,21 @@ class AggregationTables:
             )
         return rows_by_patient
 
-    def add_participation(self, aggregation: bytes, secret: bytes) -> bytes | None:
+    def add_participation(self, aggregation_id: bytes, secret: bytes) -> bytes | None:
         """Store an aggregation's secret key unless the institution has joined before, and return the stored key."""
-        row = {"aggregation": aggregation, "secret": self._transaction.encrypt(None, secret), "cohort": None}
+        row = {
+            "aggregation": aggregation_id,
+            "secret": self._transaction.encrypt(None, secret),
+            "cohort": None,
+        }
         self._transaction.insert_new(PARTICIPATIONS, [row])
-        return self.participation(aggregation).secret
+        return self.participation(aggregation_id).secret
 
-    def participation(self, aggregation: bytes) -> Participation:
+    def participation(self, aggregation_id: bytes) -> Participation:
         """Return the institution's secret key and cohort for an aggregation. Both are None if it has not joined."""
         transaction = self._transaction
         row = transaction.execute(
-            PARTICIPATIONS.select().where(PARTICIPATIONS.c.aggregation == aggregation)
+            PARTICIPATIONS.select().where(PARTICIPATIONS.c.aggregation == aggregation_id)
         ).first()
         return Participation(
             transaction.decrypt(row.secret) if row and row.secret else None,
@@ -76,40 +80,42 @@ class AggregationTables:
         pages = self._transaction.pages(PARTICIPATIONS, PARTICIPATIONS.c.secret.is_not(None))
         return [row.aggregation for page in pages for row in page]
 
-    def overlapping(self, table: bytes) -> list[Cohort]:
+    def overlapping(self, table_id: bytes) -> list[Cohort]:
         """Return the cohorts of the aggregations that have used any patient of a table."""
         members = SECURE_ROWS.alias("members")
-        patients = sa.select(members.c.patient).where(members.c.source == table)
+        patients = sa.select(members.c.patient).where(members.c.source == table_id)
         query = sa.select(SECURE_ROWS.c.source).where(SECURE_ROWS.c.patient.in_(patients)).distinct()
         cohorts = [self.participation(row.source).cohort for row in self._transaction.execute(query).all()]
         return [cohort for cohort in cohorts if cohort is not None]
 
-    def start(self, aggregation: bytes, cohort: Cohort, rows: Mapping[bytes, UsedRow]) -> None:
+    def start(self, aggregation_id: bytes, cohort: Cohort, rows: Mapping[bytes, UsedRow]) -> None:
         """Store an aggregation's cohort and rows, unless another process has already stored them."""
-        is_new = sa.and_(PARTICIPATIONS.c.aggregation == aggregation, PARTICIPATIONS.c.cohort.is_(None))
+        is_new = sa.and_(PARTICIPATIONS.c.aggregation == aggregation_id, PARTICIPATIONS.c.cohort.is_(None))
         update = PARTICIPATIONS.update().where(is_new).values(cohort=self._transaction.pack(None, cohort))
         if self._transaction.execute(update).rowcount:
-            self.put_rows(aggregation, rows)
+            self.put_rows(aggregation_id, rows)
 
-    def rounds(self, aggregation: bytes) -> list[SavedRound]:
+    def rounds(self, aggregation_id: bytes) -> list[SavedRound]:
         """Return the rounds for which the institution has computed its vector, in order."""
-        pages = self._transaction.pages(ROUNDS, ROUNDS.c.aggregation == aggregation)
+        pages = self._transaction.pages(ROUNDS, ROUNDS.c.aggregation == aggregation_id)
         return [self._transaction.unpack(row.content, SavedRound) for page in pages for row in page]
 
-    def add_round(self, aggregation: bytes, round_number: int, saved_round: SavedRound) -> list[SavedRound]:
+    def add_round(
+        self, aggregation_id: bytes, round_number: int, saved_round: SavedRound
+    ) -> list[SavedRound]:
         """Store a round unless another process has stored it or finished the aggregation, and return all rounds."""
-        if self.participation(aggregation).secret is not None:
+        if self.participation(aggregation_id).secret is not None:
             row = {
-                "aggregation": aggregation,
+                "aggregation": aggregation_id,
                 "number": round_number,
                 "content": self._transaction.pack(None, saved_round),
             }
             self._transaction.insert_new(ROUNDS, [row])
-        return self.rounds(aggregation)
+        return self.rounds(aggregation_id)
 
-    def finish(self, aggregation: bytes) -> None:
+    def finish(self, aggregation_id: bytes) -> None:
         """Delete an aggregation's secret key and totals. Its rows stay, because later ones are compared with them."""
-        self._transaction.execute(ROUNDS.delete().where(ROUNDS.c.aggregation == aggregation))
+        self._transaction.execute(ROUNDS.delete().where(ROUNDS.c.aggregation == aggregation_id))
         self._transaction.execute(
-            PARTICIPATIONS.update().where(PARTICIPATIONS.c.aggregation == aggregation).values(secret=None)
+            PARTICIPATIONS.update().where(PARTICIPATIONS.c.aggregation == aggregation_id).values(secret=None)
         )

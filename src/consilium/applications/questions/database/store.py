@@ -47,14 +47,14 @@ class AnswerStore:
             location = replace(location, path=self.folder / FOLDER)
         self._store = LazyStore(database or location, SCHEMA_MODULE, self.folder)
 
-    def check_overlap(self, table: bytes, mode: str, patients: Iterable[bytes]) -> list[bytes]:
+    def check_overlap(self, table_id: bytes, mode: str, patients: Iterable[bytes]) -> list[bytes]:
         """Return the document digests of other exact tables that share patients with this one.
 
         Raises:
             Refused: `questions.both_ways` if a table in the other mode shares patients.
         """
-        overlapping_tables = self._transact(lambda tables: tables.overlapping(table, patients))
-        other_tables = [stored_table for stored_table in overlapping_tables if stored_table.id != table]
+        overlapping_tables = self._transact(lambda tables: tables.overlapping(table_id, patients))
+        other_tables = [stored_table for stored_table in overlapping_tables if stored_table.id != table_id]
         for other_table in other_tables:
             if other_table.way != mode:
                 raise BOTH_WAYS(
@@ -62,31 +62,35 @@ class AnswerStore:
                 )
         return list(dict.fromkeys(other_table.document for other_table in other_tables if mode == EXACT))
 
-    def save_table(self, table: bytes, mode: str, document: bytes, patients: Iterable[bytes]) -> None:
+    def save_table(
+        self, table_id: bytes, mode: str, document_digest: bytes, patients: Iterable[bytes]
+    ) -> None:
         """Store a table and add these patients to its members. Earlier members are never removed."""
-        self._transact(lambda tables: tables.save_table(table, mode, document, patients), write=True)
+        self._transact(
+            lambda tables: tables.save_table(table_id, mode, document_digest, patients), write=True
+        )
 
-    def save_answer(self, inquiry: bytes, answer: Answer) -> None:
+    def save_answer(self, inquiry_id: bytes, answer: Answer) -> None:
         """Save an answer. Call this before sending its commitment."""
-        self._transact(lambda tables: tables.save_answer(inquiry, answer), write=True)
+        self._transact(lambda tables: tables.save_answer(inquiry_id, answer), write=True)
 
-    def save_answer_once(self, inquiry: bytes, answer: Answer) -> Answer:
+    def save_answer_once(self, inquiry_id: bytes, answer: Answer) -> Answer:
         """Save an answer and return it. If a concurrent caller has saved one first, return that one instead."""
-        return self._transact(lambda tables: tables.save_answer_once(inquiry, answer), write=True)
+        return self._transact(lambda tables: tables.save_answer_once(inquiry_id, answer), write=True)
 
-    def answer(self, inquiry: bytes, table: bytes) -> Answer | None:
+    def answer(self, inquiry_id: bytes, table_id: bytes) -> Answer | None:
         """Return the saved answer for an inquiry and table, or None."""
-        return next(iter(self._transact(lambda tables: tables.answers(table, inquiry))), None)
+        return next(iter(self._transact(lambda tables: tables.answers(table_id, inquiry_id))), None)
 
     def earlier_counts(
-        self, document: bytes, table: bytes, patients: Iterable[bytes]
+        self, document_digest: bytes, table_id: bytes, patients: Iterable[bytes]
     ) -> list[list[int | None]]:
         """Return all earlier answers to a question list, from this table and tables that share patients with it."""
         return self._transact(
             lambda tables: [
                 answer.counts
-                for other_table in tables.overlapping(table, patients)
-                if other_table.document == document
+                for other_table in tables.overlapping(table_id, patients)
+                if other_table.document == document_digest
                 for answer in tables.answers(other_table.id)
             ]
         )
@@ -95,9 +99,9 @@ class AnswerStore:
         """Return the ids of the tables that each of these patients has ever been in."""
         return self._transact(lambda tables: tables.memberships(patients))
 
-    def save_used_values(self, table: bytes, values: Mapping[bytes, Mapping[str, Value]]) -> None:
+    def save_used_values(self, table_id: bytes, values: Mapping[bytes, Mapping[str, Value]]) -> None:
         """Save the values, by patient and column name, from which an exact mean is about to be released."""
-        self._transact(lambda tables: tables.save_used_values(table, values), write=True)
+        self._transact(lambda tables: tables.save_used_values(table_id, values), write=True)
 
     def used_values(self, patients: Iterable[bytes]) -> list[dict[bytes, dict[str, Value]]]:
         """Return these patients' values in each dataset from which a mean has been released."""

@@ -23,9 +23,9 @@ class AnswerTables:
     def __init__(self, transaction: DatabaseTransaction) -> None:
         self.transaction = transaction
 
-    def overlapping(self, table: bytes, patients: Iterable[bytes]) -> list[StoredTable]:
+    def overlapping(self, table_id: bytes, patients: Iterable[bytes]) -> list[StoredTable]:
         """Return this table if it is stored, and the tables that have any of these patients, sorted by id."""
-        shared_counts = Counter({table: 0})
+        shared_counts = Counter({table_id: 0})
         for batch in self._patient_ref_batches(patients):
             query = sa.select(MEMBERS.c.table_id, sa.func.count().label("members")).where(
                 MEMBERS.c.patient.in_(batch)
@@ -35,33 +35,35 @@ class AnswerTables:
         rows = self.transaction.execute(TABLES.select().where(TABLES.c.id.in_(list(shared_counts))))
         return sorted(StoredTable(row.id, row.way, row.document, shared_counts[row.id]) for row in rows)
 
-    def save_table(self, table: bytes, mode: str, document: bytes, patients: Iterable[bytes]) -> None:
+    def save_table(
+        self, table_id: bytes, mode: str, document_digest: bytes, patients: Iterable[bytes]
+    ) -> None:
         """Store a table, and add these patients to its members."""
-        self.transaction.upsert(TABLES, {"id": table, "way": mode, "document": document})
+        self.transaction.upsert(TABLES, {"id": table_id, "way": mode, "document": document_digest})
         for batch in self._patient_ref_batches(patients):
             self.transaction.database.keys.create(
                 batch
             )  # A backup encrypts each row under its patient's key.
             self.transaction.insert_new(
-                MEMBERS, [{"patient": patient_ref, "table_id": table} for patient_ref in batch]
+                MEMBERS, [{"patient": patient_ref, "table_id": table_id} for patient_ref in batch]
             )
 
-    def save_answer(self, inquiry: bytes, answer: Answer) -> None:
+    def save_answer(self, inquiry_id: bytes, answer: Answer) -> None:
         """Store an answer."""
-        row = {"table_id": bytes.fromhex(answer.table), "inquiry": inquiry}
+        row = {"table_id": bytes.fromhex(answer.table), "inquiry": inquiry_id}
         self.transaction.upsert(ANSWERS, {**row, "answer": self.transaction.pack(None, answer)})
 
-    def save_answer_once(self, inquiry: bytes, answer: Answer) -> Answer:
+    def save_answer_once(self, inquiry_id: bytes, answer: Answer) -> Answer:
         """Store an answer unless the table already has one for the inquiry, and return the stored one."""
-        table = bytes.fromhex(answer.table)
-        row = {"table_id": table, "inquiry": inquiry, "answer": self.transaction.pack(None, answer)}
+        table_id = bytes.fromhex(answer.table)
+        row = {"table_id": table_id, "inquiry": inquiry_id, "answer": self.transaction.pack(None, answer)}
         self.transaction.insert_new(ANSWERS, [row])
-        return self.answers(table, inquiry)[0]
+        return self.answers(table_id, inquiry_id)[0]
 
-    def answers(self, table: bytes, inquiry: bytes | None = None) -> list[Answer]:
+    def answers(self, table_id: bytes, inquiry_id: bytes | None = None) -> list[Answer]:
         """Return a table's answers to all inquiries, sorted by their ids, or its answer to one."""
-        conditions = [] if inquiry is None else [ANSWERS.c.inquiry == inquiry]
-        pages = self.transaction.pages(ANSWERS, ANSWERS.c.table_id == table, *conditions)
+        conditions = [] if inquiry_id is None else [ANSWERS.c.inquiry == inquiry_id]
+        pages = self.transaction.pages(ANSWERS, ANSWERS.c.table_id == table_id, *conditions)
         return [self.transaction.unpack(row.answer, Answer) for page in pages for row in page]
 
     def memberships(self, patients: Iterable[bytes]) -> dict[bytes, set[bytes]]:
@@ -82,16 +84,16 @@ class AnswerTables:
             if tables
         }
 
-    def save_used_values(self, table: bytes, values: Mapping[bytes, Mapping[str, Value]]) -> None:
+    def save_used_values(self, table_id: bytes, values: Mapping[bytes, Mapping[str, Value]]) -> None:
         """Store the patients' values that an answer has used."""
         transaction, database = self.transaction, self.transaction.database
-        dataset = database.lookup("questions.dataset", msgspec.msgpack.encode(sorted(values.items())))
+        dataset_hash = database.lookup("questions.dataset", msgspec.msgpack.encode(sorted(values.items())))
         values_by_ref = {
             database.patient_ref(patient): patient_values for patient, patient_values in values.items()
         }
         for batch in self._patient_ref_batches(values):
             transaction.load_keys(batch)
-            common_columns = {"table_id": table, "dataset": dataset}
+            common_columns = {"table_id": table_id, "dataset": dataset_hash}
             rows = [
                 {
                     **common_columns,

@@ -78,7 +78,7 @@ WAITING: Final[tuple[list[dict[str, Any]], ...]] = (
 async def seed(demo: DemoNetwork) -> None:
     """Publish two studies, open a table for one, answer one inquiry and leave two waiting."""
     hospital, university = demo.session(DemoSite.HOSPITAL), demo.session(DemoSite.UNIVERSITY)
-    chronic_study = await client.publish(university, json.dumps(CHRONIC).encode())
+    study_digest = await client.publish(university, json.dumps(CHRONIC).encode())
     await client.publish(university, json.dumps(MEDICATIONS).encode())
     if not engine.is_installed():
         for role in ROLES:
@@ -92,16 +92,16 @@ async def seed(demo: DemoNetwork) -> None:
             )
         )
     store = AnswerStore(demo.folder(DemoSite.HOSPITAL) / FOLDER, demo.database(DemoSite.HOSPITAL))
-    rows = await client.read_charts(hospital, await client.read_document(hospital, chronic_study))
+    rows = await client.read_charts(hospital, await client.read_document(hospital, study_digest))
     until_ms = await hospital.tip_ms() + OPEN_MS
     table = await client.open(
-        hospital, "Chronic conditions", chronic_study, until_ms, rows, store, budget=BUDGET
+        hospital, "Chronic conditions", study_digest, until_ms, rows, store, budget=BUDGET
     )
-    inquiry = await client.ask(university, [table.id], json.dumps(ANSWERED_QUESTIONS).encode(), COST)
+    inquiry_id = await client.ask(university, [table.id], json.dumps(ANSWERED_QUESTIONS).encode(), COST)
 
     async def answer() -> None:
-        await client.commit(hospital, inquiry, rows, store)
-        await client.reveal(hospital, inquiry, store)
+        await client.commit(hospital, inquiry_id, rows, store)
+        await client.reveal(hospital, inquiry_id, store)
 
     async def ask_more() -> None:
         for questions in WAITING:

@@ -39,16 +39,16 @@ WAITING: Final = {"model": "linear", "outcome": "bmi", "terms": ["age", "sex"]}
 async def seed(demo: DemoNetwork) -> None:
     """Open a secure table of invented patients at three hospitals, fit one model, and request another."""
     university = demo.session(DemoSite.UNIVERSITY)
-    study = await client.publish(university, json.dumps(STUDY).encode())
-    tables = await asyncio.gather(*(_open_secure_table(demo, site, study) for site in SITES))
-    fitted_id = await client.aggregate(university, tables, json.dumps(FITTED_MODEL).encode())
+    study_digest = await client.publish(university, json.dumps(STUDY).encode())
+    table_ids = await asyncio.gather(*(_open_secure_table(demo, site, study_digest) for site in SITES))
+    fitted_id = await client.aggregate(university, table_ids, json.dumps(FITTED_MODEL).encode())
 
     async def take_part(site: DemoSite) -> None:
         await client.join(demo.session(site), fitted_id, _store(demo, site))
         await client.contribute(demo.session(site), fitted_id, _store(demo, site), WAIT_S)
 
     async def request_another() -> None:
-        pending_id = await client.aggregate(university, tables, json.dumps(WAITING).encode())
+        pending_id = await client.aggregate(university, table_ids, json.dumps(WAITING).encode())
         await asyncio.gather(
             *(client.join(demo.session(site), pending_id, _store(demo, site)) for site in SITES[1:])
         )
@@ -60,8 +60,8 @@ async def approve_requests(demo: DemoNetwork) -> None:
     """Join each new aggregation for the hospitals without a data steward. Their gateways compute the rounds."""
     observer = demo.session(SITES[1])
     async for event in EventCursor(observer.rpc, [version_2.CHANGED.name]).follow():
-        identifier = event.event.subjects[0]
-        aggregation = await reports.read_aggregation_state(observer, identifier)
+        aggregation_id = event.event.subjects[0]
+        aggregation = await reports.read_aggregation_state(observer, aggregation_id)
         for site in SITES[1:]:
             session = demo.session(site)
             if aggregation.stopped is None and any(
@@ -69,7 +69,7 @@ async def approve_requests(demo: DemoNetwork) -> None:
                 for participant in aggregation.participants
             ):
                 try:
-                    await client.join(session, identifier, _store(demo, site))
+                    await client.join(session, aggregation_id, _store(demo, site))
                 except Refused as refusal:
                     if (
                         refusal.code != contract.NOT_NOW.code
@@ -81,7 +81,7 @@ def _store(demo: DemoNetwork, site: DemoSite) -> AnswerStore:
     return AnswerStore(demo.folder(site) / FOLDER, demo.database(site))
 
 
-async def _open_secure_table(demo: DemoNetwork, site: DemoSite, study: bytes) -> bytes:
+async def _open_secure_table(demo: DemoNetwork, site: DemoSite, study_digest: bytes) -> bytes:
     session, study_design = demo.session(site), design.design_of(STUDY)
 
     async def create_patient_row(number: int) -> rows.Row:
@@ -95,7 +95,7 @@ async def _open_secure_table(demo: DemoNetwork, site: DemoSite, study: bytes) ->
 
     patient_rows = await asyncio.gather(*map(create_patient_row, range(PATIENTS_PER_SITE)))
     until_ms = await session.tip_ms() + OPEN_MS
-    table, _ = await client.open_secure(
-        session, "Blood pressure", study, until_ms, patient_rows, _store(demo, site)
+    table_id, _ = await client.open_secure(
+        session, "Blood pressure", study_digest, until_ms, patient_rows, _store(demo, site)
     )
-    return table
+    return table_id

@@ -104,18 +104,18 @@ async def _ask(
     answer.
     """
     university = sessions[UNIVERSITY]
-    inquiry = await client.ask(university, [table.id for table in tables], ASTHMA_QUESTION, COST)
+    inquiry_id = await client.ask(university, [table.id for table in tables], ASTHMA_QUESTION, COST)
     for session, site_rows, store in zip(sessions, rows_per_site, stores, strict=True):
-        await client.commit(session, inquiry, site_rows, store)
+        await client.commit(session, inquiry_id, site_rows, store)
     for index, (session, store) in enumerate(zip(sessions, stores, strict=True)):
         if index != cheating_index:
-            await client.reveal(session, inquiry, store)
+            await client.reveal(session, inquiry_id, store)
             continue
         false_reveal = contract.Reveal(
-            inquiry, tables[index].id, bytes(32), b'{"counts":[400],"sums":[null]}'
+            inquiry_id, tables[index].id, bytes(32), b'{"counts":[400],"sums":[null]}'
         )
         await session.act("questions.reveal", false_reveal)
-    return await queries.inquiry(university, inquiry)
+    return await queries.inquiry(university, inquiry_id)
 
 
 async def patients(institution: Session) -> list[Row]:

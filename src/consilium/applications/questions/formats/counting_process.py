@@ -129,7 +129,7 @@ class Counter:
         rows = self._connection.execute(
             f"SELECT {mask} AS cells, count(*) FROM people GROUP BY cells", parameters
         ).fetchall()
-        return {int(bit_string[::-1] or "0", 2): persons for bit_string, persons in rows}
+        return {int(bit_string[::-1] or "0", 2): patient_count for bit_string, patient_count in rows}
 
     def sum(self, group: Group, column_index: int) -> int:
         """Sum a column over a group, with values clamped to the column's range and centred on its middle."""
@@ -271,9 +271,11 @@ def noisy(design: Design, counter: Counter, cost: int) -> Counted:
     cells, sums = [], []
     for question, noise_scale in zip(design.questions, scales(design, cost), strict=True):
         groups = [counted_group(question, cell) for cell in question.cells]
-        atoms = counter.atoms(groups)
+        counts_by_mask = counter.atoms(groups)
         for index in range(len(groups)):
-            count = sum(persons for atom, persons in atoms.items() if atom >> index & 1)
+            count = sum(
+                patient_count for cell_mask, patient_count in counts_by_mask.items() if cell_mask >> index & 1
+            )
             cells.append(Cell(with_noise(count, noise_scale.count)))
         is_mean = question.verb == "mean" and question.column is not None
         sums.append(

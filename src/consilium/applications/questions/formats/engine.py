@@ -34,14 +34,14 @@ def is_installed() -> bool:
 
 async def exact(
     design: Design,
-    values: Sequence[Sequence[Any]],
+    column_values: Sequence[Sequence[Any]],
     earlier_answers: Sequence[Sequence[int | None]] = (),
     earlier_designs: Sequence[Design] = (),
 ) -> Counted:
     """Answer a list of questions exactly, withholding counts that could identify a patient.
 
     Args:
-        values: The table's columns.
+        column_values: The table's columns.
         earlier_answers: Earlier answers, aligned with the end of the combined cells of `earlier_designs` and `design`.
         earlier_designs: Other question lists about some of the same patients.
     """
@@ -51,7 +51,7 @@ async def exact(
     )
     task = Task(
         combined_design,
-        [list(column) for column in values],
+        [list(column) for column in column_values],
         "exact",
         told=[list(counts) for counts in earlier_answers],
         before=earlier_question_count,
@@ -59,14 +59,14 @@ async def exact(
     return await _run(task, Counted)
 
 
-async def noisy(design: Design, values: Sequence[Sequence[Any]], cost: int) -> Counted:
+async def noisy(design: Design, column_values: Sequence[Sequence[Any]], cost: int) -> Counted:
     """Answer the questions with noise, at a total privacy cost in micro-rho."""
-    return await _run(Task(design, [list(column) for column in values], "noisy", cost), Counted)
+    return await _run(Task(design, [list(column) for column in column_values], "noisy", cost), Counted)
 
 
-async def alike(design: Design, values: Sequence[Sequence[Any]]) -> Alike:
-    """Compute anonymity statistics for the design's `alike` columns."""
-    return await _run(Task(design, [list(column) for column in values], "alike"), Alike)
+async def alike(design: Design, column_values: Sequence[Sequence[Any]]) -> Alike:
+    """Compute k-anonymity statistics for the design's quasi-identifier (`alike`) columns."""
+    return await _run(Task(design, [list(column) for column in column_values], "alike"), Alike)
 
 
 async def _run(task: Task, result_type: type[_T]) -> _T:

@@ -152,27 +152,27 @@ def _mean(
     """Return the overall mean and its margin. Each institution's sum is centred on the middle of its own range."""
     if question.verb != "mean" or question.column is None:
         return None, 0.0
-    persons, total, noises = 0, 0.0, list[tuple[float, float, float]]()
+    patient_count, total, noises = 0, 0.0, list[tuple[float, float, float]]()
     for site_answer, content, cost in usable_answers:
         count, centred_sum = content.counts[cell_index], content.sums[question_index]
         if count is None or centred_sum is None:
             continue
         column = site_answer.design.columns[question.column]
-        persons += count
+        patient_count += count
         total += (centred_sum + middle(column) * count) / 10**column.digits
         if cost:
             noise_scale = scales(site_answer.design, cost)[question_index]
             noises.append(
                 (noise_scale.sum / 10**column.digits, noise_scale.count, middle(column) / 10**column.digits)
             )
-    if persons <= 0:
+    if patient_count <= 0:
         return None, 0.0
-    mean = total / persons
+    mean = total / patient_count
     # Noise in a count also moves the mean, in proportion to the mean's distance from the centre.
     noise = hypot(
         *(hypot(sum_noise, count_noise * (mean - centre)) for sum_noise, count_noise, centre in noises)
     )
-    return mean, Z_95 * noise / persons
+    return mean, Z_95 * noise / patient_count
 
 
 def groups(design: Design) -> list[set[str]]:

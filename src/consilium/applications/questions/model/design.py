@@ -278,9 +278,11 @@ def _columns(columns_json: Any) -> tuple[Column, ...]:
     specs_by_name = _require_object(columns_json, "columns")
     if not 0 < len(specs_by_name) <= COLUMNS_MAX:
         raise BAD_QUESTIONS(f"columns: a table must have 1 to {COLUMNS_MAX} columns")
-    columns = tuple(_column(word(name), column_spec) for name, column_spec in specs_by_name.items())
-    names = [column.name for column in columns]
-    if len(set(names)) < len(names) or not all(names) or PATIENT in names:
+    columns = tuple(
+        _column(word(column_name), column_spec) for column_name, column_spec in specs_by_name.items()
+    )
+    column_names = [column.name for column in columns]
+    if len(set(column_names)) < len(column_names) or not all(column_names) or PATIENT in column_names:
         raise BAD_QUESTIONS(
             f"columns: each needs a unique name, and {PATIENT!r} is reserved and cannot be queried"
         )
@@ -315,8 +317,8 @@ def _columns_with_views(document: Mapping[str, Any]) -> tuple[Column, ...]:
     )
 
 
-def _column(name: str, column_json: Any) -> Column:
-    location = f"column {name[:CHARS_MAX]!r}"
+def _column(column_name: str, column_json: Any) -> Column:
+    location = f"column {column_name[:CHARS_MAX]!r}"
     spec = _require_object(column_json, location)
     _reject_unknown_keys(spec, ("values", "from", "to", "digits", "several", "source", "unit"), location)
     source = _text(spec.get("source", ""))
@@ -324,16 +326,23 @@ def _column(name: str, column_json: Any) -> Column:
         if not {"from", "to"} <= spec.keys():
             raise BAD_QUESTIONS(f"{location}: a number column needs both `from` and `to`")
         digits = _require_integer(spec.get("digits", 0), f"{location}, digits", 0, DIGITS_MAX)
-        unbounded_column = Column(name, "number", digits=digits)
-        low, high = (_number(unbounded_column, spec[bound_key], location) for bound_key in ("from", "to"))
+        unbounded_column = Column(column_name, "number", digits=digits)
+        low, high = (
+            _parse_number(unbounded_column, spec[bound_key], location) for bound_key in ("from", "to")
+        )
         if low >= high:
             raise BAD_QUESTIONS(f"{location}: `from` is not below `to`")
-        return Column(name, "number", (), low, high, digits, source, _unit(spec.get("unit", ""), location))
+        return Column(
+            column_name, "number", (), low, high, digits, source, _unit(spec.get("unit", ""), location)
+        )
     has_several = spec.get("several", False)
     if not isinstance(has_several, bool):
         raise BAD_QUESTIONS(f"{location}: `several` must be true or false, without quotation marks")
     return Column(
-        name, "words" if has_several else "word", _words(spec.get("values", []), location), source=source
+        column_name,
+        "words" if has_several else "word",
+        _parse_text_values(spec.get("values", []), location),
+        source=source,
     )
 
 
@@ -356,8 +365,8 @@ def _anonymity_requirement(requirement_json: Any, design: Design) -> tuple[int, 
 # --- questions --------------------------------------------------------------------------------------------------------
 
 
-def _question(question_json: Any, number: int, design: Design) -> Question:
-    location = f"question {number}"
+def _question(question_json: Any, question_number: int, design: Design) -> Question:
+    location = f"question {question_number}"
     spec = _require_object(question_json, location)
     verbs = [verb for verb in VERBS if verb in spec]
     if len(verbs) != 1:
@@ -390,7 +399,7 @@ def _bars(column_index: int, column: Column, step: Any, location: str) -> tuple[
                 f"{location}: the table does not list the `values` of {column.name}; count each of them"
             )
         return tuple(Filter(column_index, (value,)) for value in column.values)
-    width = _number(column, step if step is not None else 0, location)
+    width = _parse_number(column, step if step is not None else 0, location)
     if width <= 0 or (column.high - column.low) // width >= CELLS_MAX:
         raise BAD_QUESTIONS(
             f"{location}: a histogram of numbers needs a `step` and fewer than {CELLS_MAX} bars"
@@ -418,7 +427,7 @@ def _group(conditions_json: Any, location: str, design: Design) -> Group:
 def _filter(column_index: int, condition_json: Any, location: str, design: Design) -> Filter:
     column = design.columns[column_index]
     if column.kind != "number":
-        words = _words(
+        words = _parse_text_values(
             condition_json if isinstance(condition_json, list) else [condition_json],
             f"{location}, {column.name}",
         )
@@ -434,11 +443,11 @@ def _filter(column_index: int, condition_json: Any, location: str, design: Desig
             )
         return Filter(column_index, words)
     if not isinstance(condition_json, dict):
-        number = _number(column, condition_json, f"{location}, {column.name}")
+        number = _parse_number(column, condition_json, f"{location}, {column.name}")
         return Filter(column_index, low=number, high=number + 1)
     _reject_unknown_keys(condition_json, ("from", "below"), f"{location}, {column.name}")
     low, high = (
-        _number(column, condition_json[bound_key], f"{location}, {column.name}")
+        _parse_number(column, condition_json[bound_key], f"{location}, {column.name}")
         if bound_key in condition_json
         else None
         for bound_key in ("from", "below")
@@ -471,7 +480,7 @@ def _text(json_value: Any) -> str:
     return " ".join(str(json_value).split())[:CHARS_MAX]
 
 
-def _words(json_value: Any, location: str) -> tuple[str, ...]:
+def _parse_text_values(json_value: Any, location: str) -> tuple[str, ...]:
     if not isinstance(json_value, list) or len(json_value) > VALUES_MAX:
         raise BAD_QUESTIONS(f"{location}: expected a list of words, {VALUES_MAX} at most")
     if any(
@@ -493,7 +502,7 @@ def _require_integer(json_value: Any, location: str, minimum: int, maximum: int)
     return json_value
 
 
-def _number(column: Column, json_value: Any, location: str) -> int:
+def _parse_number(column: Column, json_value: Any, location: str) -> int:
     try:
         return column.number(json_value)
     except ValueError as error:

@@ -34,9 +34,9 @@ Row = dict[int, Number]
 
 @dataclass(frozen=True, slots=True)
 class Withheld:
-    """The reason why a count is withheld: it would reveal a group of `group_size` patients.
+    """The reason why a count is withheld: it would reveal a group of `about` patients.
 
-    `related_cells` has the indexes of the other counts that are needed to derive the group, if there are any.
+    `given` has the indexes of the other counts that are needed to derive the group, if there are any.
     """
 
     about: int
@@ -60,21 +60,23 @@ class Audit:
         self._large_atoms = {atom for atom in atoms_by_size if self.atoms[atom] >= self.smallest}
         self._rank = {atom: rank for rank, atom in enumerate(atoms_by_size)}
 
-    def count(self, cell: int) -> int:
+    def count(self, cell_index: int) -> int:
         """Return the number of patients in a cell."""
-        return sum(persons for atom, persons in self.atoms.items() if atom >> cell & 1)
+        return sum(
+            patient_count for cell_mask, patient_count in self.atoms.items() if cell_mask >> cell_index & 1
+        )
 
-    def admit(self, cell: int, *, is_known: bool = False) -> Withheld | None:
+    def admit(self, cell_index: int, *, is_known: bool = False) -> Withheld | None:
         """Release a cell's count if it is safe together with those already released, or return why it is not.
 
         A count that `is_known` from an earlier answer constrains later counts even if it is withheld now.
         """
-        count = self.count(cell)
+        count = self.count(cell_index)
         withheld_as_small = Withheld(count) if 0 < count < self.smallest else None
         if withheld_as_small and not is_known:
             return withheld_as_small
-        row: Row = {atom: 1 for atom in self.atoms if atom >> cell & 1}
-        cell_factors: Row = {cell: 1}
+        row: Row = {atom: 1 for atom in self.atoms if atom >> cell_index & 1}
+        cell_factors: Row = {cell_index: 1}
         while large_atoms := [atom for atom in row if atom in self._large_atoms]:
             pivot = min(large_atoms, key=self._rank.__getitem__)
             if pivot not in self._pivots:
@@ -88,17 +90,19 @@ class Audit:
             )
         if not row:
             return withheld_as_small  # it is a linear combination of admitted counts
-        withheld = withheld_as_small or self._find_disclosure(cell, row, cell_factors)
+        withheld = withheld_as_small or self._find_disclosure(cell_index, row, cell_factors)
         if is_known or not withheld:
             self._small_rows.append((row, cell_factors))
         return withheld
 
-    def _find_disclosure(self, cell: int, row: Row, cell_factors: Row) -> Withheld | None:
+    def _find_disclosure(self, cell_index: int, row: Row, cell_factors: Row) -> Withheld | None:
         for combined_row, combined_factors in self._combine_with_small_rows(row, cell_factors):
             if group_size := self._revealed_group_size(combined_row):
                 return Withheld(
                     group_size,
-                    tuple(sorted(other_cell for other_cell in combined_factors if other_cell != cell)),
+                    tuple(
+                        sorted(other_index for other_index in combined_factors if other_index != cell_index)
+                    ),
                 )
         return None
 
@@ -163,17 +167,17 @@ def _possible_atoms(
     atoms = {all_cells_mask}
     for index, column in enumerate(columns):
         filters = {
-            cell: condition
-            for cell, group in enumerate(cells)
+            cell_index: condition
+            for cell_index, group in enumerate(cells)
             for condition in group
             if condition.column == index
         }
         if not filters:
             continue
-        unfiltered_mask = all_cells_mask & ~sum(1 << cell for cell in filters)
+        unfiltered_mask = all_cells_mask & ~sum(1 << cell_index for cell_index in filters)
         masks = {
             unfiltered_mask
-            | sum(1 << cell for cell, condition in filters.items() if _matches(condition, value))
+            | sum(1 << cell_index for cell_index, condition in filters.items() if _matches(condition, value))
             for value in _representative_values(column, list(filters.values()), terms_per_patient)
         }
         if len(atoms) * len(masks) > ATOMS_MAX * len(cells):

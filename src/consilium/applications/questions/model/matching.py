@@ -56,7 +56,9 @@ def _queried_terms(design: Design) -> list[tuple[Column, list[str]]]:
 
 
 def has_term(row: Row, column_index: int, term: str) -> Truth:
-    """Return whether a patient has a term in a multi-valued column. An empty cell of a table is unknown."""
+    """Return whether a patient has a term in a multi-valued column. The answer is unknown if the patient's value is
+    empty.
+    """
     if term.startswith(UNKNOWN):
         inner_term = term[len(UNKNOWN) :].strip()
         return Truth.of(

@@ -89,8 +89,8 @@ def epsilon_of_gaussian(deviation: float, answer_count: int, delta: float = DELT
 
     def failure_probability(epsilon: float) -> float:
         # Use logarithms, because the second term multiplies a huge number by a tiny one.
-        tail_probability = _normal(-epsilon / mean_distance - mean_distance / 2)
-        return _normal(mean_distance / 2 - epsilon / mean_distance) - (
+        tail_probability = _normal_cdf(-epsilon / mean_distance - mean_distance / 2)
+        return _normal_cdf(mean_distance / 2 - epsilon / mean_distance) - (
             exp(epsilon + log(tail_probability)) if tail_probability > 0 else 0.0
         )
 
@@ -133,8 +133,8 @@ def epsilon_of_laplace(scale: float, answer_count: int, delta: float = DELTA) ->
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _normal(value: float) -> float:
-    return erfc(-value / sqrt(2)) / 2
+def _normal_cdf(z_score: float) -> float:
+    return erfc(-z_score / sqrt(2)) / 2
 
 
 def _smallest_epsilon(failure_probability: Callable[[float], float], delta: float) -> float:

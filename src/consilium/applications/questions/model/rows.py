@@ -36,29 +36,37 @@ def row(design: Design, patient: bytes, raw_values: Mapping[str, Any]) -> Row:
 
 
 def read(
-    raw: bytes, design: Design, patient: Callable[[str], bytes], tables: terminology.Tables | None = None
+    raw: bytes,
+    design: Design,
+    parse_patient_id: Callable[[str], bytes],
+    tables: terminology.Tables | None = None,
 ) -> list[Row]:
     """Parse a CSV file separated by commas, semicolons or tabs.
 
     Raises:
-        Refused: `questions.bad_data`, or any error from `patient`, which parses the patient column.
+        Refused: `questions.bad_data`, or any error from `parse_patient_id`, which parses the patient column.
     """
-    names, lines = table(raw)
+    column_names, numbered_rows = table(raw)
     if missing_column := next(
-        (name for name in (PATIENT, *(column.name for column in design.columns)) if name not in names), None
+        (
+            column_name
+            for column_name in (PATIENT, *(column.name for column in design.columns))
+            if column_name not in column_names
+        ),
+        None,
     ):
         raise BAD_DATA(
-            f"the column {missing_column} is missing; the file has {', '.join(names)[:QUOTED_CHARS_MAX]}"
+            f"the column {missing_column} is missing; the file has {', '.join(column_names)[:QUOTED_CHARS_MAX]}"
         )
-    for name in names:
-        if name != PATIENT and all(name != column.name for column in design.columns):
-            strict.skipped(f"column {name}")
+    for column_name in column_names:
+        if column_name != PATIENT and all(column_name != column.name for column in design.columns):
+            strict.skipped(f"column {column_name}")
     patient_rows, lines_by_patient, matcher = [], dict[bytes, int](), terminology.Matcher(tables)
-    for line_number, cells in lines:
-        cells_by_column = dict(zip(names, cells, strict=True))
+    for line_number, cells in numbered_rows:
+        cells_by_column = dict(zip(column_names, cells, strict=True))
         if not cells_by_column[PATIENT]:
             raise BAD_DATA(f"line {line_number} has no patient id")
-        patient_id = patient(cells_by_column[PATIENT])
+        patient_id = parse_patient_id(cells_by_column[PATIENT])
         if patient_id in lines_by_patient:
             raise BAD_DATA(
                 f"lines {lines_by_patient[patient_id]} and {line_number} are of the same patient: "
@@ -87,12 +95,12 @@ def read(
 def table(raw: bytes) -> tuple[list[str], list[tuple[int, list[str]]]]:
     """Return a file's column names and its non-empty rows with their line numbers. Raises `questions.bad_data`."""
     try:
-        names, lines = csv_reader.read_table(raw, [PATIENT])
+        column_names, numbered_rows = csv_reader.read_table(raw, [PATIENT])
     except ValueError as error:
         raise BAD_DATA(str(error)) from None
-    if not lines:
+    if not numbered_rows:
         raise BAD_DATA("the file has no rows")
-    return [word(name) for name in names], lines
+    return [word(name) for name in column_names], numbered_rows
 
 
 def columns(design: Design, rows: Sequence[Row]) -> list[list[Value]]:
@@ -130,15 +138,15 @@ def to_csv(design: Design, rows: Sequence[Row]) -> bytes:
     return csv_writer.write([[column.name for column in design.columns], *lines], newline="\n")
 
 
-def _is_marked_missing(column: Column, text: str) -> bool:
+def _is_marked_missing(column: Column, cell_text: str) -> bool:
     """Return whether a cell holds a missing-value marker such as `NA`, and tell the user if it does.
 
     In a text column that does not list its values, the same text counts as an ordinary value.
     """
-    is_closed = column.kind == "number" or (column.kind == "word" and bool(column.values))
-    if not is_closed or word(text) not in MISSING_MARKERS or word(text) in column.values:
+    has_fixed_values = column.kind == "number" or (column.kind == "word" and bool(column.values))
+    if not has_fixed_values or word(cell_text) not in MISSING_MARKERS or word(cell_text) in column.values:
         return False
-    strict.note(f"In the column {column.name}, {text.strip()!r} was read as a missing value.")
+    strict.note(f"In the column {column.name}, {cell_text.strip()!r} was read as a missing value.")
     return True
 
 

@@ -43,27 +43,31 @@ def source_of(column: Column) -> Source:
     """Parse a column's source. Raises `questions.bad_questions` if it is missing or cannot fill the column."""
     if column.view:
         return Source((view_columns.parse_view(column.view).resource,))
-    text = column.source or (column.name if column.name in (SEX, AGE) else "")
-    if not text:
+    source_text = column.source or (column.name if column.name in (SEX, AGE) else "")
+    if not source_text:
         raise BAD_QUESTIONS(f"column {column.name} cannot be read from charts: give it a `source`")
-    if text.casefold() in (SEX, AGE):
-        return Source((text.casefold(),))
-    is_current = text.casefold().startswith(_CURRENT)
-    type_text, _, code = text[len(_CURRENT) * is_current :].partition(" ")
-    kind = next(
+    if source_text.casefold() in (SEX, AGE):
+        return Source((source_text.casefold(),))
+    is_current = source_text.casefold().startswith(_CURRENT)
+    type_text, _, code = source_text[len(_CURRENT) * is_current :].partition(" ")
+    resource_type = next(
         (fhir_type for fhir_type in fhir_types() if fhir_type.casefold() == type_text.casefold()), None
     )
-    if kind is None or (code and (kind != "Observation" or is_current)):
+    if resource_type is None or (code and (resource_type != "Observation" or is_current)):
         raise BAD_QUESTIONS(
-            f"column {column.name}: the source {text!r} is not sex, age, a FHIR resource type, or "
+            f"column {column.name}: the source {source_text!r} is not sex, age, a FHIR resource type, or "
             "`Observation` and a code"
         )
     if not code and column.kind != "words":
-        raise BAD_QUESTIONS(f'column {column.name}: a chart has several {kind} codes: add "several": true')
-    return Source(terminology.MEDICATIONS if kind == "Medication" else (kind,), code, is_current)
+        raise BAD_QUESTIONS(
+            f'column {column.name}: a chart has several {resource_type} codes: add "several": true'
+        )
+    return Source(
+        terminology.MEDICATIONS if resource_type == "Medication" else (resource_type,), code, is_current
+    )
 
 
 def standard_unit(code: str) -> str:
     """Return the standard unit of a vital sign, or an empty string for another code."""
-    parsed = terminology.Code.parse(code)
-    return _STANDARD_UNITS.get(parsed.code, "") if parsed.system in ("", terminology.LOINC) else ""
+    parsed_code = terminology.Code.parse(code)
+    return _STANDARD_UNITS.get(parsed_code.code, "") if parsed_code.system in ("", terminology.LOINC) else ""

@@ -44,9 +44,9 @@ def is_view(document: Any) -> bool:
 
 
 @lru_cache(_CACHED_VIEWS)
-def parse_view(text: str) -> views.View:
+def parse_view(view_json: str) -> views.View:
     """Parse a view's canonical JSON. Raises Refused `views.invalid` or `views.identifying`."""
-    view = views.read(text.encode())
+    view = views.read(view_json.encode())
     views.require_deidentified(view)
     return view
 
@@ -60,8 +60,8 @@ def columns_of(views_json: Any) -> list[ViewColumn]:
     for position, definition in enumerate(definitions):
         location = f"view[{position}]" if isinstance(views_json, list) else "view"
         try:
-            text = _CANONICAL.encode(strict.use(definition)).decode()
-            view = parse_view(text)
+            view_json = _CANONICAL.encode(strict.use(definition)).decode()
+            view = parse_view(view_json)
         except Refused as refusal:
             raise BAD_QUESTIONS(f"{location}, {refusal.detail}") from None
         except (RecursionError, UnicodeError):
@@ -73,5 +73,5 @@ def columns_of(views_json: Any) -> list[ViewColumn]:
                 raise BAD_QUESTIONS(f"{location}: the column {column.name} is already defined")
             else:
                 is_repeated = column.is_collection or view.resource != "Patient"
-                view_columns.append(ViewColumn(column.name, text, column.type, is_repeated))
+                view_columns.append(ViewColumn(column.name, view_json, column.type, is_repeated))
     return view_columns

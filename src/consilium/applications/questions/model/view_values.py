@@ -41,8 +41,8 @@ class ViewValues:
     def latest(self, column: Column) -> str | None:
         """Return the column's value in the newest resource, or None if the newest values conflict or are invalid."""
         cells = self._cells(column) or []
-        newest = max((time_ms for time_ms, _ in cells), default=0)
-        texts = {text for time_ms, text in cells if time_ms == newest}
+        newest_ms = max((time_ms for time_ms, _ in cells), default=0)
+        texts = {text for time_ms, text in cells if time_ms == newest_ms}
         if column.kind != "number":
             text = word(texts.pop()) if len(texts) == 1 else None
             return text if not column.values or text in column.values else None
@@ -84,8 +84,12 @@ class ViewValues:
 
 
 def _time_ms(resource: Resource) -> int:
-    value: Any = next((resource[name] for name in _TIME_ELEMENTS if name in resource), "")
+    time_element: Any = next(
+        (resource[element_name] for element_name in _TIME_ELEMENTS if element_name in resource), ""
+    )
     try:
-        return dates.parse(str(value.get("start") if isinstance(value, dict) else value)).span_ms()[0]
+        return dates.parse(
+            str(time_element.get("start") if isinstance(time_element, dict) else time_element)
+        ).span_ms()[0]
     except ValueError:
         return _UNDATED

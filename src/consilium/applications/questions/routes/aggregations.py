@@ -25,7 +25,9 @@ WAIT_S: Final = 10.0
 async def list_aggregations(context: Context, _request: Request) -> list[bodies.Aggregation]:
     """List the recent aggregations that the institution requested or was asked to join."""
     aggregations = await reports.aggregations(context.session)
-    return await in_parts([identifier for identifier, _ in aggregations], partial(_describe, context.session))
+    return await in_parts(
+        [aggregation_id for aggregation_id, _ in aggregations], partial(_describe, context.session)
+    )
 
 
 async def read_aggregation(context: Context, request: Request) -> bodies.Aggregation:
@@ -36,23 +38,23 @@ async def read_aggregation(context: Context, request: Request) -> bodies.Aggrega
 async def request_aggregation(context: Context, request: Request) -> bodies.Aggregation:
     """Request a secure aggregation that fits a regression model or adds up a study's counts."""
     body: bodies.NewAggregation = request.value
-    identifier = await client.aggregate(
+    aggregation_id = await client.aggregate(
         context.session,
         [bytes.fromhex(table_id) for table_id in body.tables],
         None if body.model is None else msgspec.json.encode(body.model),
         identifier=context.stable_secret("aggregation")[:ID_BYTES],
     )
-    return await _describe(context.session, identifier)
+    return await _describe(context.session, aggregation_id)
 
 
 async def decide(context: Context, request: Request) -> bodies.Aggregation:
     """Join or decline an aggregation. Repeating a decision has no second effect."""
-    session, identifier = context.session, path_id(request)
+    session, aggregation_id = context.session, path_id(request)
     if request.value.decision == "approve":
-        await client.join(session, identifier, store_of(context))
-    elif (await reports.read_aggregation_state(session, identifier)).stopped is None:
-        await client.decline(session, identifier)
-    return await _describe(session, identifier)
+        await client.join(session, aggregation_id, store_of(context))
+    elif (await reports.read_aggregation_state(session, aggregation_id)).stopped is None:
+        await client.decline(session, aggregation_id)
+    return await _describe(session, aggregation_id)
 
 
 async def advance(context: JobContext) -> None:
@@ -62,31 +64,31 @@ async def advance(context: JobContext) -> None:
     """
     session, store = context.session, context.state.setdefault("store", store_of(context))
     failure: Refused | None = None
-    for identifier in await store.aggregations(lambda tables: tables.unfinished()):
+    for aggregation_id in await store.aggregations(lambda tables: tables.unfinished()):
         try:
-            aggregation = await reports.read_aggregation_state(session, identifier)
+            aggregation = await reports.read_aggregation_state(session, aggregation_id)
             status = version_2.status_of(aggregation, await session.tip_ms())
             if status != "joining":
-                await client.contribute(session, identifier, store, WAIT_S)
+                await client.contribute(session, aggregation_id, store, WAIT_S)
         except Refused as refusal:
             failure = refusal
     if failure is not None:
         raise failure
 
 
-async def _describe(session: Session, identifier: bytes) -> bodies.Aggregation:
+async def _describe(session: Session, aggregation_id: bytes) -> bodies.Aggregation:
     try:
-        report = await reports.aggregation(session, identifier)
+        report = await reports.aggregation(session, aggregation_id)
     except Refused as refusal:
         if refusal.code not in UNREADABLE:
             raise
-        aggregation = await reports.read_aggregation_state(session, identifier)
+        aggregation = await reports.read_aggregation_state(session, aggregation_id)
         outline = _outline(
-            session, identifier, aggregation, version_2.status_of(aggregation, await session.tip_ms())
+            session, aggregation_id, aggregation, version_2.status_of(aggregation, await session.tip_ms())
         )
         return msgspec.structs.replace(outline, error=refusal.words)
     return msgspec.structs.replace(
-        _outline(session, identifier, report.about, report.status),
+        _outline(session, aggregation_id, report.about, report.status),
         study=bodies.study_of(report.about.study, report.study),
         model=report.formula.definition if report.formula else None,
         findings=report.findings,
@@ -96,11 +98,11 @@ async def _describe(session: Session, identifier: bytes) -> bodies.Aggregation:
 
 
 def _outline(
-    session: Session, identifier: bytes, aggregation: version_2.Aggregation, status: version_2.Status
+    session: Session, aggregation_id: bytes, aggregation: version_2.Aggregation, status: version_2.Status
 ) -> bodies.Aggregation:
     awaited_owners = [] if status in ("completed", "stopped") else version_2.awaited(aggregation)
     return bodies.Aggregation(
-        id=identifier.hex(),
+        id=aggregation_id.hex(),
         asker=aggregation.asker.hex(),
         is_own=aggregation.asker == session.identity,
         until_ms=aggregation.until_ms,

@@ -89,18 +89,18 @@ async def _studies(session: Session, newest_digest: bytes) -> list[bodies.Listed
 async def publish_study(context: Context, request: Request) -> bodies.PublishedStudy:
     """Publish a study or a ViewDefinition. Publishing the institution's newest document again has no effect."""
     with strict.collect() as notes:
-        study = await asyncio.to_thread(design.read_file, request.body)
+        study_design = await asyncio.to_thread(design.read_file, request.body)
         digest = await client.publish(context.session, request.body)
-    return bodies.PublishedStudy(bodies.study_of(digest, study), notes.lines)
+    return bodies.PublishedStudy(bodies.study_of(digest, study_design), notes.lines)
 
 
 async def list_tables(context: Context, _request: Request) -> list[bodies.Table]:
     """List the open tables. A table whose study is invalid is omitted, so that it cannot break the whole list."""
     session = context.session
 
-    async def describe_if_readable(read: TableReader, identifier: bytes) -> list[bodies.Table]:
+    async def describe_if_readable(read_table: TableReader, table_id: bytes) -> list[bodies.Table]:
         try:
-            return [bodies.table_of(await read(session, identifier), session.identity)]
+            return [bodies.table_of(await read_table(session, table_id), session.identity)]
         except Refused as refusal:
             if refusal.code not in UNREADABLE:
                 raise
@@ -117,42 +117,42 @@ async def list_tables(context: Context, _request: Request) -> list[bodies.Table]
 
 async def open_table(context: Context, request: Request) -> bodies.Table:
     """Open a table of all patients who consent to research."""
-    session, name = context.session, context.stable_secret("table").hex()
+    session, table_name = context.session, context.stable_secret("table").hex()
     body: bodies.NewTable = request.value
-    identifier, document = contract.table_id(session.identity, name), bytes.fromhex(body.study)
-    askers = [bytes.fromhex(asker_id) for asker_id in body.askers]
+    table_id, study_digest = contract.table_id(session.identity, table_name), bytes.fromhex(body.study)
+    requester_ids = [bytes.fromhex(asker_id) for asker_id in body.askers]
     until_ms = await session.tip_ms() + body.days * DAY_MS
     if body.secure:
         if body.budget:
             raise contract.BUDGET_SPENT("a secure table cannot have a budget")
-        if await session.state(version_2.SECURE_TABLES, identifier) is None:
-            study = snapshots.exact_values(await client.read_document(session, document))
-            rows = await _available_rows(context, study, is_secure=True)
+        if await session.state(version_2.SECURE_TABLES, table_id) is None:
+            study_design = snapshots.exact_values(await client.read_document(session, study_digest))
+            rows = await _available_rows(context, study_design, is_secure=True)
             await client.open_secure(
-                session, name, document, until_ms, rows, store_of(context), askers=askers
+                session, table_name, study_digest, until_ms, rows, store_of(context), askers=requester_ids
             )
-    elif await session.state(contract.TABLES, identifier) is None:
+    elif await session.state(contract.TABLES, table_id) is None:
         require_engine()
-        study = await client.read_document(session, document)
+        study_design = await client.read_document(session, study_digest)
         if not body.budget:
-            design.require_exact_answers(study)
+            design.require_exact_answers(study_design)
         await client.open(
             session,
-            name,
-            document,
+            table_name,
+            study_digest,
             until_ms,
-            await _available_rows(context, study, is_secure=False),
+            await _available_rows(context, study_design, is_secure=False),
             store_of(context),
             budget=body.budget,
-            askers=askers,
+            askers=requester_ids,
             leave_out=body.leave_out,
         )
-    return bodies.table_of(await _table(session, identifier), session.identity)
+    return bodies.table_of(await _table(session, table_id), session.identity)
 
 
-async def _available_rows(context: Context, study: design.Design, *, is_secure: bool) -> list[Row]:
+async def _available_rows(context: Context, study_design: design.Design, *, is_secure: bool) -> list[Row]:
     """Read the consenting patients' charts. A patient is never in both a secure table and a table of another mode."""
-    rows = await client.read_charts(context.session, study, await terminology_of(context.database))
+    rows = await client.read_charts(context.session, study_design, await terminology_of(context.database))
     modes = await asyncio.to_thread(store_of(context).modes, [row.patient for row in rows])
     other_mode_patients = {
         patient for patient, mode in modes.items() if (mode == version_2.SECURE) != is_secure
@@ -162,9 +162,9 @@ async def _available_rows(context: Context, study: design.Design, *, is_secure: 
     return [row for row in rows if row.patient not in other_mode_patients]
 
 
-async def _table(session: Session, identifier: bytes) -> queries.Table | reports.SecureTable:
-    is_secure = await session.state(version_2.SECURE_TABLES, identifier) is not None
-    return await (reports.secure_table if is_secure else queries.table)(session, identifier)
+async def _table(session: Session, table_id: bytes) -> queries.Table | reports.SecureTable:
+    is_secure = await session.state(version_2.SECURE_TABLES, table_id) is not None
+    return await (reports.secure_table if is_secure else queries.table)(session, table_id)
 
 
 async def close_table(context: Context, request: Request) -> None:

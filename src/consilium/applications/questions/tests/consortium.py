@@ -115,7 +115,7 @@ def simulate(model, sites, study=STUDY, earlier=None):
         return [sum(column) for column in zip(*vectors, strict=True)]
 
     histories = (
-        [[screening.Earlier(used(one), 0, True)] for one in earlier] if earlier else [[] for _ in sites]
+        [[screening.EarlierRows(used(one), 0, True)] for one in earlier] if earlier else [[] for _ in sites]
     )
     total = add(screening.vector(analysis, used(one), its) for one, its in zip(sites, histories, strict=True))
     totals = [screening.check(analysis, total, len(histories[0]))]

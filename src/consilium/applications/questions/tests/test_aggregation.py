@@ -157,7 +157,7 @@ async def test_a_run_resumes_after_a_failure_and_names_a_false_contribution(tmp_
             )
 
 
-async def test_requests_that_cannot_be_served_are_refused(tmp_path):
+async def test_invalid_aggregation_requests_are_rejected(tmp_path):
     async with consortium(tmp_path) as (care, there):
         north, store = care.north, there.stores[0]
         assert (
@@ -188,6 +188,6 @@ async def test_requests_that_cannot_be_served_are_refused(tmp_path):
         assert await client.tables(north) == []
 
 
-async def test_a_network_must_activate_version_2_first():
+async def test_secure_aggregation_requires_contract_version_2():
     async with network(by_first_release=True) as care:
         assert await code_of(client.aggregate(care.north, [bytes(16)] * 3)) == "questions.not_active"

@@ -26,7 +26,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
 
 @pytest.mark.soak
-async def test_the_heart_data_gives_the_known_answers(consilium_cluster, test_data, tmp_path):
+async def test_four_hospitals_reproduce_the_reference_results_for_the_heart_data(
+    consilium_cluster, test_data, tmp_path
+):
     """Enrolling 738 patients takes minutes. `test_regression` checks the same numbers without a network."""
     people, known = heart_data(test_data)
     there = await Consortium.of([consilium_cluster.session(at) for at in range(4)], tmp_path, people, HEART)

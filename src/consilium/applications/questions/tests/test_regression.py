@@ -52,7 +52,7 @@ def test_each_family_agrees_with_statsmodels(family):
     assert found.deviance == pytest.approx(known["deviance"])
 
 
-def test_the_heart_data_gives_the_known_answers(test_data):
+def test_regression_on_the_heart_data_matches_the_reference_results(test_data):
     sites, known = heart_data(test_data)
     model = logistic(known["all"])
     assert_known(simulate(model, sites, HEART), known["all"])

@@ -23,7 +23,7 @@ async def replayed(folder: Path, *names: str) -> dict[str, Any]:
     )
 
 
-async def test_recorded_answers_agree(test_data: Path) -> None:
+async def test_replayed_queries_match_the_recorded_answers(test_data: Path) -> None:
     found = await replayed(test_data / "research", *OURS)
     assert (found["differ"], found["not_replayable"]) == ([], [])
     assert found["agree"] == len(OURS)

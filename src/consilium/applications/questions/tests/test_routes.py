@@ -82,7 +82,7 @@ async def test_a_view_is_published_opened_queried_and_answered(callers):
     assert [(await steward.delete(f"/apps/questions/tables/{table}")).status for _ in range(2)] == [204, 204]
 
 
-async def test_a_refusal_is_held_until_every_table_has_committed(callers):
+async def test_a_refusal_to_answer_is_not_revealed_until_every_table_has_committed(callers):
     steward, researcher = callers
     study = (await researcher.post("/apps/questions/studies", VIEW)).json["study"]["id"]
     wanted = {"study": study, "budget": 10}

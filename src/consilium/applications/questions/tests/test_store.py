@@ -49,7 +49,7 @@ def test_tables_and_answers_are_found_again_and_nothing_is_in_plaintext(database
         shelf.check_overlap(OTHER, "budget", PATIENTS)
 
 
-def test_only_the_stores_files_leave_a_users_folder(tmp_path):
+def test_importing_legacy_files_leaves_unrelated_files_in_the_folder(tmp_path):
     write_earlier_files(tmp_path)
     (tmp_path / "periodic.table").write_text("the user's own file")
     assert AnswerStore(tmp_path).answer(INQUIRY, TABLE) == ANSWER

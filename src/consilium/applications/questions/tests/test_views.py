@@ -50,7 +50,7 @@ def read(asked, *charts):
     return [reader.row(bytes([number]) * 16, chart) for number, chart in enumerate(charts)]
 
 
-def test_a_view_alone_is_a_study_without_its_keys():
+def test_a_bare_view_becomes_a_study_that_omits_its_key_columns():
     alone = view("Patient", id="getResourceKey()", gender="gender") | {"name": "people"}
     with strict.collect() as notes:
         found = design.read_file(raw(alone))
@@ -77,7 +77,7 @@ def test_a_patient_has_one_row_with_the_newest_value():
     assert [one.values for one in found] == [(70,), (None,), (None,)]
 
 
-def test_a_failing_view_and_a_sensitive_term_are_unknown():
+def test_patients_count_as_unknown_if_the_view_fails_or_the_term_is_sensitive():
     questions = [{"count": {"code": term}} for term in ("E11", "F20", "J45")]
     asked = design.design_of(
         {"view": view("Condition", code="code.coding.code"), "smallest": 2, "questions": questions}
@@ -132,7 +132,7 @@ def test_the_medication_study_of_the_demo_finds_prescriptions():
     assert row.values[0]
 
 
-def test_a_column_of_another_view_is_another_column():
+def test_same_named_columns_of_different_views_are_treated_as_different():
     question = {"count": {"weight": {"from": 70}}}
     first, second = (design.design_of(weights(question, path=path)) for path in (WEIGHT, f"{WEIGHT} + 1"))
     assert results.groups(first) != results.groups(second)

@@ -45,8 +45,8 @@ async def store(session: Session, categories: Mapping[bytes, int]) -> list[bytes
     failures = []
     for index, custodian in enumerate(custodians):
         ciphertext = boxes.encrypt(keys[index - 1], boxes.SINGLE_USE, plaintext, patient)
-        text = f"{keys[index].hex()} {base64.b64encode(ciphertext).decode()}"
-        deposit = deposits.Deposit(patient, APPLICATION, REFERENCE, new_id(), text, codec.UINT_MAX)
+        backup_part = f"{keys[index].hex()} {base64.b64encode(ciphertext).decode()}"
+        deposit = deposits.Deposit(patient, APPLICATION, REFERENCE, new_id(), backup_part, codec.UINT_MAX)
         try:
             if not await deposits.store(session, custodian, deposit):
                 failures.append(f"{custodian.hex()} does not accept deposits")

@@ -152,8 +152,8 @@ def _guardians(patient: bytes, context: OperationContext) -> list[bytes]:
     representation.require_patient(context.state, patient)
     representation.speaks_as(context, patient)
     account = representation.account_of(context.state, patient)
-    leases = representation.current(account, representation.GUARDIAN, context.time_ms)
-    guardians = [lease.identity for lease in leases]
+    appointments = representation.current(account, representation.GUARDIAN, context.time_ms)
+    guardians = [appointment.identity for appointment in appointments]
     if context.sender not in guardians:
         raise NOT_A_GUARDIAN(patient.hex())
     return guardians
@@ -216,22 +216,22 @@ def _valid_proposals(patient: bytes, guardians: list[bytes], context: OperationC
 
 
 def _store_proposal(
-    recovery: Recovery,
+    new_proposal: Recovery,
     other_proposals: list[Recovery],
     patient: bytes,
     guardians: list[bytes],
-    kind: EventKind,
+    event_kind: EventKind,
     context: OperationContext,
 ) -> None:
     """Store a proposal and emit its event. The waiting period starts once, when it first has enough approvals."""
-    approvers = recovery.approved_by
-    ready_ms = recovery.ready_ms
+    approvers = new_proposal.approved_by
+    ready_ms = new_proposal.ready_ms
     if ready_ms is None and len(approvers) >= approvals_needed(len(guardians)):
         ready_ms = context.time_ms + settings.veto_period_ms(context.state)
-    updated_proposal = msgspec.structs.replace(recovery, ready_ms=ready_ms)
+    updated_proposal = msgspec.structs.replace(new_proposal, ready_ms=ready_ms)
     all_proposals = sorted([*other_proposals, updated_proposal], key=lambda proposal: proposal.proposed_ms)
     PROPOSALS.put(context.state, Recoveries(all_proposals), patient)
-    kind.emit(
+    event_kind.emit(
         context, [patient, *guardians[:7]], RecoveryChanged(updated_proposal.key, len(approvers), ready_ms)
     )
 

@@ -96,9 +96,11 @@ class Participants:
         custodians, threshold = custody_of(state, patient)
         self._responsible_institutions = [sponsor, *custodians]
         self._institutions_needed = min(max(INSTITUTIONS_MIN, threshold), ENTRIES_MAX)
-        guardian_leases = representation.current(account, representation.GUARDIAN, time_ms)
+        appointments = representation.current(account, representation.GUARDIAN, time_ms)
         self.guardians = [
-            lease.identity for lease in guardian_leases if not has_died(state, lease.identity, time_ms)
+            appointment.identity
+            for appointment in appointments
+            if not has_died(state, appointment.identity, time_ms)
         ]
 
     def may_approve(self, party: bytes) -> bool:
@@ -134,7 +136,7 @@ class Participants:
         return identity.has_role(self._state, party, identity.MANAGER)
 
     def _controller(self, party: bytes) -> bytes | None:
-        """Return the institution that `party` is or works for, or that manages their wallet."""
+        """Return the institution that controls `party`: its wallet's manager, its employer, or the party itself."""
         account = representation.account_of(self._state, party)
         is_managed = any(
             representative.identity == account.manager for representative in account.representatives
@@ -163,12 +165,12 @@ def _find_proposal(proposals: list[Recovery], patient: bytes, key: bytes) -> Rec
     raise contract.UNKNOWN(patient.hex())
 
 
-def _emit(kind: EventKind, patient: bytes, proposal: Recovery, context: OperationContext) -> None:
+def _emit(event_kind: EventKind, patient: bytes, proposal: Recovery, context: OperationContext) -> None:
     account = representation.account_of(context.state, patient)
     guardians = representation.current(account, representation.GUARDIAN, context.time_ms)
     notified_guardians = [guardian.identity for guardian in guardians[:NOTIFIED_GUARDIANS_MAX]]
     event_data = RecoveryChanged(proposal.key, len(proposal.approved_by), proposal.ready_ms)
-    kind.emit(context, [patient, request_id(proposal.key), *notified_guardians], event_data)
+    event_kind.emit(context, [patient, request_id(proposal.key), *notified_guardians], event_data)
 
 
 def _store(

@@ -122,10 +122,10 @@ async def _propose(
             if earlier_proposal.key == key:
                 return
             await client.cancel(session, patient, earlier_proposal.key)
-    text, until_ms = base64.b64encode(encrypted_claim).decode(), session.clock_ms + CLAIM_LIFETIME_MS
-    for index, start in enumerate(range(0, len(text), deposits.TEXT_CHARS_MAX)):
+    claim_base64, until_ms = base64.b64encode(encrypted_claim).decode(), session.clock_ms + CLAIM_LIFETIME_MS
+    for index, start in enumerate(range(0, len(claim_base64), deposits.TEXT_CHARS_MAX)):
         reference = own_id(patient_session.wallet, "claim piece", bytes([index]))
-        piece = text[start : start + deposits.TEXT_CHARS_MAX]
+        piece = claim_base64[start : start + deposits.TEXT_CHARS_MAX]
         deposit = deposits.Deposit(
             patient, APPLICATION, reference, _ticket(patient_session, key, index), piece, until_ms
         )
@@ -136,7 +136,7 @@ async def _propose(
 
 
 async def _load_claim(institution: bytes, patient_session: Session, key: bytes) -> bytes:
-    """Return the stored claim for a key. It is empty if the proposal is an ordinary recovery."""
+    """Return the encrypted account claim that is stored for a proposed key, or empty bytes for an ordinary recovery."""
     pieces = []
     for index in count():
         piece = await deposits.resolve(

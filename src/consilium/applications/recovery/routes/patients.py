@@ -70,9 +70,9 @@ async def account_of(session: Session, patient: bytes) -> representation.Account
     return await CertifiedState(session.rpc).judge(lambda state: representation.account_of(state, patient))
 
 
-async def require_own_patient(context: Context, account: str) -> bytes:
+async def require_own_patient(context: Context, account_hex: str) -> bytes:
     """Return an account's id. Raises Refused `recovery.no_patient` unless the caller may find the patient here."""
-    patient = bytes.fromhex(account)
+    patient = bytes.fromhex(account_hex)
     if await context.birth_date(patient) is None:
         raise NO_PATIENT()
     return patient
@@ -102,10 +102,10 @@ async def _describe(context: Context, patient: bytes) -> Response:
     return Response(description, patients=list({patient, *names}))
 
 
-async def _find_by_number(context: Context, number: str) -> bytes | None:
+async def _find_by_number(context: Context, record_number: str) -> bytes | None:
     system = context.settings.record_number_system
-    account = await context.account(f"{system}|{number}") if system else None
-    return account or await context.account(number)
+    patient_id = await context.account(f"{system}|{record_number}") if system else None
+    return patient_id or await context.account(record_number)
 
 
 async def find(context: Context, request: Request) -> Response:
@@ -121,14 +121,14 @@ async def find(context: Context, request: Request) -> Response:
 async def register(context: Context, request: Request) -> Response:
     """Import a new Patient, and wait until it has an account. Repeating a registration returns the same patient."""
     registration: Registration = request.value
-    system, number = context.settings.record_number_system, registration.number.strip()
+    system, record_number = context.settings.record_number_system, registration.number.strip()
     if not system:
         raise NO_NUMBER_SYSTEM()
-    if (patient := await _find_by_number(context, number)) is None:
+    if (patient := await _find_by_number(context, record_number)) is None:
         resource = {
             "resourceType": "Patient",
             "id": f"new-{context.idempotency_key}",
-            "identifier": [{"type": MEDICAL_RECORD, "system": system, "value": number}],
+            "identifier": [{"type": MEDICAL_RECORD, "system": system, "value": record_number}],
             "name": [{"use": "official", "family": registration.family, "given": [registration.given]}],
             "birthDate": registration.born.isoformat(),
         }

@@ -61,7 +61,7 @@ class Row(msgspec.Struct, frozen=True):
 
 
 @dataclass(slots=True)
-class _Watch:
+class _WatchedPatients:
     """The patients who may have an open recovery, each with the time of their latest proposal."""
 
     after: Cursor = BEFORE_ALL
@@ -76,7 +76,7 @@ def recovery_number(key: bytes) -> str:
 
 async def open_recoveries(context: JobContext) -> list[tuple[bytes, contract.Recovery]]:
     """Return the network's open proposals, each with its patient."""
-    watch: _Watch = context.state.setdefault("recoveries", _Watch())
+    watch: _WatchedPatients = context.state.setdefault("recoveries", _WatchedPatients())
     session, patient_proposals = context.session, []
     async with watch.lock:
         async for logged_event in events_of(session.rpc, [contract.PROPOSED.name], None, watch.after):
@@ -115,7 +115,7 @@ async def worklist(context: Context, request: Request) -> Response:
 
 
 async def start(context: Context, request: Request) -> Response:
-    """Propose the new device's key. It has no effect until a second party approves it."""
+    """Propose the key of a patient's new device. The proposal has no effect until a second party approves it."""
     body: Proposal = request.value
     patient = await require_own_patient(context, body.patient)
     if await managed_session(context, patient) is not None:
@@ -129,11 +129,11 @@ async def start(context: Context, request: Request) -> Response:
 async def approve(context: Context, request: Request) -> Response:
     """Approve the recovery whose number the patient has read out."""
     session, patient = context.session, bytes.fromhex(request.value.patient)
-    number = "".join(filter(str.isdigit, request.value.number))
+    approval_number = "".join(filter(str.isdigit, request.value.number))
     matching_proposals = [
         proposal
         for proposal in await client.proposals(session, patient)
-        if recovery_number(proposal.key) == number
+        if recovery_number(proposal.key) == approval_number
     ]
     if len(matching_proposals) != 1:
         raise RouteError(WRONG_NUMBER(), 422, field="number")

@@ -35,7 +35,7 @@ async def test_guardians_give_a_new_key_after_the_waiting_time(monkeypatch: pyte
         assert await client.proposals(care.north, who) == []
 
 
-async def test_a_new_wallet_learns_the_categories_from_the_former_one(
+async def test_a_new_wallet_restores_record_categories_from_the_former_wallet(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(settings, "DEFAULTS", settings.with_veto_period(WAIT_MS))

@@ -49,7 +49,7 @@ def test_two_institutions_replace_the_key_after_the_waiting_period(world, second
     assert keys_of(world) == [FRESH.key.public]
 
 
-def test_the_patient_vetoes_two_institutions(world):
+def test_the_patient_can_veto_a_recovery_that_two_institutions_approved(world):
     world.ok(NORTH, cases.proposing(world))
     world.ok(SOUTH, cases.approving())
     world.time_ms += WAIT_MS
@@ -88,7 +88,7 @@ def test_a_guardian_whose_wallet_the_hospital_manages_counts_as_that_hospital(wo
     assert world.refused(SOUTH, cases.completing()) == "recovery.too_few_approvals"
 
 
-def test_a_relative_approves_what_reception_has_started(world):
+def test_a_guardian_can_approve_a_recovery_that_reception_started(world):
     care.with_guardians(world, PAUL)
     world.ok(NORTH, cases.proposing(world))
     world.ok(PAUL, cases.approving())
@@ -106,7 +106,7 @@ def test_a_suspended_institution_does_not_count_and_its_replacement_restarts_the
     assert world.refused(NORTH, cases.completing()) == "recovery.not_ready"
 
 
-def test_a_hospital_cannot_finish_under_version_2_what_it_started_alone_under_version_1(world):
+def test_a_hospital_cannot_complete_its_version_1_recovery_alone_under_version_2(world):
     care.with_guardians(world, SOUTH)
     world.registry = registry_with(contract.CONTRACT)
     world.ok(SOUTH, cases.proposing(world))
@@ -116,7 +116,7 @@ def test_a_hospital_cannot_finish_under_version_2_what_it_started_alone_under_ve
     assert world.refused(SOUTH, cases.completing()) == "recovery.too_few_approvals"
 
 
-def test_only_the_proposer_cancels(world):
+def test_only_the_proposer_can_cancel_a_recovery(world):
     world.ok(NORTH, cases.proposing(world))
     world.ok(SOUTH, cases.approving())
     assert world.refused(SOUTH, cases.cancelling()) == "recovery.not_the_proposer"

@@ -440,7 +440,7 @@ def sealed_claim(institution, patient, offer):
     return {"patient": patient.hex(), "sealed": sealed}
 
 
-async def test_the_routes_give_reception_no_power_of_its_own(hospitals):
+async def test_reception_routes_need_a_second_institution_to_hand_over_an_account(hospitals):
     (clerk, second_clerk), ward = hospitals.clerks, hospitals.cluster.session(FIRST)
 
     async def post(route, body, caller=clerk):

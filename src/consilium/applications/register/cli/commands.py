@@ -153,11 +153,13 @@ async def check(
         ],
     }
     if not matching_versions:
-        hint = (
+        code_advice = (
             "" if code else " If it is not published yet, ask its owner for the verification code (`--code`)."
         )
         return Answer(
-            answer_json, f"{file} does not exactly match any version of this trial.{hint}", ExitStatus.REFUSED
+            answer_json,
+            f"{file} does not exactly match any version of this trial.{code_advice}",
+            ExitStatus.REFUSED,
         )
     descriptions = [
         f"version {details.number}, recorded on {when(details.version.said_ms)}"
@@ -489,20 +491,20 @@ def _trial_label(history: TrialHistory) -> str:
     return history.trial.numbers[0] if history.trial.numbers else history.id.hex()
 
 
-def _read_for_commitment(file: Path, paper: Paper) -> bytes:
+def _read_for_commitment(file: Path, document_type: Paper) -> bytes:
     """Read a file exactly as it will later be published.
 
     Raises:
         Refused: `register.not_in_form` if a registration is not in the canonical form that `draft` writes.
     """
     content, _ = parsers.paper(file)
-    if paper == "registration" and registration.to_json(readers.read_published(content)) != content:
+    if document_type == "registration" and registration.to_json(readers.read_published(content)) != content:
         raise NOT_IN_FORM(str(file))
     return content
 
 
-def _version_answer(trial: bytes, submission: Taken, action_text: str) -> Answer:
-    answer_json = {"trial": trial.hex(), "version": submission.version, "is_new": submission.is_new}
+def _version_answer(trial_id: bytes, submission: Taken, action_text: str) -> Answer:
+    answer_json = {"trial": trial_id.hex(), "version": submission.version, "is_new": submission.is_new}
     if not submission.is_new:
-        return Answer(answer_json, f"known already: version {submission.version} of trial {trial.hex()}")
-    return Answer(answer_json, f"{action_text}, as version {submission.version} of trial {trial.hex()}")
+        return Answer(answer_json, f"known already: version {submission.version} of trial {trial_id.hex()}")
+    return Answer(answer_json, f"{action_text}, as version {submission.version} of trial {trial_id.hex()}")

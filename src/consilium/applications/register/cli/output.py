@@ -38,20 +38,24 @@ def line(text: str, chars_max: int | None = None) -> str:
 
 def relative_to_start(timing: Timing, registration: Registration) -> str:
     """Return the end of a sentence that compares a date with the trial's start, such as `, 3 days after the start`."""
-    start = registration.status.start_date_struct.date
+    start_date = registration.status.start_date_struct.date
     match timing.verdict:
         case "nobody enrolled":
             return ". No participant was ever enrolled, so it was not late."
         case "before" | "after" if timing.days:
-            at_least = "" if len(start) == len(timing.day) else "at least "
+            at_least = "" if len(start_date) == len(timing.day) else "at least "
             days_text = "one day" if abs(timing.days) == 1 else f"{abs(timing.days)} days"
-            return f", {at_least}{days_text} {timing.verdict} the start ({start})."
+            return f", {at_least}{days_text} {timing.verdict} the start ({start_date})."
         case "before":
-            return f", on the day of the start ({start})."
-    if not start:
+            return f", on the day of the start ({start_date})."
+    if not start_date:
         reason = "no start date is given"
     else:
-        reason = f"only {start} is given" if len(start) < DAY_CHARS else f"{start} was only an estimate"
+        reason = (
+            f"only {start_date} is given"
+            if len(start_date) < DAY_CHARS
+            else f"{start_date} was only an estimate"
+        )
     return f". It is not known whether that was before the start: {reason}."
 
 
@@ -158,8 +162,8 @@ def _describe_approvals(details: VersionDetails) -> str:
     )
 
 
-def _day(number: int) -> date:
-    return dates.EPOCH + timedelta(days=min(number, 2_000_000))
+def _day(days_since_epoch: int) -> date:
+    return dates.EPOCH + timedelta(days=min(days_since_epoch, 2_000_000))
 
 
 # --- command results --------------------------------------------------------------------------------------------------
@@ -201,19 +205,19 @@ def _describe_trial(history: TrialHistory) -> str:
         lines = ["A trial with no published registration yet"]
     else:
         status = STATUSES.get(registration.status.overall_status, "no status")
-        sponsor = registration.protocol_section.sponsor_collaborators_module.lead_sponsor.name
-        outcomes = [
+        sponsor_name = registration.protocol_section.sponsor_collaborators_module.lead_sponsor.name
+        outcome_lines = [
             f"- {line(facts.name_of(primary_outcome))}"
             for primary_outcome in registration.outcomes.primary_outcomes
         ]
-        if len(outcomes) > OUTCOMES_SHOWN:
-            outcomes[OUTCOMES_SHOWN:] = [f"- and {len(outcomes) - OUTCOMES_SHOWN} more"]
+        if len(outcome_lines) > OUTCOMES_SHOWN:
+            outcome_lines[OUTCOMES_SHOWN:] = [f"- and {len(outcome_lines) - OUTCOMES_SHOWN} more"]
         lines = [
             line(registration.title) or "A trial without a title",
             *([", ".join(history.trial.numbers)] if history.trial.numbers else []),
-            f"Sponsor: {line(sponsor) or 'not named'}. {status}, {_describe_enrolment(registration)}.",
-            "Primary outcomes" if outcomes else "No primary outcome is named.",
-            *outcomes,
+            f"Sponsor: {line(sponsor_name) or 'not named'}. {status}, {_describe_enrolment(registration)}.",
+            "Primary outcomes" if outcome_lines else "No primary outcome is named.",
+            *outcome_lines,
         ]
     lines.append(f"Entered by {history.trial.owner.hex()} as {history.id.hex()}")
     trial_facts = history.facts
@@ -239,7 +243,7 @@ def format_search_results(histories: Sequence[TrialHistory]) -> Answer:
         (
             (history.trial.numbers or [history.id.hex()])[0],
             line(history.current.title, TITLE_CHARS) if history.current else "not published yet",
-            _verdict(history.facts),
+            _timing_label(history.facts),
             len(history.facts.outcome_changes) if history.facts else "",
             history.trial.owner.hex(),
         )
@@ -256,11 +260,13 @@ def format_search_results(histories: Sequence[TrialHistory]) -> Answer:
     )
 
 
-def _verdict(trial_facts: Facts | None) -> str:
+def _timing_label(trial_facts: Facts | None) -> str:
     if trial_facts is None:
         return ""
-    verdict = trial_facts.registered.verdict
-    return {"before": "before the start", "after": "after the start"}.get(verdict, verdict)
+    registration_timing = trial_facts.registered.verdict
+    return {"before": "before the start", "after": "after the start"}.get(
+        registration_timing, registration_timing
+    )
 
 
 def format_changes(history: TrialHistory, steps: Sequence[Step]) -> Answer:
@@ -295,7 +301,7 @@ def format_submissions(submissions: Sequence[tuple[Registration, Taken]]) -> Ans
     """Format the result for each submitted registration. The exit status is 1 if any was rejected."""
     answer_json, rows = [], []
     for registration, submission in submissions:
-        name = (registration.numbers or [line(registration.title, TITLE_CHARS)])[0]
+        trial_label = (registration.numbers or [line(registration.title, TITLE_CHARS)])[0]
         refusal = submission.refusal
         result_text = (
             f"refused: {refusal.words}"
@@ -306,7 +312,7 @@ def format_submissions(submissions: Sequence[tuple[Registration, Taken]]) -> Ans
         )
         answer_json.append(
             {
-                "name": name,
+                "name": trial_label,
                 "trial": submission.trial.hex() or None,
                 "version": submission.version or None,
                 "is_new": submission.is_new,
@@ -314,12 +320,12 @@ def format_submissions(submissions: Sequence[tuple[Registration, Taken]]) -> Ans
                 "refused": None if refusal is None else {"code": refusal.code, "detail": refusal.detail},
             }
         )
-        rows.append((name, result_text, submission.trial.hex()))
+        rows.append((trial_label, result_text, submission.trial.hex()))
     is_refused = any(submission.refusal is not None for _, submission in submissions)
     status = ExitStatus.REFUSED if is_refused else ExitStatus.OK
     if len(rows) == 1 and not is_refused:
-        name, result_text, trial = rows[0]
-        return Answer(answer_json, f"{name}: {result_text} of trial {trial}")
+        trial_label, result_text, trial_id_hex = rows[0]
+        return Answer(answer_json, f"{trial_label}: {result_text} of trial {trial_id_hex}")
     return Answer(
         answer_json,
         table(f"{len(rows)} registrations", ("registration", "result", "trial"), rows),

@@ -30,15 +30,15 @@ MEDIA_TYPES: Final[dict[str, MediaType]] = {
 STATUS: Final = "statusModule"
 
 
-async def trials(source: Source, text: str) -> list[TrialHistory]:
+async def trials(source: Source, search_text: str) -> list[TrialHistory]:
     """Return the trials that match a number, an id prefix or words. Raises `register.unknown` if there are none."""
-    histories = await find(source, text)
+    histories = await find(source, search_text)
     if not histories:
-        raise contract.UNKNOWN(repr(text[:100]))
+        raise contract.UNKNOWN(repr(search_text[:100]))
     return histories
 
 
-async def trial(source: Source, text: str, owner: bytes | None = None) -> TrialHistory:
+async def trial(source: Source, search_text: str, owner: bytes | None = None) -> TrialHistory:
     """Return the single trial that the text refers to.
 
     Among several matches, prefer those of `owner`. Among one institution's, prefer the trial whose first number
@@ -47,15 +47,17 @@ async def trial(source: Source, text: str, owner: bytes | None = None) -> TrialH
     Raises:
         Refused: `register.unknown` or `cli.ambiguous`.
     """
-    histories = await trials(source, text)
+    histories = await trials(source, search_text)
     histories = [history for history in histories if history.trial.owner == owner] or histories
     if len({history.trial.owner for history in histories}) == 1:
         histories = [
-            history for history in histories if history.trial.numbers[:1] == [number_of(text)]
+            history for history in histories if history.trial.numbers[:1] == [number_of(search_text)]
         ] or histories
     if len(histories) > 1:
         trial_ids_text = ", ".join(history.id.hex() for history in histories[:5])
-        raise Refused("cli.ambiguous", f"{text[:100]!r} matches {len(histories)} trials: {trial_ids_text}")
+        raise Refused(
+            "cli.ambiguous", f"{search_text[:100]!r} matches {len(histories)} trials: {trial_ids_text}"
+        )
     return histories[0]
 
 
@@ -88,19 +90,19 @@ def draft(base: Registration | None, values_by_path: Mapping[str, Any], today: d
     return registration.build_registration(registration_json)
 
 
-def outcomes(texts: Sequence[str]) -> list[dict[str, str]]:
+def outcomes(outcome_texts: Sequence[str]) -> list[dict[str, str]]:
     """Parse outcomes of the form `measure; time frame`."""
-    parts = [outcome_text.partition(";") for outcome_text in texts]
-    return [{"measure": measure.strip(), "timeFrame": when.strip()} for measure, _, when in parts]
+    parts = [outcome_text.partition(";") for outcome_text in outcome_texts]
+    return [{"measure": measure.strip(), "timeFrame": time_frame.strip()} for measure, _, time_frame in parts]
 
 
-def expected(text: str | None, today: date) -> dict[str, str] | None:
+def expected(date_text: str | None, today: date) -> dict[str, str] | None:
     """Build a date structure for a day or month, marked as estimated unless it has passed."""
-    if text is None:
+    if date_text is None:
         return None
-    date_span = dates.span(text)
-    kind = registration.ESTIMATED if date_span is None or date_span.last > today else registration.ACTUAL
-    return {"date": text, "type": kind}
+    date_span = dates.span(date_text)
+    date_type = registration.ESTIMATED if date_span is None or date_span.last > today else registration.ACTUAL
+    return {"date": date_text, "type": date_type}
 
 
 def steps(history: TrialHistory, from_version: int | None, to_version: int | None) -> Sequence[Step]:

@@ -267,23 +267,25 @@ def _batches(registrations: Iterable[Registration]) -> Iterator[list[Registratio
         yield batch
 
 
-async def _amend_registration(session: Session, trial: bytes, content: bytes) -> Taken:
+async def _amend_registration(session: Session, trial_id: bytes, content: bytes) -> Taken:
     registrations = readers.read([content])
     if len(registrations) != 1:
         raise BAD_FILE(
             f"the file has {len(registrations)} registrations, but a version must have exactly one"
         )
-    (submission,) = await enter(session, registrations, trial)
+    (submission,) = await enter(session, registrations, trial_id)
     if submission.refusal is not None:
         raise submission.refusal
     return submission
 
 
-async def _enter_batch(session: Session, batch: Sequence[Registration], trial: bytes | None) -> list[Taken]:
+async def _enter_batch(
+    session: Session, batch: Sequence[Registration], trial_id: bytes | None
+) -> list[Taken]:
     """Submit registrations in one transaction, and retry them individually if it is rejected."""
 
     async def attempt() -> list[Taken]:
-        matcher = await matching.load_matcher(session.rpc, session.identity, batch, trial)
+        matcher = await matching.load_matcher(session.rpc, session.identity, batch, trial_id)
         allocator = VersionAllocator(session)
         assignments: list[VersionAssignment | Refused] = []
         operations: list[Operation] = []
@@ -293,7 +295,7 @@ async def _enter_batch(session: Session, batch: Sequence[Registration], trial: b
             except Refused as refusal:
                 assignments.append(refusal)
                 continue
-            assignment = matcher.assign(trial_registration, trial)
+            assignment = matcher.assign(trial_registration, trial_id)
             assignments.append(assignment)
             operations += (
                 await _entry_operations(allocator, assignment, trial_registration)
@@ -311,7 +313,7 @@ async def _enter_batch(session: Session, batch: Sequence[Registration], trial: b
     return [
         submission
         for trial_registration in batch
-        for submission in await _enter_batch(session, [trial_registration], trial)
+        for submission in await _enter_batch(session, [trial_registration], trial_id)
     ]
 
 
@@ -338,14 +340,14 @@ async def _entry_operations(
 
 async def _version_operations(
     allocator: VersionAllocator,
-    trial: bytes,
-    version: int,
-    paper: Paper,
+    trial_id: bytes,
+    version_number: int,
+    document_type: Paper,
     content: bytes,
     *,
     media_type: MediaType,
 ) -> list[Operation]:
     """Build the operations that publish a document and record it as a version."""
-    digest, operations = await allocator.publish(content, paper, media_type)
-    body = contract.Amend(trial, version, paper, digest)
+    digest, operations = await allocator.publish(content, document_type, media_type)
+    body = contract.Amend(trial_id, version_number, document_type, digest)
     return [*operations, registry.operation("register.amend", body)]

@@ -22,9 +22,9 @@ _SALT: Final = Tag("consilium/register-salt/1")
 _TRIAL: Final = Tag("consilium/register-closed-trial/1")
 
 
-def code_of(wallet: Wallet, trial: bytes, content: bytes) -> bytes:
+def code_of(wallet: Wallet, trial_id: bytes, content: bytes) -> bytes:
     """Derive the 16-byte code with which a reviewer verifies a file."""
-    return _CODE.digest(wallet.root, trial, sha256(content).digest())[:CODE_BYTES]
+    return _CODE.digest(wallet.root, trial_id, sha256(content).digest())[:CODE_BYTES]
 
 
 def salt_of(code: bytes) -> bytes:
@@ -32,9 +32,9 @@ def salt_of(code: bytes) -> bytes:
     return _SALT.digest(code)
 
 
-def commitment(trial: bytes, code: bytes, content: bytes) -> bytes:
+def commitment(trial_id: bytes, code: bytes, content: bytes) -> bytes:
     """Return the 32-byte commitment to a file."""
-    return contract.commitment_of(trial, salt_of(code), sha256(content).digest())
+    return contract.commitment_of(trial_id, salt_of(code), sha256(content).digest())
 
 
 def new_trial(wallet: Wallet, owner: bytes, content: bytes) -> bytes:

@@ -110,25 +110,27 @@ class TrialMatcher:
             for history in histories
         }
 
-    def assign(self, registration: Registration, trial: bytes | None = None) -> VersionAssignment:
-        """Assign a registration to its version, reserving a new one if needed, in `trial` or the matching trial."""
-        trial = trial or self._match_trial(registration)
-        own_trial = self._trials.setdefault(trial, _OwnTrial())
+    def assign(self, registration: Registration, trial_id: bytes | None = None) -> VersionAssignment:
+        """Assign a registration to its version, reserving a new one if needed, in `trial_id` or the matching trial."""
+        trial_id = trial_id or self._match_trial(registration)
+        own_trial = self._trials.setdefault(trial_id, _OwnTrial())
         if (version := own_trial.version_of(registration)) is not None:
-            return VersionAssignment(trial, version, False, None)
+            return VersionAssignment(trial_id, version, False, None)
         new_numbers = missing_numbers(own_trial.numbers, registration)
-        numbers = new_numbers if new_numbers or not own_trial.is_entered else None
+        numbers_to_add = new_numbers if new_numbers or not own_trial.is_entered else None
         own_trial.is_entered = True
         own_trial.versions += 1
         own_trial.numbers += new_numbers
         own_trial.registrations.append(RecordedRegistration(own_trial.versions, PENDING_MS, registration))
-        return VersionAssignment(trial, own_trial.versions, True, numbers)
+        return VersionAssignment(trial_id, own_trial.versions, True, numbers_to_add)
 
     def _match_trial(self, registration: Registration) -> bytes:
         """Return the id of the trial that matches by derived id or by number, or else the id for a new trial."""
         derived_ids = trials_of(self._owner, registration)
         ids_by_number = [
-            trial for trial, own_trial in self._trials.items() if own_trial.has_number_of(registration)
+            own_trial_id
+            for own_trial_id, own_trial in self._trials.items()
+            if own_trial.has_number_of(registration)
         ]
         matching_ids = (
             trial_id
@@ -138,11 +140,11 @@ class TrialMatcher:
         return next(matching_ids, derived_ids[0])
 
 
-def missing_numbers(numbers: Sequence[str], registration: Registration) -> list[str]:
+def missing_numbers(registry_numbers: Sequence[str], registration: Registration) -> list[str]:
     """Return a registration's numbers that its trial lacks, up to the limit per trial."""
-    return [number for number in registration.numbers if number not in numbers][
-        : contract.NUMBERS_MAX - len(numbers)
-    ]
+    return [
+        registry_number for registry_number in registration.numbers if registry_number not in registry_numbers
+    ][: contract.NUMBERS_MAX - len(registry_numbers)]
 
 
 def trials_of(owner: bytes, registration: Registration) -> list[bytes]:
@@ -159,20 +161,26 @@ async def load_matcher(
     source: Source, owner: bytes, registrations: Sequence[Registration], trial: bytes | None = None
 ) -> TrialMatcher:
     """Load the institution's trials that these registrations may belong to."""
-    numbers = list(dict.fromkeys(number for registration in registrations for number in registration.numbers))
-    namesake_lists = await entries(
-        source, contract.NUMBERS, [(contract.number_key(number),) for number in numbers]
+    registry_numbers = list(
+        dict.fromkeys(
+            registry_number for registration in registrations for registry_number in registration.numbers
+        )
+    )
+    index_entries = await entries(
+        source,
+        contract.NUMBERS,
+        [(contract.number_key(registry_number),) for registry_number in registry_numbers],
     )
     candidate_ids = dict.fromkeys(
         [
             *(
-                namesake.trial
-                for namesakes in namesake_lists
-                if namesakes
-                for namesake in namesakes.trials
-                if namesake.owner == owner
+                listed_trial.trial
+                for index_entry in index_entries
+                if index_entry
+                for listed_trial in index_entry.trials
+                if listed_trial.owner == owner
             ),
-            *(trial for registration in registrations for trial in trials_of(owner, registration)),
+            *(derived_id for registration in registrations for derived_id in trials_of(owner, registration)),
             *([trial] if trial else []),
         ]
     )

@@ -29,7 +29,7 @@ class VersionAllocator:
         self._last_versions: dict[str, int] = {}
 
     async def publish(
-        self, content: bytes, paper: Paper, media_type: MediaType
+        self, content: bytes, document_type: Paper, media_type: MediaType
     ) -> tuple[bytes, list[Operation]]:
         """Return a new document's digest and the operations that upload and then publish it.
 
@@ -38,15 +38,15 @@ class VersionAllocator:
         """
         if not 0 < len(content) <= DOCUMENT_BYTES_MAX:
             raise Refused("documents.bad_size", f"{len(content)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
-        name, publisher = f"register.{paper}", self._session.identity
-        if name not in self._last_versions:
-            self._last_versions[name] = await self._state.judge(
-                partial(_latest_version, publisher=publisher, name=name)
+        document_name, publisher = f"register.{document_type}", self._session.identity
+        if document_name not in self._last_versions:
+            self._last_versions[document_name] = await self._state.judge(
+                partial(_latest_version, publisher=publisher, document_name=document_name)
             )
-        version = self._last_versions[name] = self._last_versions[name] + 1
-        digest = documents.document_digest(publisher, name, version, media_type, content)
+        version = self._last_versions[document_name] = self._last_versions[document_name] + 1
+        digest = documents.document_digest(publisher, document_name, version, media_type, content)
         pieces = [Supply(digest, index, chunk) for index, chunk in enumerate(documents.cut(content))]
-        publication = Publish(digest, name, version, media_type, len(content))
+        publication = Publish(digest, document_name, version, media_type, len(content))
         return digest, [
             *(registry.operation("documents.supply", piece) for piece in pieces),
             registry.operation("documents.publish", publication),
@@ -68,11 +68,11 @@ async def submit(session: Session, operations: Sequence[Operation]) -> Committed
     )
 
 
-def _latest_version(state: StateReader, publisher: bytes, name: str) -> int:
+def _latest_version(state: StateReader, publisher: bytes, document_name: str) -> int:
     """Return the latest version number under a document name, or 0."""
     digests = [
         newest_document.document
         for newest_document in documents.newest_of(state, publisher)
-        if newest_document.name == name
+        if newest_document.name == document_name
     ]
     return documents.about(state, digests[0]).version if digests else 0

@@ -136,10 +136,10 @@ async def read(source: Source, said: VersionDetails) -> bytes:
     return content
 
 
-async def trials_by_number(source: Source, number: str) -> list[bytes]:
+async def trials_by_number(source: Source, registry_number: str) -> list[bytes]:
     """Return the ids of the trials under a registry number."""
-    (namesakes,) = await entries(source, contract.NUMBERS, [(contract.number_key(number),)])
-    return [] if namesakes is None else [namesake.trial for namesake in namesakes.trials]
+    (index_entry,) = await entries(source, contract.NUMBERS, [(contract.number_key(registry_number),)])
+    return [] if index_entry is None else [listed_trial.trial for listed_trial in index_entry.trials]
 
 
 async def all_trials(source: Source) -> list[bytes]:
@@ -155,7 +155,7 @@ async def all_trials(source: Source) -> list[bytes]:
 
 
 def registration_of(content: bytes) -> Registration | None:
-    """Parse a published registration, or return None if the content is invalid. It still counts as a version."""
+    """Parse a published registration, or return None if it is invalid. An invalid file still counts as a trial version."""
     try:
         registration = readers.read_published(content)
     except (Refused, ValueError):
@@ -188,48 +188,48 @@ def _contains_words(history: TrialHistory, words: Iterable[str]) -> bool:
 # --- batched reads ----------------------------------------------------------------------------------------------------
 
 
-async def _load_batch(source: Source, trials: Sequence[bytes]) -> list[TrialHistory]:
-    trial_states = await entries(source, contract.TRIALS, [(trial_id,) for trial_id in trials])
+async def _load_batch(source: Source, trial_ids: Sequence[bytes]) -> list[TrialHistory]:
+    trial_states = await entries(source, contract.TRIALS, [(trial_id,) for trial_id in trial_ids])
     version_keys = [
-        (trial, place_of(number))
-        for trial, trial_state in zip(trials, trial_states, strict=True)
+        (trial_id, place_of(number))
+        for trial_id, trial_state in zip(trial_ids, trial_states, strict=True)
         if trial_state is not None
         for number in range(1, trial_state.versions + 1)
     ]
     versions = dict(zip(version_keys, await entries(source, contract.VERSIONS, version_keys), strict=True))
     approvals = dict(zip(version_keys, await entries(source, contract.APPROVALS, version_keys), strict=True))
-    papers_by_digest = {
+    types_by_digest = {
         version.document: version.paper for version in versions.values() if version and version.document
     }
-    documents_by_digest = await _documents(source, list(papers_by_digest))
+    documents_by_digest = await _documents(source, list(types_by_digest))
     registration_digests = [
-        digest for digest in documents_by_digest if papers_by_digest[digest] == "registration"
+        digest for digest in documents_by_digest if types_by_digest[digest] == "registration"
     ]
     contents = await contents_of(
         source, {digest: documents_by_digest[digest] for digest in registration_digests}
     )
 
-    def version_details(trial: bytes, number: int) -> VersionDetails:
-        version_key = trial, place_of(number)
+    def version_details(trial_id: bytes, version_number: int) -> VersionDetails:
+        version_key = trial_id, place_of(version_number)
         version, trial_approvals = versions[version_key], approvals[version_key]
         if version is None:  # the node answered from two different heights
-            raise Refused("rpc.behind", f"version {number} of {trial.hex()}")
+            raise Refused("rpc.behind", f"version {version_number} of {trial_id.hex()}")
         digest = version.document or b""
         registration = registration_of(contents[digest]) if digest in contents else None
         version_approvals = tuple(trial_approvals.approvals) if trial_approvals else ()
         return VersionDetails(
-            number, version, version_approvals, documents_by_digest.get(digest), registration
+            version_number, version, version_approvals, documents_by_digest.get(digest), registration
         )
 
     histories = []
-    for trial, trial_state in zip(trials, trial_states, strict=True):
+    for trial_id, trial_state in zip(trial_ids, trial_states, strict=True):
         if trial_state is None:
-            raise contract.UNKNOWN(trial.hex())
+            raise contract.UNKNOWN(trial_id.hex())
         histories.append(
             TrialHistory(
-                trial,
+                trial_id,
                 trial_state,
-                tuple(version_details(trial, number) for number in range(1, trial_state.versions + 1)),
+                tuple(version_details(trial_id, number) for number in range(1, trial_state.versions + 1)),
             )
         )
     return histories

@@ -82,11 +82,13 @@ def read(tables: Iterable[Sequence[Row]]) -> list[Registration]:
             studies += table
             continue
         for row in table:
-            kind = KINDS.get(row["outcome_type"].lower())
-            if kind is None:
+            outcome_list_name = KINDS.get(row["outcome_type"].lower())
+            if outcome_list_name is None:
                 raise BAD_FILE(f"{row['nct_id']}: {row['outcome_type']!r} is not one of {', '.join(KINDS)}")
             outcome = {"measure": row["measure"], "timeFrame": row.get("time_frame", "")}
-            outcomes[row["nct_id"]][kind].append({**outcome, "description": row.get("description", "")})
+            outcomes[row["nct_id"]][outcome_list_name].append(
+                {**outcome, "description": row.get("description", "")}
+            )
     if not studies:
         raise BAD_FILE("the table of studies is missing: pass `studies` together with `design_outcomes`")
     registrations = [
@@ -140,9 +142,9 @@ def _registration(row: Row, outcomes: Mapping[str, Any]) -> Registration:
     return registration.build_registration(registration_json, f"{row['nct_id']}: ")
 
 
-def _date_struct(row: Row, name: str) -> dict[str, str]:
-    date_text = row.get(f"{name}_month_year") or row.get(f"{name}_date", "")
-    return {"date": iso(date_text), "type": code(row.get(f"{name}_date_type", ""))}
+def _date_struct(row: Row, column_prefix: str) -> dict[str, str]:
+    date_text = row.get(f"{column_prefix}_month_year") or row.get(f"{column_prefix}_date", "")
+    return {"date": iso(date_text), "type": code(row.get(f"{column_prefix}_date_type", ""))}
 
 
 # --- writing ----------------------------------------------------------------------------------------------------------
@@ -152,9 +154,9 @@ def to_tables(registrations: Sequence[Registration]) -> dict[str, bytes]:
     """Serialise registrations as both AACT tables, keyed by file name."""
     studies = [_study_row(trial_registration) for trial_registration in registrations]
     outcomes = [
-        _outcome_row(trial_registration, kind, outcome)
+        _outcome_row(trial_registration, outcome_type, outcome)
         for trial_registration in registrations
-        for kind, outcomes_of_kind in (
+        for outcome_type, outcomes_of_kind in (
             ("primary", trial_registration.outcomes.primary_outcomes),
             ("secondary", trial_registration.outcomes.secondary_outcomes),
             ("other", trial_registration.outcomes.other_outcomes),
@@ -180,12 +182,12 @@ def _study_row(trial_registration: Registration) -> tuple[str, ...]:
         _text(design.study_type),
         status.study_first_submit_date,
         start.date,
-        _kind(start.type),
+        _date_type_label(start.type),
         registration.STATUSES.get(status.overall_status, ""),
         "" if enrollment.count is None else str(enrollment.count),
-        _kind(enrollment.type),
+        _date_type_label(enrollment.type),
         completion.date,
-        _kind(completion.type),
+        _date_type_label(completion.type),
         status.results_first_submit_date,
         status.last_update_submit_date,
         trial_registration.derived_section.misc_info_module.version_holder,
@@ -198,16 +200,16 @@ def _study_row(trial_registration: Registration) -> tuple[str, ...]:
     )
 
 
-def _outcome_row(trial_registration: Registration, kind: str, outcome: Outcome) -> tuple[str, ...]:
+def _outcome_row(trial_registration: Registration, outcome_type: str, outcome: Outcome) -> tuple[str, ...]:
     identification = trial_registration.protocol_section.identification_module
-    return identification.nct_id, kind, outcome.measure, outcome.time_frame, outcome.description
+    return identification.nct_id, outcome_type, outcome.measure, outcome.time_frame, outcome.description
 
 
 def _text(registry_code: str) -> str:
     return text(registry_code) if registry_code else ""
 
 
-def _kind(date_type: str) -> str:
+def _date_type_label(date_type: str) -> str:
     return {"ACTUAL": "Actual", "ESTIMATED": "Anticipated"}.get(date_type, "")
 
 

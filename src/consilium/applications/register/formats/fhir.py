@@ -217,21 +217,27 @@ class _Study:
         return self._referenced_name(self._study["sponsor"])
 
     def _is_person(self, reference: Member) -> bool:
-        target = self._document.follow(reference.value, self._resource)
-        kinds = (
+        referenced_resource = self._document.follow(reference.value, self._resource)
+        resource_types = (
             reference["type"].text(),
             *reference["reference"].text().split("/")[-2:-1],
-            target and target.kind,
+            referenced_resource and referenced_resource.kind,
         )
-        return any(kind in ("Practitioner", "PractitionerRole") for kind in kinds)
+        return any(resource_type in ("Practitioner", "PractitionerRole") for resource_type in resource_types)
 
     def _referenced_name(self, reference: Member) -> str:
-        target = self._follow(reference)
-        return _text(reference["display"]) or (_text(target["name"]) if target is not None else "")
+        referenced_resource = self._follow(reference)
+        return _text(reference["display"]) or (
+            _text(referenced_resource["name"]) if referenced_resource is not None else ""
+        )
 
     def _follow(self, reference: Member) -> Member | None:
-        target = self._document.follow(reference.value, self._resource)
-        return None if target is None else Member(target.value, target.kind, BAD_MEMBER)
+        referenced_resource = self._document.follow(reference.value, self._resource)
+        return (
+            None
+            if referenced_resource is None
+            else Member(referenced_resource.value, referenced_resource.kind, BAD_MEMBER)
+        )
 
     def _type(self) -> str:
         study = self._study
@@ -248,9 +254,9 @@ class _Study:
     def _enrollment(self) -> dict[str, Any]:
         """Return the enrolment, from the recruitment numbers in R5 or a referenced Group in R4."""
         recruitment = self._study["recruitment"]
-        for name, kind in (("actualNumber", ACTUAL), ("targetNumber", ESTIMATED)):
-            if recruitment[name]:
-                return {"count": recruitment[name].whole(PEOPLE_MAX), "type": kind}
+        for element_name, count_type in (("actualNumber", ACTUAL), ("targetNumber", ESTIMATED)):
+            if recruitment[element_name]:
+                return {"count": recruitment[element_name].whole(PEOPLE_MAX), "type": count_type}
         groups = [self._follow(reference) for reference in self._study["enrollment"]]
         group = groups[0] if groups else None
         if group is None or not group["quantity"]:
@@ -262,21 +268,27 @@ class _Study:
 
     def _arms(self) -> Iterator[dict[str, str]]:
         for arm in (*self._study["comparisonGroup"], *self._study["arm"]):
-            kind = code(_display_text(arm["type"]).replace("-", " "))
-            yield {"label": _text(arm["name"]), "type": kind, "description": _text(arm["description"])}
+            arm_type = code(_display_text(arm["type"]).replace("-", " "))
+            yield {"label": _text(arm["name"]), "type": arm_type, "description": _text(arm["description"])}
 
     def _outcomes(self) -> dict[str, list[dict[str, str]]]:
         outcomes_by_kind: dict[str, list[dict[str, str]]] = {}
         for outcome in [*self._study["outcomeMeasure"]] or [*self._study["objective"]]:
-            kinds = [OUTCOMES[kind] for concept in outcome["type"] if (kind := _code(concept)) in OUTCOMES]
-            name = _text(outcome["name"])
-            time_frame_match = _TIMED.fullmatch(name)
+            list_names = [
+                OUTCOMES[outcome_type]
+                for concept in outcome["type"]
+                if (outcome_type := _code(concept)) in OUTCOMES
+            ]
+            outcome_name = _text(outcome["name"])
+            time_frame_match = _TIMED.fullmatch(outcome_name)
             outcome_json = {
-                "measure": time_frame_match[1] if time_frame_match else name,
+                "measure": time_frame_match[1] if time_frame_match else outcome_name,
                 "timeFrame": time_frame_match[2] if time_frame_match else "",
                 "description": _text(outcome["description"]),
             }
-            outcomes_by_kind.setdefault(kinds[0] if kinds else "otherOutcomes", []).append(outcome_json)
+            outcomes_by_kind.setdefault(list_names[0] if list_names else "otherOutcomes", []).append(
+                outcome_json
+            )
         return outcomes_by_kind
 
 

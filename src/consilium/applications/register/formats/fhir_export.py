@@ -127,13 +127,13 @@ def _r5(registration: Registration) -> Json:
     }
 
 
-def _identifier(number: str) -> Json:
-    system = CLINICAL_TRIALS if number.startswith("NCT") else ""
+def _identifier(registry_number: str) -> Json:
+    system = CLINICAL_TRIALS if registry_number.startswith("NCT") else ""
     return {
         "use": "official",
         "system": system,
-        "value": number,
-        "assigner": {"display": registry_of(number)},
+        "value": registry_number,
+        "assigner": {"display": registry_of(registry_number)},
     }
 
 
@@ -142,8 +142,8 @@ def _coded(system: str, code: str) -> Json:
 
 
 def _type(registration: Registration) -> Json:
-    kind = registration.protocol_section.design_module.study_type
-    return {"text": text(kind)} if kind else {}
+    study_type = registration.protocol_section.design_module.study_type
+    return {"text": text(study_type)} if study_type else {}
 
 
 def _period(registration: Registration) -> Json:
@@ -158,18 +158,18 @@ def _is_over(registration: Registration) -> bool:
 
 def _arms(registration: Registration) -> Iterator[Json]:
     for arm in registration.protocol_section.arms_interventions_module.arm_groups:
-        kind = {"text": text(arm.type)} if arm.type else {}
-        yield {"name": arm.label, "type": kind, "description": arm.description}
+        arm_type = {"text": text(arm.type)} if arm.type else {}
+        yield {"name": arm.label, "type": arm_type, "description": arm.description}
 
 
 def _outcomes(registration: Registration) -> Iterator[Json]:
     """Yield all outcomes in R5 form, with the time frame appended to the name."""
     outcomes = registration.outcomes
     outcome_lists = outcomes.primary_outcomes, outcomes.secondary_outcomes, outcomes.other_outcomes
-    for kind, outcomes_of_kind in zip(OUTCOMES, outcome_lists, strict=True):
+    for outcome_type, outcomes_of_kind in zip(OUTCOMES, outcome_lists, strict=True):
         for outcome in outcomes_of_kind:
             time_frame_suffix = f" [Time Frame: {outcome.time_frame}]" if outcome.time_frame else ""
-            type_concept = _coded(f"{HL7}research-study-objective-type", kind)
+            type_concept = _coded(f"{HL7}research-study-objective-type", outcome_type)
             yield {
                 "name": f"{outcome.measure}{time_frame_suffix}",
                 "type": [type_concept],

@@ -47,7 +47,7 @@ class Element:
     parts: list[str] = field(default_factory=list)
 
     @property
-    def line(self) -> str:
+    def collapsed_text(self) -> str:
         """The element's text with its whitespace collapsed."""
         return " ".join("".join(self.parts).split())
 
@@ -89,12 +89,12 @@ def _text_element(content: str, **attributes: str) -> Element:
 
 
 def _first_text(elements: list[Element]) -> str:
-    return elements[0].line if elements else ""
+    return elements[0].collapsed_text if elements else ""
 
 
 def _read_date_struct(elements: list[Element]) -> dict[str, str]:
-    kind = code(elements[0].attributes.get("type", "")) if elements else ""
-    return {"date": iso(_first_text(elements)), "type": kind}
+    date_type = code(elements[0].attributes.get("type", "")) if elements else ""
+    return {"date": iso(_first_text(elements)), "type": date_type}
 
 
 def _block(elements: list[Element]) -> str:
@@ -104,8 +104,8 @@ def _block(elements: list[Element]) -> str:
 
 def _count(elements: list[Element]) -> dict[str, Any]:
     count_text = _first_text(elements)
-    kind = code(elements[0].attributes.get("type", "")) if elements else ""
-    return {"count": int(count_text) if count_text.isdecimal() else None, "type": kind}
+    count_type = code(elements[0].attributes.get("type", "")) if elements else ""
+    return {"count": int(count_text) if count_text.isdecimal() else None, "type": count_type}
 
 
 def _masking(elements: list[Element]) -> dict[str, Any]:
@@ -141,14 +141,15 @@ def _phases(elements: list[Element]) -> list[str]:
     )
 
 
-def _type_of(value: dict[str, str]) -> str:
+def _type_of(field_json: dict[str, str]) -> str:
     """Return the legacy spelling of an actual or estimated value."""
-    return {"ACTUAL": "Actual", "ESTIMATED": "Anticipated"}.get(value.get("type", ""), "")
+    return {"ACTUAL": "Actual", "ESTIMATED": "Anticipated"}.get(field_json.get("type", ""), "")
 
 
 TEXT: Final = Kind(_first_text, lambda value: [_text_element(value)])
 TEXTS: Final = Kind(
-    lambda elements: [element.line for element in elements], lambda value: list(map(_text_element, value))
+    lambda elements: [element.collapsed_text for element in elements],
+    lambda value: list(map(_text_element, value)),
 )
 CODE: Final = Kind(lambda elements: code(_first_text(elements)), lambda value: [_text_element(text(value))])
 TRUTH: Final = Kind(
@@ -176,7 +177,7 @@ PHASES: Final = Kind(
     _phases, lambda value: [_text_element("/".join(text(phase) for phase in value))] if value else []
 )
 NUMBERS: Final = Kind(
-    lambda elements: [{"id": element.line} for element in elements],
+    lambda elements: [{"id": element.collapsed_text} for element in elements],
     lambda value: [_text_element(id_info["id"]) for id_info in value if id_info.get("id")],
 )
 STATUS: Final = Kind(_first_text, lambda value: [_text_element(registration.STATUSES[value])])
@@ -356,13 +357,13 @@ def read(raw: bytes) -> Registration:
     _report_unread(root, "", {*_paths(ROWS, ""), *PEOPLE, *IGNORED_ELEMENTS})
     registration_json["hasResults"] = bool(root.all("clinical_results"))
     return registration.build_registration(
-        registration_json, people=[element.line for path in PEOPLE for element in root.all(path)]
+        registration_json, people=[element.collapsed_text for path in PEOPLE for element in root.all(path)]
     )
 
 
-def _paths(rows: Rows, prefix: str) -> Iterator[str]:
-    for path, _, kind in rows:
-        yield from [prefix + path] if isinstance(kind, Kind) else _paths(kind, f"{prefix}{path}/")
+def _paths(field_mappings: Rows, prefix: str) -> Iterator[str]:
+    for path, _, converter in field_mappings:
+        yield from [prefix + path] if isinstance(converter, Kind) else _paths(converter, f"{prefix}{path}/")
 
 
 def _report_unread(element: Element, prefix: str, known_paths: Collection[str]) -> None:
@@ -392,29 +393,31 @@ def _modernise(root: Element) -> None:
         ]  # older records have N/A where newer ones omit the phase
     (design_line,) = root.all("study_design")[:1] or [Element("")]
     for name, label in LEGACY_DESIGN_LABELS.items():
-        match = re.search(rf"\b{label}: (.+?)(?=, [A-Z][A-Za-z ]+: |$)", design_line.line)
+        match = re.search(rf"\b{label}: (.+?)(?=, [A-Z][A-Za-z ]+: |$)", design_line.collapsed_text)
         if match is not None:
             root.add(f"study_design_info/{name}", _text_element(match[1]))
 
 
-def _read_fields(element: Element, rows: Rows) -> dict[str, Any]:
+def _read_fields(element: Element, field_mappings: Rows) -> dict[str, Any]:
     fields_json: dict[str, Any] = {}
-    for path, name, kind in rows:
+    for path, field_path, converter in field_mappings:
         elements = element.all(path)
         if not elements:
             continue
-        *parents, field_name = name.removesuffix("[]").split(".")
+        *parents, field_name = field_path.removesuffix("[]").split(".")
         section = fields_json
         for parent in parents:
             section = section.setdefault(parent, {})
-        if isinstance(kind, Kind):
-            value = kind.read(elements)
+        if isinstance(converter, Kind):
+            field_value = converter.read(elements)
             section[field_name] = (
-                {**section[field_name], **value} if isinstance(section.get(field_name), dict) else value
+                {**section[field_name], **field_value}
+                if isinstance(section.get(field_name), dict)
+                else field_value
             )
         else:
-            nested_fields = [_read_fields(child, kind) for child in elements]
-            section[field_name] = nested_fields if name.endswith("[]") else nested_fields[0]
+            nested_fields = [_read_fields(child, converter) for child in elements]
+            section[field_name] = nested_fields if field_path.endswith("[]") else nested_fields[0]
     return fields_json
 
 
@@ -466,20 +469,20 @@ def to_xml(trial_registration: Registration) -> bytes:
     return f'<?xml version="1.0" encoding="UTF-8"?>\n{_xml(root, "")}\n'.encode()
 
 
-def _add_members(element: Element, value: dict[str, Any], rows: Rows) -> None:
-    for path, name, kind in rows:
-        field_value: Any = value
-        for key in name.removesuffix("[]").split("."):
+def _add_members(element: Element, fields_json: dict[str, Any], field_mappings: Rows) -> None:
+    for path, field_path, converter in field_mappings:
+        field_value: Any = fields_json
+        for key in field_path.removesuffix("[]").split("."):
             field_value = field_value.get(key) if isinstance(field_value, dict) else None
         if field_value in (None, "", [], {}):
             continue
-        if isinstance(kind, Kind):
-            for child in kind.write(field_value):
+        if isinstance(converter, Kind):
+            for child in converter.write(field_value):
                 element.add(path, child)
             continue
-        for nested_value in field_value if name.endswith("[]") else [field_value]:
+        for nested_value in field_value if field_path.endswith("[]") else [field_value]:
             nested_element = Element("")
-            _add_members(nested_element, nested_value, kind)
+            _add_members(nested_element, nested_value, converter)
             element.add(path, nested_element)
 
 

@@ -65,7 +65,7 @@ def read(files: Sequence[bytes], names: Sequence[str] = ()) -> list[Registration
     ]
 
 
-def _read(files: Sequence[bytes], names: Sequence[str]) -> list[Registration]:
+def _read(files: Sequence[bytes], file_names: Sequence[str]) -> list[Registration]:
     registrations: list[Registration] = []
     aact_tables: list[Sequence[aact.Row]] = []
     for index, raw in enumerate(files):
@@ -73,17 +73,17 @@ def _read(files: Sequence[bytes], names: Sequence[str]) -> list[Registration]:
             if len(raw) > FILE_BYTES_MAX:
                 raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
             recognition.refuse_other_formats(raw, expected=EXPECTED)
-            text = as_utf8(raw)
-            if search_csv.is_download(text):
-                registrations += search_csv.read(text)
-            elif (table := aact.rows_of(text)) is not None:
+            utf8_content = as_utf8(raw)
+            if search_csv.is_download(utf8_content):
+                registrations += search_csv.read(utf8_content)
+            elif (table := aact.rows_of(utf8_content)) is not None:
                 aact_tables.append(table)
             else:
-                registrations += _read_json_or_xml(text)
+                registrations += _read_json_or_xml(utf8_content)
         except Refused as refusal:
-            if not names:
+            if not file_names:
                 raise
-            raise Refused(refusal.code, f"{names[index]}: {refusal.detail}") from None
+            raise Refused(refusal.code, f"{file_names[index]}: {refusal.detail}") from None
     if aact_tables:
         registrations += aact.read(aact_tables)
     return registrations
@@ -108,15 +108,17 @@ def read_published(content: bytes) -> Registration:
     )
 
 
-def _read_json_or_xml(text: bytes) -> list[Registration]:
-    stripped_text = text.lstrip()
-    if stripped_text[:1] == b"<":
+def _read_json_or_xml(utf8_content: bytes) -> list[Registration]:
+    stripped_content = utf8_content.lstrip()
+    if stripped_content[:1] == b"<":
         return (
-            fhir.read(text) if fhir.NAMESPACE in stripped_text[:4_096] else [legacy_xml.read(stripped_text)]
+            fhir.read(utf8_content)
+            if fhir.NAMESPACE in stripped_content[:4_096]
+            else [legacy_xml.read(stripped_content)]
         )
-    document = read_json(text, DEPTH_MAX, VALUES_MAX)
+    document = read_json(utf8_content, DEPTH_MAX, VALUES_MAX)
     if _is_fhir(document):
-        return fhir.read(text)
+        return fhir.read(utf8_content)
     if isinstance(document, dict) and document.get("nextPageToken"):
         strict.note("The search has more pages than this file.")
     is_history = isinstance(document, dict) and "versions" in document
@@ -178,21 +180,21 @@ def _studies(document: Any, location: str) -> Iterator[tuple[str, dict[str, Any]
         yield from _studies(study, f"{location}{index}: " if len(studies) > 1 else location)
 
 
-def _is_fhir(value: Any) -> bool:
-    first_resource = value[0] if isinstance(value, list) and value else value
+def _is_fhir(json_value: Any) -> bool:
+    first_resource = json_value[0] if isinstance(json_value, list) and json_value else json_value
     return isinstance(first_resource, dict) and "resourceType" in first_resource
 
 
-def _people(value: Any, is_in_people_section: bool = False) -> Iterator[str]:
+def _people(json_value: Any, is_in_people_section: bool = False) -> Iterator[str]:
     """Yield the names of the people that a study mentions."""
-    if isinstance(value, list):
-        for child in value:
+    if isinstance(json_value, list):
+        for child in json_value:
             yield from _people(child, is_in_people_section)
-    elif isinstance(value, dict):
-        for name, child in value.items():
-            if is_in_people_section and name in NAMES and isinstance(child, str):
+    elif isinstance(json_value, dict):
+        for field_name, child in json_value.items():
+            if is_in_people_section and field_name in NAMES and isinstance(child, str):
                 yield child
-            yield from _people(child, is_in_people_section or name in PEOPLE)
+            yield from _people(child, is_in_people_section or field_name in PEOPLE)
 
 
 def _with_source(trial_registration: Registration) -> Registration:

@@ -41,9 +41,9 @@ def read(raw: bytes) -> list[Registration]:
     if not records:
         raise BAD_FILE("there are no rows below the header")
     registrations = []
-    for line, record in records:
+    for line_number, record in records:
         with strict.reading(record, "", IGNORED_COLUMNS) as row:
-            registrations.append(_registration(row, f"line {line}: "))
+            registrations.append(_registration(row, f"line {line_number}: "))
     return registrations
 
 
@@ -109,7 +109,7 @@ def _registration(row: Mapping[str, str], location: str) -> Registration:
     return partial.mark_partial(trial_registration)
 
 
-def _intervention(text: str) -> dict[str, str]:
+def _intervention(intervention_text: str) -> dict[str, str]:
     """Parse an intervention such as `DRUG: Aspirin`."""
-    kind, separator, name = text.partition(": ")
-    return {"type": code(kind), "name": name} if separator else {"name": text}
+    intervention_type, separator, name = intervention_text.partition(": ")
+    return {"type": code(intervention_type), "name": name} if separator else {"name": intervention_text}

@@ -36,10 +36,10 @@ class DateComparison(NamedTuple):
     days: int | None = None
 
 
-def span(text: str) -> Span | None:
+def span(date_text: str) -> Span | None:
     """Parse a date or date-time, or return None if it is invalid or its year is implausible."""
     try:
-        parsed_date = dates.parse(text)
+        parsed_date = dates.parse(date_text)
     except ValueError:
         return None
     return Span(parsed_date.start.date(), parsed_date.last_day) if parsed_date.start.year in YEARS else None
@@ -56,24 +56,26 @@ def compare(day: Span | None, reference: Span | None) -> DateComparison:
     return DateComparison("cannot tell")
 
 
-def iso(text: str) -> str:
+def iso(date_text: str) -> str:
     """Convert dates such as `July 29, 2008`, `July 2008`, `29 Jul 2008` or `2008/07/29` to ISO 8601.
 
     Any other text is returned unchanged, including ambiguous dates such as `05/12/2008`.
     """
-    if month := typed_dates.parse_month(text):
+    if month := typed_dates.parse_month(date_text):
         return month.isoformat()[:7]
-    days = typed_dates.possible_days(text)
-    return days[0].isoformat() if len(days) == 1 else text
+    days = typed_dates.possible_days(date_text)
+    return days[0].isoformat() if len(days) == 1 else date_text
 
 
-def in_words(text: str) -> str:
+def in_words(iso_date: str) -> str:
     """Format an ISO date in the registry's legacy style, such as `July 29, 2008`."""
-    date_span = span(text)
-    if date_span is None or len(text) < 7:
-        return text
+    date_span = span(iso_date)
+    if date_span is None or len(iso_date) < 7:
+        return iso_date
     first_day = date_span.first
-    return f"{first_day:%B} {first_day.day}, {first_day.year}" if len(text) >= 10 else f"{first_day:%B %Y}"
+    return (
+        f"{first_day:%B} {first_day.day}, {first_day.year}" if len(iso_date) >= 10 else f"{first_day:%B %Y}"
+    )
 
 
 def day_of(time_ms: int) -> date:

@@ -264,7 +264,7 @@ def _has_no_participants(registration: Registration) -> bool:
 def _papers(registration: Registration) -> Iterator[PublishedPaper]:
     for document in registration.document_section.large_document_module.large_docs:
         day = days.span(document.date)
-        paper_names = [name for member, name in PAPERS if getattr(document, member)]
+        paper_names = [name for flag_name, name in PAPERS if getattr(document, flag_name)]
         trial_phase = "cannot tell" if day is None else by_dates(registration, day)
         yield PublishedPaper(" with ".join(paper_names) or document.label, document.date, trial_phase)
 
@@ -293,9 +293,9 @@ def compare_registrations(
         if removed_texts or added_texts:
             changes.append(Change(field_name, len(old_texts), len(new_texts), removed_texts, added_texts))
     changed_modules = [
-        name
-        for member, name in PARTS.items()
-        if _module_words(before, member) != _module_words(after, member)
+        module_label
+        for module_attribute, module_label in PARTS.items()
+        if _module_words(before, module_attribute) != _module_words(after, module_attribute)
     ]
     return tuple(changes), tuple(changed_modules)
 
@@ -351,7 +351,7 @@ def _change_kinds(before: Registration, after: Registration) -> Iterator[str]:
     ]
     yield from _extract_moved(removed_outcomes, after.outcomes.secondary_outcomes, "primary to secondary")
     yield from _extract_moved(added_outcomes, before.outcomes.secondary_outcomes, "secondary to primary")
-    for kind, is_pair in (
+    for change_kind, is_pair in (
         ("description", _is_description_change),
         ("timing", _is_timing_change),
         ("wording", _is_wording_change),
@@ -363,7 +363,7 @@ def _change_kinds(before: Registration, after: Registration) -> Iterator[str]:
             if is_pair(outcome, added_outcome)
         ]
         if pairs:
-            yield kind
+            yield change_kind
         for outcome, added_outcome in pairs:
             removed_outcomes, added_outcomes = (
                 [other_outcome for other_outcome in removed_outcomes if other_outcome is not outcome],
@@ -376,10 +376,10 @@ def _change_kinds(before: Registration, after: Registration) -> Iterator[str]:
 
 
 def _extract_moved(
-    changed_outcomes: list[Outcome], secondary_outcomes: Sequence[Outcome], kind: str
+    changed_outcomes: list[Outcome], secondary_outcomes: Sequence[Outcome], change_kind: str
 ) -> Iterator[str]:
-    """Remove from `changed_outcomes` the outcomes that are secondary in the other version, and yield `kind` if any
-    were.
+    """Remove from `changed_outcomes` the outcomes that are secondary in the other version. Yield `change_kind` if there
+    were any.
     """
     secondary_measures = {_words(outcome.measure) for outcome in secondary_outcomes}
     moved_outcomes = [
@@ -388,7 +388,7 @@ def _extract_moved(
     for outcome in moved_outcomes:
         changed_outcomes.remove(outcome)
     if moved_outcomes:
-        yield kind
+        yield change_kind
 
 
 def _is_description_change(old_outcome: Outcome, new_outcome: Outcome) -> bool:
@@ -436,8 +436,8 @@ def format_span(day: Span) -> str:
     return day.first.isoformat() if day.first == day.last else day.first.isoformat()[:7]
 
 
-def _date_of(member: str) -> Callable[[Registration], str | None]:
-    return lambda registration: getattr(registration.status, member).date or None
+def _date_of(field_name: str) -> Callable[[Registration], str | None]:
+    return lambda registration: getattr(registration.status, field_name).date or None
 
 
 _FIELDS: Final[dict[str, Callable[[Registration], str | int | None]]] = {

@@ -67,24 +67,30 @@ def adds_nothing(registration: Registration, base: Registration) -> bool:
     return merged_registration.is_same(base)
 
 
-def _remove(value: Any, path: list[str]) -> None:
-    for name in path[:-1]:
-        value = value.get(name) if isinstance(value, dict) else None
-    if isinstance(value, dict):
-        value.pop(path[-1], None)
+def _remove(json_value: Any, path: list[str]) -> None:
+    for field_name in path[:-1]:
+        json_value = json_value.get(field_name) if isinstance(json_value, dict) else None
+    if isinstance(json_value, dict):
+        json_value.pop(path[-1], None)
 
 
-def _merged(stated: Any, base: Any) -> Any:
-    if isinstance(stated, dict) and isinstance(base, dict):
-        if any(name in stated and stated[name] != base.get(name) for name in QUALIFIED):
-            return stated
+def _merged(partial_json: Any, base_json: Any) -> Any:
+    if isinstance(partial_json, dict) and isinstance(base_json, dict):
+        if any(
+            field_name in partial_json and partial_json[field_name] != base_json.get(field_name)
+            for field_name in QUALIFIED
+        ):
+            return partial_json
         return {
-            **base,
-            **{name: _merged(stated_value, base.get(name)) for name, stated_value in stated.items()},
+            **base_json,
+            **{
+                field_name: _merged(stated_value, base_json.get(field_name))
+                for field_name, stated_value in partial_json.items()
+            },
         }
-    if isinstance(stated, list) and isinstance(base, list) and isinstance(stated[0], dict):
-        return _merged_items(stated, base)
-    return stated
+    if isinstance(partial_json, list) and isinstance(base_json, list) and isinstance(partial_json[0], dict):
+        return _merged_items(partial_json, base_json)
+    return partial_json
 
 
 def _merged_items(

@@ -369,9 +369,11 @@ def build_registration(
 
 def validate_registration(registration: Registration, location: str = "") -> Registration:
     """Validate the dates, enrolment and status, and normalise the status to a code. Raises `register.bad_member`."""
-    for name, text in _dates(registration):
-        if text and dates.span(text) is None:
-            raise BAD_MEMBER(f"{location}{name}: {text[:40]!r} is not a date: write 2026-03-30 or 2026-03")
+    for field_name, date_text in _dates(registration):
+        if date_text and dates.span(date_text) is None:
+            raise BAD_MEMBER(
+                f"{location}{field_name}: {date_text[:40]!r} is not a date: write 2026-03-30 or 2026-03"
+            )
     count = registration.target
     if count is not None and count < 0:
         raise BAD_MEMBER(f"{location}enrollmentInfo.count: {count} is negative")
@@ -388,14 +390,14 @@ def validate_registration(registration: Registration, location: str = "") -> Reg
     return msgspec.structs.replace(registration, protocol_section=protocol)
 
 
-def _anonymise_sponsors(people: Collection[str], registration: Registration) -> Registration:
+def _anonymise_sponsors(person_names: Collection[str], registration: Registration) -> Registration:
     """Replace the names of sponsors who are individuals."""
-    names = {bare_name(person) for person in people} - {""}
+    names = {bare_name(person_name) for person_name in person_names} - {""}
     protocol = registration.protocol_section
     identification, sponsors = protocol.identification_module, protocol.sponsor_collaborators_module
 
-    def is_person(name: str, kind: str) -> bool:
-        return kind == INDIVIDUAL or bare_name(name) in names
+    def is_person(name: str, sponsor_class: str) -> bool:
+        return sponsor_class == INDIVIDUAL or bare_name(name) in names
 
     def anonymise(firm: Firm) -> Firm:
         return (
@@ -421,9 +423,9 @@ def bare_name(name: str) -> str:
     return " ".join(name.partition(",")[0].casefold().split())
 
 
-def status_code(text: str) -> str | None:
+def status_code(status_text: str) -> str | None:
     """Return the registry's code for a status code or label, or None if it is unknown."""
-    code = "_".join(text.replace(",", " ").replace("_", " ").upper().split())
+    code = "_".join(status_text.replace(",", " ").replace("_", " ").upper().split())
     code = "UNKNOWN" if code == "UNKNOWN_STATUS" else code
     return code if code in STATUSES or not code else None
 
@@ -463,19 +465,19 @@ def _dates(registration: Registration) -> Iterator[tuple[str, str]]:
     for part in (registration.status, *registration.document_section.large_document_module.large_docs):
         for field in msgspec.structs.fields(part):
             if field.name.removesuffix("_struct").endswith("date"):
-                value = getattr(part, field.name)
+                date_value = getattr(part, field.name)
                 yield (
-                    (f"{field.encode_name}.date", value.date)
-                    if isinstance(value, Dated)
-                    else (field.encode_name, value)
+                    (f"{field.encode_name}.date", date_value.date)
+                    if isinstance(date_value, Dated)
+                    else (field.encode_name, date_value)
                 )
 
 
-def lean(value: Any) -> Any:
+def lean(json_value: Any) -> Any:
     """Recursively remove empty values."""
-    if isinstance(value, dict):
-        cleaned_members = {name: lean(member) for name, member in value.items()}
+    if isinstance(json_value, dict):
+        cleaned_members = {name: lean(member) for name, member in json_value.items()}
         return {name: member for name, member in cleaned_members.items() if member not in _NOTHING}
-    if isinstance(value, list | tuple):
-        return [member for member in map(lean, value) if member not in _NOTHING]
-    return value
+    if isinstance(json_value, list | tuple):
+        return [member for member in map(lean, json_value) if member not in _NOTHING]
+    return json_value

@@ -48,16 +48,16 @@ _WITHIN: Final = re.compile(r"\b(?:NCT[0-9]{8}|ISRCTN[0-9]{8}|DRKS[0-9]{8})\b")
 def number_of(text: str) -> str | None:
     """Return the canonical registry number in a text or URL, or None if there is none."""
     upper_text = " ".join(text.split()).upper()
-    number = _PREFIX.sub("", upper_text, count=1).replace(" ", "")
-    if _ANY.fullmatch(number):
-        return number
+    registry_number = _PREFIX.sub("", upper_text, count=1).replace(" ", "")
+    if _ANY.fullmatch(registry_number):
+        return registry_number
     match = _WITHIN.search(upper_text) if "/" in upper_text else None
     return match[0] if match else None
 
 
-def registry_of(number: str) -> str:
+def registry_of(registry_number: str) -> str:
     """Return the name of the registry that issues this number, or an empty string."""
-    match = _ANY.fullmatch(number)
+    match = _ANY.fullmatch(registry_number)
     return "" if match is None else list(REGISTRIES)[int(str(match.lastgroup)[1:])]
 
 

@@ -64,12 +64,12 @@ def without_people(registration: Registration) -> Registration:
     return replace(registration, protocol_section=protocol)
 
 
-def _may_be_person(firm: Firm) -> bool:
+def _may_be_person(sponsor: Firm) -> bool:
     """Return whether a sponsor could be a person, because neither its class nor its name indicates an organisation.
 
     Text after a comma may be the person's affiliation, so it is not searched for words such as `university`.
     """
-    if firm.name in ("", ANONYMOUS_SPONSOR) or firm.kind in ORGANISATION_CLASSES:
+    if sponsor.name in ("", ANONYMOUS_SPONSOR) or sponsor.kind in ORGANISATION_CLASSES:
         return False
-    name = firm.name.strip().casefold()
-    return not (_ORGANISATION.search(re.split(r"[,(]", name)[0]) or _LEGAL_FORM.search(name))
+    sponsor_name = sponsor.name.strip().casefold()
+    return not (_ORGANISATION.search(re.split(r"[,(]", sponsor_name)[0]) or _LEGAL_FORM.search(sponsor_name))

@@ -118,7 +118,9 @@ async def test_another_institution_cannot_claim_a_trial_id_before_its_owner(care
     assert (taken.trial, taken.refusal) == (place, None)
 
 
-async def test_a_trial_without_a_number_gets_one_later(care: MemoryNetwork) -> None:
+async def test_a_registry_number_is_added_to_a_trial_that_was_entered_without_one(
+    care: MemoryNetwork,
+) -> None:
     """Its new title would make it another trial: so its owner says which one it is."""
     (taken,) = await client.enter(care.north, [nameless("Walking")])
     content = registration.to_json(made(title="Walking after surgery"))

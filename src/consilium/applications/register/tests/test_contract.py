@@ -56,7 +56,7 @@ def test_an_amendment_leaves_the_earlier_versions_time_and_hash_unchanged(world:
     assert contract.trial_of(world.state, TRIAL).versions == 2
 
 
-def test_a_registration_is_not_withdrawn_and_a_protocol_may_be(world: ContractHarness) -> None:
+def test_a_protocol_can_be_withdrawn_but_a_registration_cannot(world: ContractHarness) -> None:
     publish(world, NORTH)
     publish(world, NORTH, SECOND, 2)
     world.ok(NORTH, cases.amending())
@@ -162,7 +162,7 @@ def test_the_versions_per_trial_are_limited(monkeypatch: pytest.MonkeyPatch, wor
     assert world.refused(NORTH, cases.committing(3)) == "register.too_many"
 
 
-def test_a_trial_gets_its_number_later(world: ContractHarness) -> None:
+def test_a_registry_number_can_be_added_after_registration(world: ContractHarness) -> None:
     world.ok(SOUTH, contract.Enter(OTHER, []))
     world.ok(SOUTH, contract.Enter(OTHER, ["ISRCTN12345678", "ISRCTN12345678"]))
     assert contract.trial_of(world.state, OTHER).numbers == ["ISRCTN12345678"]
@@ -199,7 +199,7 @@ def test_a_registry_number_in_non_canonical_form_is_rejected(world: ContractHarn
         max_size=12,
     )
 )
-def test_versions_are_only_ever_added(steps: list[tuple[Actor, str, int]]) -> None:
+def test_a_trials_versions_are_append_only(steps: list[tuple[Actor, str, int]]) -> None:
     """Whatever is tried, and by whomever: what was said before stands as it was."""
     world = ContractHarness()
     world.ok(NORTH, cases.entering())

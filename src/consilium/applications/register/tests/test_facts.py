@@ -159,7 +159,7 @@ def test_facts_do_not_depend_on_the_order_of_the_input_versions() -> None:
 # --- browsers ---------------------------------------------------------------------------------------------------------
 
 
-def test_browsers_find_the_same_facts(run_node: Callable[..., str]) -> None:
+def test_javascript_derives_the_same_trial_facts_as_python(run_node: Callable[..., str]) -> None:
     """The portal has the rules in its own language: each is the other's twin."""
     chance = random.Random("browsers")
     histories = [drawn(chance) for _ in range(DRAWN)]
@@ -192,7 +192,9 @@ def test_the_browser_skips_invalid_registrations_as_python_does(run_node: Callab
     assert [queries.registration_of(one.encode()) for one in files[1:]] == others
 
 
-def test_browsers_find_the_same_facts_in_real_trials(run_node: Callable[..., str], test_data: Path) -> None:
+def test_javascript_and_python_derive_the_same_facts_from_real_trials(
+    run_node: Callable[..., str], test_data: Path
+) -> None:
     """ClinicalTrials.gov, as processed on the days that each file names."""
     folders = [*(test_data / "trials/registry/history").iterdir()]
     files = [[one.read_bytes() for one in sorted(folder.iterdir())] for folder in folders]

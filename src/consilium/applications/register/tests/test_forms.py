@@ -93,7 +93,7 @@ def test_personal_details_are_omitted_from_a_published_registration() -> None:
 
 
 @pytest.mark.parametrize("name", ["Ada Mispel", "Otto Quitte"])
-def test_a_sponsor_that_is_a_person_has_no_name(name: str) -> None:
+def test_the_name_of_an_individual_sponsor_is_removed(name: str) -> None:
     sponsor: dict[str, Any] = {"sponsorCollaboratorsModule": {"leadSponsor": {"name": name}}}
     found = one(study(**PEOPLE, **sponsor))
     assert found.protocol_section.sponsor_collaborators_module.lead_sponsor.name == "A person"

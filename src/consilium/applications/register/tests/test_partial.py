@@ -74,7 +74,7 @@ async def test_a_partial_record_changes_only_what_it_states():
     assert known.current.protocol_section.design_module.enrollment_info.type == ""
 
 
-async def test_a_stated_change_or_removal_is_still_found():
+async def test_a_change_or_removal_in_a_partial_record_is_detected():
     changed = page(outcomesModule={"primaryOutcomes": [WALK], "secondaryOutcomes": []})
     known = await history(WHOLE, changed)
     assert [one.kind for one in known.facts.outcome_changes] == ["secondary to primary, primary omitted"]
@@ -176,7 +176,7 @@ def test_a_refusal_names_the_file_and_line():
         {"modifierExtension": [{"url": "urn:example:void"}]},
     ],
 )
-def test_a_study_that_is_not_in_force_is_refused(change):
+def test_an_unpublished_or_retired_fhir_study_is_rejected(change):
     resource = json.loads(readers.written([WHOLE], "r5")[".json"])
     with pytest.raises(Refused, match=next(iter(change))):
         read({**resource, **change})
@@ -207,7 +207,7 @@ def test_unread_xml_elements_are_reported():
     assert notes.lines == ["Not read: link", "Not read: id_info/nct_alias"]
 
 
-def test_browsers_complete_partial_records_alike(run_node):
+def test_javascript_completes_partial_records_as_python_does(run_node):
     chance = random.Random("partial")
 
     def some(value):

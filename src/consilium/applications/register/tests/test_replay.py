@@ -74,7 +74,7 @@ async def test_a_research_subject_is_reported_as_not_replayable(tmp_path: Path) 
 
 
 @pytest.mark.timeout(300)
-async def test_recorded_answers_agree(test_data: Path) -> None:
+async def test_replayed_registry_cases_match_their_recorded_answers(test_data: Path) -> None:
     """What was registered, as ClinicalTrials.gov had it on the days that the files name."""
     found = await replayed(test_data / "trials")
     assert found["differ"] == []

@@ -184,11 +184,12 @@ async def open_(
 async def clear(session: Session, programme: ProgrammeArgument, of: Of = None) -> Answer:
     """Delete the membership list of a programme that has ended from the nodes' state."""
     details = await parsers.programme(session, programme, of)
-    members = await client.members(session, details.id)
-    for start in range(0, len(members), contract.CLEARED_MAX):
-        await client.clear(session, members[start : start + contract.CLEARED_MAX])
+    member_ids = await client.members(session, details.id)
+    for start in range(0, len(member_ids), contract.CLEARED_MAX):
+        await client.clear(session, member_ids[start : start + contract.CLEARED_MAX])
     return Answer(
-        {"programme": details.id.hex(), "members": len(members)}, f"{len(members)} memberships were deleted"
+        {"programme": details.id.hex(), "members": len(member_ids)},
+        f"{len(member_ids)} memberships were deleted",
     )
 
 
@@ -263,15 +264,17 @@ async def admit(
     new_member = None if card is not None else codes.new_member()
     enrolment_tag = None
     if number is not None:
-        async with parsers.institutions(session, cast(Sequence[Node], institution or ())) as members:
+        async with parsers.institutions(
+            session, cast(Sequence[Node], institution or ())
+        ) as lookup_institutions:
             enrolment_tag = await client.mark(
-                session, details.id, number, members, partial=partial, patient=patient
+                session, details.id, number, lookup_institutions, partial=partial, patient=patient
             )
 
-    async def perform(keep: Keep) -> Committed:
-        member = card if new_member is None else new_member.id
+    async def perform(save_transaction: Keep) -> Committed:
+        member_id = card if new_member is None else new_member.id
         return await client.admit(
-            session, details.id, member or b"", enrolment_tag, instead=instead, keep=keep
+            session, details.id, member_id or b"", enrolment_tag, instead=instead, keep=save_transaction
         )
 
     request_key = (
@@ -317,9 +320,9 @@ async def confirm(
     """
     new_codes = [codes.new_attendance_code() for _ in range(count)]
 
-    async def perform(keep: Keep) -> Committed:
+    async def perform(save_transaction: Keep) -> Committed:
         return await client.confirm(
-            session, [codes.attendance_key(code).public for code in new_codes], keep=keep
+            session, [codes.attendance_key(code).public for code in new_codes], keep=save_transaction
         )
 
     outcome = await _run_idempotently(session, chosen, report, ("confirm", count), perform, new_codes)

@@ -33,8 +33,8 @@ def programmes(programme_list: Sequence[ProgrammeDetails]) -> Answer:
             details.rules.name,
             details.rules.owner.hex(),
             ", ".join(
-                f"{format_amount(kind.amount, details.budget)} for {kind.fact}"
-                for kind in details.rules.kinds
+                f"{format_amount(reward_rule.amount, details.budget)} for {reward_rule.fact}"
+                for reward_rule in details.rules.kinds
             ),
             "nothing" if details.budget is None else format_amount(details.budget.left, details.budget),
             when(details.rules.until_ms),
@@ -59,12 +59,12 @@ def programme_json(details: ProgrammeDetails) -> dict[str, Any]:
         "owner": rules.owner.hex(),
         "rewards": [
             {
-                "fact": kind.fact,
-                "amount": money.written(kind.amount, digits),
-                "times_a_year": kind.times_max,
-                "again_ms": kind.again_ms,
+                "fact": reward_rule.fact,
+                "amount": money.written(reward_rule.amount, digits),
+                "times_a_year": reward_rule.times_max,
+                "again_ms": reward_rule.again_ms,
             }
-            for kind in rules.kinds
+            for reward_rule in rules.kinds
         ],
         "year_max": money.written(rules.year_max, digits),
         "currency": None if budget is None else budget.code,
@@ -81,14 +81,18 @@ def programme(details: ProgrammeDetails, time_ms: int) -> Answer:
     """Describe a programme's rules in sentences."""
     rules, budget = details.rules, details.budget
     lines = [f"{rules.name}, of {rules.owner.hex()}", ""]
-    for kind in rules.kinds:
-        interval_text = f", again after {kind.again_ms / DAY_MS:g} days" if kind.again_ms else ""
+    for reward_rule in rules.kinds:
+        interval_text = (
+            f", again after {reward_rule.again_ms / DAY_MS:g} days" if reward_rule.again_ms else ""
+        )
         limit_text = (
             ""
-            if kind.times_max == contract.TIMES_MAX
-            else f", {kind.times_max} times a year at most{interval_text}"
+            if reward_rule.times_max == contract.TIMES_MAX
+            else f", {reward_rule.times_max} times a year at most{interval_text}"
         )
-        lines.append(f"{format_amount(kind.amount, budget)} for {kind.fact}{limit_text or interval_text}")
+        lines.append(
+            f"{format_amount(reward_rule.amount, budget)} for {reward_rule.fact}{limit_text or interval_text}"
+        )
     lines += [
         f"At most {format_amount(rules.year_max, budget)} a year for each member.",
         f"Activities are confirmed by: {_join_ids(rules.seers)}",
@@ -115,10 +119,10 @@ def member(new_member: Member) -> Answer:
     return Answer({"member": new_member.code, "card": new_member.card}, Group(*parts))
 
 
-def format_issued_member(new_member: Member, programme: str) -> Answer:
+def format_issued_member(new_member: Member, programme_name: str) -> Answer:
     """Format a member code that the clinic created for a person without one."""
     parts: list[RenderableType] = [
-        f"Admitted to {programme}. Hand this code over and keep no copy: anyone who has it can spend their "
+        f"Admitted to {programme_name}. Hand this code over and keep no copy: anyone who has it can spend their "
         "rewards.\n",
         qr.shown(codes.link(new_member.code)),
         new_member.code,

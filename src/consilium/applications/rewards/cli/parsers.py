@@ -60,26 +60,26 @@ class Reward(NamedTuple):
         return contract.Kind(self.fact, units(self.amount, digits), self.times, again_ms)
 
 
-def reward(text: str) -> Reward:
+def reward(option_text: str) -> Reward:
     """Parse `visit.attended=5` or `visit.attended=5x20`. Raises `cli.bad_value` if it is invalid."""
-    match = _KIND.fullmatch(text)
-    times = int(match[3] or contract.TIMES_MAX) if match else 0
-    if match is None or not 0 < times <= contract.TIMES_MAX:
+    match = _KIND.fullmatch(option_text)
+    times_per_year = int(match[3] or contract.TIMES_MAX) if match else 0
+    if match is None or not 0 < times_per_year <= contract.TIMES_MAX:
         raise Refused(
             "cli.bad_value",
-            f"{text[:100]!r}: write visit.attended=5, or visit.attended=5x20 for 20 times a year",
+            f"{option_text[:100]!r}: write visit.attended=5, or visit.attended=5x20 for 20 times a year",
         )
-    return Reward(match[1].lower(), match[2], times)
+    return Reward(match[1].lower(), match[2], times_per_year)
 
 
-def require_known_facts(kinds: Sequence[Reward]) -> None:
+def require_known_facts(typed_rewards: Sequence[Reward]) -> None:
     """Raise `cli.bad_value` if a reward is for an activity that no application attests.
 
     No member could earn such a reward, so its money would stay locked.
     """
     providers = hooks.EARNED_BY.providers()
     known_facts = sorted([contract.KEPT.name, *(fact for facts in providers for fact in facts())])
-    for typed_reward in kinds:
+    for typed_reward in typed_rewards:
         if typed_reward.fact not in known_facts:
             suggestions = ", ".join(
                 get_close_matches(typed_reward.fact, known_facts, cutoff=0.8) or known_facts
@@ -90,11 +90,11 @@ def require_known_facts(kinds: Sequence[Reward]) -> None:
             )
 
 
-def require_within(kinds: Sequence[contract.Kind], year_max: int) -> None:
+def require_within(reward_rules: Sequence[contract.Kind], year_max: int) -> None:
     """Raise `cli.bad_value` if a reward exceeds the yearly maximum, because it could never be paid."""
-    for kind in kinds:
-        if kind.amount > year_max:
-            raise Refused("cli.bad_value", f"the reward for {kind.fact} is more than --year-max")
+    for reward_rule in reward_rules:
+        if reward_rule.amount > year_max:
+            raise Refused("cli.bad_value", f"the reward for {reward_rule.fact} is more than --year-max")
 
 
 def currency_of(amounts: Sequence[str]) -> str | None:
@@ -108,11 +108,11 @@ def currency_of(amounts: Sequence[str]) -> str | None:
     return next(iter(currency_codes), None)
 
 
-def units(text: str, digits: int) -> int:
+def units(amount_text: str, decimal_places: int) -> int:
     """Parse a positive amount into minor units. Raises `money.*` errors."""
-    amount = money.minor_units(money.with_currency(text)[0], digits)
+    amount = money.minor_units(money.with_currency(amount_text)[0], decimal_places)
     if amount <= 0:
-        raise Refused("money.not_positive", text)
+        raise Refused("money.not_positive", amount_text)
     return amount
 
 
@@ -146,41 +146,41 @@ async def own_name(session: Session, name: str) -> str:
     )
 
 
-async def programme(session: Session, text: str, owner: bytes | None) -> ProgrammeDetails:
+async def programme(session: Session, name_or_id: str, owner: bytes | None) -> ProgrammeDetails:
     """Find a programme by id or loosely matched name. `owner` selects between programmes with the same name.
 
     Raises:
         Refused: `rewards.unknown` or `cli.ambiguous`.
     """
-    if re.fullmatch(r"[0-9a-f]{32}", text.strip().lower()):
-        details = await queries.programme(session, bytes.fromhex(text.strip()))
+    if re.fullmatch(r"[0-9a-f]{32}", name_or_id.strip().lower()):
+        details = await queries.programme(session, bytes.fromhex(name_or_id.strip()))
         if details is not None:
             return details
     active_programmes = await queries.programmes(session)
     matches = [
         active_programme
         for active_programme in active_programmes
-        if likeness(active_programme.rules.name) == likeness(text)
+        if likeness(active_programme.rules.name) == likeness(name_or_id)
         and owner in (None, active_programme.rules.owner)
     ]
     if (
         len({active_programme.rules.owner for active_programme in matches}) == 1
     ):  # `--of` cannot distinguish programmes of the same owner
         return next(
-            (active_programme for active_programme in matches if active_programme.rules.name == text),
+            (active_programme for active_programme in matches if active_programme.rules.name == name_or_id),
             matches[0],
         )
     if matches:
         choices_text = " or ".join(active_programme.rules.owner.hex() for active_programme in matches[:3])
-        raise Refused("cli.ambiguous", f"{text[:64]!r}: select the owner with --of {choices_text}")
+        raise Refused("cli.ambiguous", f"{name_or_id[:64]!r}: select the owner with --of {choices_text}")
     ended_programme = await queries.programme(
-        session, programme_of(owner or session.identity, " ".join(text.split()))
+        session, programme_of(owner or session.identity, " ".join(name_or_id.split()))
     )
     if ended_programme is None:
         choices_text = ", ".join(
             cleaned(active_programme.rules.name) for active_programme in active_programmes[:5]
         )
-        raise contract.UNKNOWN(f"{text[:64]!r}; active programmes: {choices_text or 'none'}")
+        raise contract.UNKNOWN(f"{name_or_id[:64]!r}; active programmes: {choices_text or 'none'}")
     return ended_programme
 
 
@@ -197,7 +197,7 @@ def card(text: str) -> bytes:
     return _typed_or_in_file(text, codes.JOIN, codes.read_card)
 
 
-def activity_key(text: str) -> SigningKey:
+def activity_key(code_or_path: str) -> SigningKey:
     """Return the key that proves an activity.
 
     The input is an attendance code, another application's code or file, or a key seed of 64 hexadecimal digits.
@@ -207,24 +207,26 @@ def activity_key(text: str) -> SigningKey:
     """
     readers = hooks.EARNING_KEY.providers()
     for read_key in readers:
-        key = read_key(text)
+        key = read_key(code_or_path)
         if key is not None:
             return key
-    seed = text.strip().rsplit("/", 1)[-1]
+    seed = code_or_path.strip().rsplit("/", 1)[-1]
     if re.fullmatch(r"[0-9a-f]{64}", seed):
         return SigningKey(bytes.fromhex(seed))
-    if named_file(text) is None and not re.match(rf"\W*(?:\S*[#/=])?{codes.KEPT}\b", text, re.IGNORECASE):
-        no_file_hint = "; there is no such file" if _FILE.fullmatch(text) else ""
-        raise NOTHING_TO_EARN_BY(f"{text[:40]!r}{no_file_hint}")
-    return _typed_or_in_file(text, codes.KEPT, codes.attendance_key)
+    if named_file(code_or_path) is None and not re.match(
+        rf"\W*(?:\S*[#/=])?{codes.KEPT}\b", code_or_path, re.IGNORECASE
+    ):
+        no_file_hint = "; there is no such file" if _FILE.fullmatch(code_or_path) else ""
+        raise NOTHING_TO_EARN_BY(f"{code_or_path[:40]!r}{no_file_hint}")
+    return _typed_or_in_file(code_or_path, codes.KEPT, codes.attendance_key)
 
 
-def _typed_or_in_file(text: str, prefix: str, parse_code: Callable[[str], _T]) -> _T:
-    path = named_file(text)
-    if path is None and _FILE.fullmatch(text):
-        raise BAD_CODE(f"{text[:100]!r}: there is no such file")
+def _typed_or_in_file(code_or_path: str, prefix: str, parse_code: Callable[[str], _T]) -> _T:
+    path = named_file(code_or_path)
+    if path is None and _FILE.fullmatch(code_or_path):
+        raise BAD_CODE(f"{code_or_path[:100]!r}: there is no such file")
     if path is None:
-        return parse_code(text)
+        return parse_code(code_or_path)
     file_text = as_utf8(read_given(path, FILE_BYTES_MAX)).decode("utf-8", "replace")
     found_codes = {
         " ".join(code.split()).upper() for code in re.findall(_CODE.format(prefix), file_text, re.IGNORECASE)
@@ -240,14 +242,14 @@ def _typed_or_in_file(text: str, prefix: str, parse_code: Callable[[str], _T]) -
 # --- national identifiers ---------------------------------------------------------------------------------------------
 
 
-def number(text: str) -> OfficialNumber:
+def number(path_text: str) -> OfficialNumber:
     """Read a national identifier from a file, or from standard input for `-`.
 
     It is never an argument, because other users of the machine could read that. Raises `patients.*` or `cli.*`
     errors.
     """
-    if text != STANDARD_INPUT:
-        typed_text = as_utf8(read_given(Path(text), NUMBER_CHARS_MAX)).decode("utf-8", "replace")
+    if path_text != STANDARD_INPUT:
+        typed_text = as_utf8(read_given(Path(path_text), NUMBER_CHARS_MAX)).decode("utf-8", "replace")
     elif sys.stdin.isatty():
         typed_text = str(typer.prompt("National identifier (us-ssn:…)", err=True))
     else:

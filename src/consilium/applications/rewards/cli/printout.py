@@ -31,12 +31,12 @@ _SECTION: Final = """<section>
 </section>"""
 
 
-def write_member(path: Path, member: Member, programme: str) -> None:
+def write_member(path: Path, member: Member, programme_name: str) -> None:
     """Write a page with a member's secret code. Raises `cli.unwritable`."""
     description = (
         "Use this code to claim and view your rewards. Look after it like cash, and do not share it."
     )
-    _write(path, programme, [(programme, description, member.code)])
+    _write(path, programme_name, [(programme_name, description, member.code)])
 
 
 def write_attendance_codes(path: Path, attendance_codes: Sequence[str], network: str) -> None:

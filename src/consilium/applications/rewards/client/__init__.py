@@ -354,24 +354,24 @@ async def clear(session: Session, members: Sequence[bytes]) -> Committed:
     return await _submit(session, [("rewards.clear", contract.Clear(list(members)))])
 
 
-async def _scope(session: Session, programme: bytes) -> enrolment_tags.Scope:
+async def _scope(session: Session, programme_id: bytes) -> enrolment_tags.Scope:
     """Return the scope for enrolment tag lookups: the programme and its current and former clinics.
 
     Former clinics are included because they still store their members' tags.
     """
-    rules = await session.state(contract.PROGRAMMES, programme)
+    rules = await session.state(contract.PROGRAMMES, programme_id)
     if rules is None:
-        raise contract.UNKNOWN(programme.hex())
+        raise contract.UNKNOWN(programme_id.hex())
     admissions = events_of(
-        session.rpc, (contract.ADMITTED.name,), programme, await first_position(session.rpc)
+        session.rpc, (contract.ADMITTED.name,), programme_id, await first_position(session.rpc)
     )
     clinics = {*rules.admitters, *{admission.event.subjects[2] async for admission in admissions}}
-    return enrolment_tags.Scope("rewards", programme, sorted(clinics), (rules.owner,))
+    return enrolment_tags.Scope("rewards", programme_id, sorted(clinics), (rules.owner,))
 
 
 async def _submit(
-    session: Session, bodies: Sequence[tuple[str, codec.Wire]], keep: Keep | None = None
+    session: Session, bodies: Sequence[tuple[str, codec.Wire]], save_transaction: Keep | None = None
 ) -> Committed:
-    operations = [registry.operation(name, body) for name, body in bodies]
+    operations = [registry.operation(operation_name, body) for operation_name, body in bodies]
     await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())
-    return await session.submit(operations, certified=True, keep=keep)
+    return await session.submit(operations, certified=True, keep=save_transaction)

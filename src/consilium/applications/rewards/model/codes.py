@@ -99,7 +99,7 @@ def _parse_code(prefix: str, text: str) -> bytes:
     match = re.match(r"([A-Za-z]+)[\s\-\u2010-\u2015\u2212._:]+", code_text)
     if match is None or match[1].upper() != prefix:
         raise BAD_CODE(f"the code does not begin with {prefix}")
-    kind, secret = secret_codes.read(code_text[match.end() :], BAD_CODE)
-    if kind != secret_codes.SLIP:
+    code_type, secret = secret_codes.read(code_text[match.end() :], BAD_CODE)
+    if code_type != secret_codes.SLIP:
         raise BAD_CODE(f"the text after {prefix} is a different type of code")
     return secret

@@ -10,7 +10,7 @@ from tests.databases import leaked
 PENDING, REPORTED = Kept(b"pending", ("MEMBER-SECRET",)), Kept(b"reported", ("KEPT-SECRET",))
 
 
-def test_earlier_entries_are_imported_and_encrypted(database):
+def test_pending_transactions_of_an_earlier_release_are_imported_and_encrypted(database):
     both, done, folder = "a" * 32, "b" * 32, database.folder / "rewards"
     folder.mkdir()
     for name, kept in ((f"{both}.sent", PENDING), (f"{both}.told", REPORTED), (f"{done}.told", REPORTED)):

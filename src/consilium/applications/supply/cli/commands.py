@@ -249,13 +249,15 @@ async def export(
         await capture.finish(session, inventory_database)
         export_result = await client.export_epcis(inventory_database, *period)
     write_new(out, export_result.document, SECRET_MODE)
-    text = f"{out}: {plural(export_result.events, 'event')}"
+    summary = f"{out}: {plural(export_result.events, 'event')}"
     if export_result.omitted:
-        text += (
+        summary += (
             f"\nNot exported: {plural(export_result.omitted, 'event')} that an earlier release "
             "recorded without content. If you still have their documents, capture them again and repeat the export."
         )
-    return Answer({"file": str(out), "events": export_result.events, "omitted": export_result.omitted}, text)
+    return Answer(
+        {"file": str(out), "events": export_result.events, "omitted": export_result.omitted}, summary
+    )
 
 
 @app.command("names", epilog=example("consilium supply names names.csv --node demo/node-1"))
@@ -685,8 +687,8 @@ async def answer(
     responses = [
         (
             row.lot,
-            output.shelf_count(row) if aside is None else _steps(row.lot, aside),
-            _steps(row.lot, heard),
+            output.shelf_count(row) if aside is None else _ledger_count(row.lot, aside),
+            _ledger_count(row.lot, heard),
         )
         for row, _, _ in recalled_stock
     ]
@@ -695,12 +697,12 @@ async def answer(
     return output.format_responses(responses)
 
 
-def _steps(lot: Lot, quantity: int) -> int:
+def _ledger_count(lot: Lot, quantity: int) -> int:
     """Convert a number of packs, or of a measured lot's unit, to the ledger's count."""
-    steps = lot.step.steps_in(quantity, lot.unit)
-    if steps is None:
+    step_count = lot.step.steps_in(quantity, lot.unit)
+    if step_count is None:
         raise TOO_PRECISE(f"lot {lot.lot} is tracked in steps of {lot.step.text(1)}")
-    return steps
+    return step_count
 
 
 # --- accreditation and clean-up ---------------------------------------------------------------------------------------
@@ -746,10 +748,10 @@ async def introduce(
     book: BookOption = None,
 ) -> Answer:
     """Map a GLN in your documents to an institution. Manufacturers are recognised by their company prefix."""
-    number = gs1_keys.number(gln.strip(), gs1_keys.GLN_DIGITS, "GLN")
+    validated_gln = gs1_keys.number(gln.strip(), gs1_keys.GLN_DIGITS, "GLN")
     async with open_inventory(session, chosen, book) as inventory_database:
-        await inventory_database.introduce(number, who)
-    return Answer({"gln": number, "who": who.hex()}, f"{number} is {who.hex()}")
+        await inventory_database.introduce(validated_gln, who)
+    return Answer({"gln": validated_gln, "who": who.hex()}, f"{validated_gln} is {who.hex()}")
 
 
 @app.command("clear", epilog=example("consilium supply clear --node demo/node-1"))

@@ -227,13 +227,15 @@ async def _raise_rejection(
     stored_packs = [
         (str(pack_key), pack) for pack_key in packs if (pack := await inventory_database.pack(pack_key))
     ]
-    held_codes = [name for name, pack in stored_packs if pack.state == "held"]
+    held_codes = [pack_code for pack_code, pack in stored_packs if pack.state == "held"]
     sale_messages = [
-        f"{name} was sold here on {day_of(pack.at_ms)}" for name, pack in stored_packs if pack.state == "sold"
+        f"{pack_code} was sold here on {day_of(pack.at_ms)}"
+        for pack_code, pack in stored_packs
+        if pack.state == "sold"
     ]
     if refusal.code == SOLD_ALREADY.code and sale_messages:
-        hint = "A repeated scan counts only once. To undo the sale, use `consilium supply reverse`."
-        raise SOLD_ALREADY(f"{sale_messages[0]}. {hint}")
+        advice = "A repeated scan counts only once. To undo the sale, use `consilium supply reverse`."
+        raise SOLD_ALREADY(f"{sale_messages[0]}. {advice}")
     if (
         refusal.code in (NOT_THE_HOLDER.code, NOT_IN_SHIPMENT.code)
         and held_codes
@@ -243,14 +245,16 @@ async def _raise_rejection(
     raise refusal
 
 
-async def resolve_lots(session: Session, inventory_database: InventoryDatabase, text: str) -> list[bytes]:
+async def resolve_lots(
+    session: Session, inventory_database: InventoryDatabase, code_or_id: str
+) -> list[bytes]:
     """Resolve a code or id to the ledger ids of its lots. One lot number can correspond to several.
 
     Raises Refused `supply.unknown` and the errors of `codes.scanned`.
     """
-    if _ID.fullmatch(text):
-        return [bytes.fromhex(text)]
-    key = scanned(text).key
+    if _ID.fullmatch(code_or_id):
+        return [bytes.fromhex(code_or_id)]
+    key = scanned(code_or_id).key
     lots: Sequence[Lot] = ()
     if isinstance(key, gs1_keys.Lot):
         lots = await inventory_database.lots(key.gtin, key.lot)
@@ -259,12 +263,12 @@ async def resolve_lots(session: Session, inventory_database: InventoryDatabase, 
     elif isinstance(key, gs1_keys.Pack):
         pack = await inventory_database.pack(key)
         listing = None if pack else await serial_lookup.find(session, key)
-        lot = pack.lot if pack else listing.lot if listing else None
-        if lot is not None:
+        lot_id = pack.lot if pack else listing.lot if listing else None
+        if lot_id is not None:
             return [
                 stored_lot.id
-                for stored_lot in await inventory_database.ask(lambda store: whole_lot(store, lot))
-            ] or [lot]
+                for stored_lot in await inventory_database.ask(lambda store: whole_lot(store, lot_id))
+            ] or [lot_id]
     lots = [stored_lot for stored_lot in lots if stored_lot.is_on_ledger]
     if not lots:
         raise UNKNOWN(f"{key} is not in this institution's database: give the code of one of its packs")

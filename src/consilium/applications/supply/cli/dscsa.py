@@ -69,24 +69,26 @@ def read_table(path: Path | None) -> Table:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
     if rows and not {"code", "name"} <= rows[0].keys():
         raise Refused("cli.bad_value", f"{path}: the header row must include code and name")
-    return {_code(row["code"]): row for row in rows}
+    return {_normalise_code(row["code"]): row for row in rows}
 
 
 async def statement(
-    inventory_database: InventoryDatabase, institution: bytes, shipment: bytes, table: Table
+    inventory_database: InventoryDatabase, institution: bytes, shipment_id: bytes, names_table: Table
 ) -> DscsaDocument:
     """Build a shipment's transaction information and statement.
 
     Raises Refused `cli.bad_value` if this institution did not send it.
     """
     transactions = await inventory_database.ask(
-        lambda store: _transaction_information(store, institution, trades.of_shipment(store, shipment), table)
+        lambda store: _transaction_information(
+            store, institution, trades.of_shipment(store, shipment_id), names_table
+        )
     )
     if not transactions or not transactions[0]["sent"]:
-        raise Refused("cli.bad_value", f"{shipment.hex()}: this institution did not send this shipment")
+        raise Refused("cli.bad_value", f"{shipment_id.hex()}: this institution did not send this shipment")
     transaction_statement = {"by": transactions[0]["from"], "states_that_it": list(STATEMENT)}
     document = {
-        "shipment": shipment.hex(),
+        "shipment": shipment_id.hex(),
         "transaction_information": transactions,
         "transaction_statement": transaction_statement,
     }
@@ -94,12 +96,12 @@ async def statement(
 
 
 async def tracing_response(
-    inventory_database: InventoryDatabase, institution: bytes, traced_key: gs1_keys.Key, table: Table
+    inventory_database: InventoryDatabase, institution: bytes, traced_key: gs1_keys.Key, names_table: Table
 ) -> DscsaDocument:
     """Build a tracing response: this institution's transactions for a pack or lot, and the partners to notify."""
 
     def read_transactions(store: Inventory) -> list[dict[str, Any]]:
-        return _transaction_information(store, institution, list(_trades(store, traced_key)), table)
+        return _transaction_information(store, institution, list(_trades(store, traced_key)), names_table)
 
     transactions = await inventory_database.ask(read_transactions)
     partners = {
@@ -126,26 +128,26 @@ def _trades(store: Inventory, traced_key: gs1_keys.Key) -> Iterable[Trade]:
 
 
 def _transaction_information(
-    store: Inventory, institution: bytes, shipment_trades: Sequence[Trade], table: Table
+    store: Inventory, institution: bytes, shipment_trades: Sequence[Trade], names_table: Table
 ) -> list[dict[str, Any]]:
     """Build the transaction information, with one entry for each lot in each shipment."""
     trades_by_shipment_lot: dict[tuple[bytes, bytes], list[Trade]] = defaultdict(list)
     for trade in shipment_trades:
         trades_by_shipment_lot[trade.shipment, trade.lot].append(trade)
     transactions = []
-    for (shipment, lot), lot_trades in trades_by_shipment_lot.items():
-        stored_lot, first_trade = store.lots.require(lot), lot_trades[0]
+    for (shipment_id, lot_id), lot_trades in trades_by_shipment_lot.items():
+        stored_lot, first_trade = store.lots.require(lot_id), lot_trades[0]
         count = sum(trade.packs for trade in lot_trades)
         own_party, partner = (
-            _party(institution.hex(), table),
-            _party(first_trade.partner.hex() or first_trade.supplier, table),
+            _party(institution.hex(), names_table),
+            _party(first_trade.partner.hex() or first_trade.supplier, names_table),
         )
         transactions.append(
             {
                 "product": {
                     "gtin": stored_lot.gtin,
                     "ndc": ndc_of(stored_lot.gtin),
-                    **_table_details(table, stored_lot.gtin, OF_PRODUCT),
+                    **_table_details(names_table, stored_lot.gtin, OF_PRODUCT),
                 },
                 "lot": stored_lot.lot,
                 "expires": last_day(stored_lot),
@@ -161,7 +163,7 @@ def _transaction_information(
                 "to": partner if first_trade.is_mine else own_party,
                 "sent": first_trade.is_mine,
                 "is_return": first_trade.is_return,
-                "shipment": shipment.hex(),
+                "shipment": shipment_id.hex(),
             }
         )
     return transactions
@@ -179,19 +181,19 @@ def _serials(store: Inventory, trade: Trade) -> list[str]:
     return [pack.serial for pack in sorted(packs, key=lambda pack: pack.place)]
 
 
-def _party(party_id: str, table: Table) -> dict[str, str | None]:
-    return {"id": party_id, **_table_details(table, party_id, OF_PARTY)}
+def _party(party_id: str, names_table: Table) -> dict[str, str | None]:
+    return {"id": party_id, **_table_details(names_table, party_id, OF_PARTY)}
 
 
-def _table_details(table: Table, code: str, columns: Sequence[str]) -> dict[str, str | None]:
-    row = table.get(_code(code), {})
-    return {name: row.get(name) or None for name in columns}
+def _table_details(names_table: Table, code: str, columns: Sequence[str]) -> dict[str, str | None]:
+    row = names_table.get(_normalise_code(code), {})
+    return {column_name: row.get(column_name) or None for column_name in columns}
 
 
-def _code(text: str) -> str:
+def _normalise_code(code_text: str) -> str:
     """Normalise a GTIN or id for comparison, because spreadsheets drop leading zeros."""
-    text = text.strip().lower()
-    return text.lstrip("0") if text.isdigit() else text
+    code_text = code_text.strip().lower()
+    return code_text.lstrip("0") if code_text.isdigit() else code_text
 
 
 def _missing_details(transactions: Sequence[Mapping[str, Any]]) -> list[str]:
@@ -199,6 +201,12 @@ def _missing_details(transactions: Sequence[Mapping[str, Any]]) -> list[str]:
     missing_by_code: dict[str, list[str]] = {}
     for transaction in transactions:
         for details in (transaction["product"], transaction["from"], transaction["to"]):
-            names = [name for name, value in details.items() if value is None and name != "ndc"]
-            missing_by_code[details.get("gtin") or details["id"]] = names
-    return [f"{code}: {', '.join(names)}" for code, names in missing_by_code.items() if names]
+            missing_fields = [
+                field_name for field_name, value in details.items() if value is None and field_name != "ndc"
+            ]
+            missing_by_code[details.get("gtin") or details["id"]] = missing_fields
+    return [
+        f"{code}: {', '.join(missing_fields)}"
+        for code, missing_fields in missing_by_code.items()
+        if missing_fields
+    ]

@@ -99,17 +99,21 @@ def verdict_json(code: str, verdict: Verdict) -> dict[str, Any]:
     }
 
 
-def format_verdict(verdict: Verdict, reader: bytes = b"") -> RenderableType:
-    """Format a verdict with its supporting details. `reader` is the institution that asked."""
+def format_verdict(verdict: Verdict, reader_id: bytes = b"") -> RenderableType:
+    """Format a verdict with its supporting details. `reader_id` is the institution that asked."""
     rows: list[tuple[str, object]] = [("pack", _printed(verdict.key))]
     if verdict.number:
         rows.append(("lot", verdict.number))
     if verdict.last_day is not None:
         rows.append(("expiry", verdict.last_day))
     elif (
-        verdict.known and not verdict.known.outside and (doubtful := placeholder_day(verdict.known.until_ms))
+        verdict.known
+        and not verdict.known.outside
+        and (placeholder_date := placeholder_day(verdict.known.until_ms))
     ):
-        rows.append(("expiry", f"unknown; {doubtful} is probably the placeholder of an earlier release"))
+        rows.append(
+            ("expiry", f"unknown; {placeholder_date} is probably the placeholder of an earlier release")
+        )
     if verdict.known is not None:
         maker_label = "brought in by" if verdict.known.outside else "made by"
         rows.append((maker_label, verdict.known.maker.hex()))
@@ -118,7 +122,7 @@ def format_verdict(verdict: Verdict, reader: bytes = b"") -> RenderableType:
     if verdict.party is not None:
         party = verdict.party
         holder_text = "" if party.state == "loose" else f" {party.who.hex()}"
-        if reader == party.who:
+        if reader_id == party.who:
             holder_text = " you"
         day = _sold_on(party)
         rows.append(("now", f"{_STATES[party.state]}{holder_text}{f', last on {day}' if day else ''}"))
@@ -129,14 +133,14 @@ def format_verdict(verdict: Verdict, reader: bytes = b"") -> RenderableType:
     return sheet(sentence(verdict), rows)
 
 
-def sold(goods: typed_events.ScannedGoods, notes: Sequence[PackReceipt]) -> Answer:
+def sold(goods: typed_events.ScannedGoods, receipts: Sequence[PackReceipt]) -> Answer:
     """Format a sale with the pack receipts for the recipient."""
     parts: list[RenderableType] = [
         f"Sold: {describe_goods(goods)}. Give the recipient this receipt, to check for recalls:"
     ]
-    for receipt in notes:
-        parts += [qr.shown(str(receipt)), str(receipt)] if len(notes) <= QR_CODES_MAX else [str(receipt)]
-    return Answer({**goods_value(goods), "notes": [str(receipt) for receipt in notes]}, Group(*parts))
+    for receipt in receipts:
+        parts += [qr.shown(str(receipt)), str(receipt)] if len(receipts) <= QR_CODES_MAX else [str(receipt)]
+    return Answer({**goods_value(goods), "notes": [str(receipt) for receipt in receipts]}, Group(*parts))
 
 
 def describe_goods(goods: typed_events.ScannedGoods) -> str:
@@ -288,7 +292,7 @@ def captured(outcomes_by_file: Mapping[Path, Sequence[Outcome]]) -> Answer:
         {
             "file": str(path),
             "event": outcome.event.number,
-            "kind": _kind(outcome),
+            "kind": _event_type_label(outcome),
             "recorded": outcome.refusal is None,
             "is_known": outcome.is_known,
             **(
@@ -301,7 +305,12 @@ def captured(outcomes_by_file: Mapping[Path, Sequence[Outcome]]) -> Answer:
         for outcome in outcomes
     ]
     rejected_rows = [
-        (path, outcome.event.number, _kind(outcome), f"{outcome.refusal.code}: {outcome.refusal.words}")
+        (
+            path,
+            outcome.event.number,
+            _event_type_label(outcome),
+            f"{outcome.refusal.code}: {outcome.refusal.words}",
+        )
         for path, outcomes in outcomes_by_file.items()
         for outcome in outcomes
         if outcome.refusal is not None
@@ -326,7 +335,7 @@ def captured(outcomes_by_file: Mapping[Path, Sequence[Outcome]]) -> Answer:
     return Answer(answer_json, rendering, ExitStatus.REFUSED)
 
 
-def _kind(outcome: Outcome) -> str:
+def _event_type_label(outcome: Outcome) -> str:
     event = outcome.event
     return (
         f"wrong {type(event.event).__name__}" if isinstance(event, ErrorDeclaration) else type(event).__name__
@@ -396,7 +405,7 @@ def format_recall_progress(recall_progress: Sequence[RecallProgress], steps: Map
             step.text(holder.sold),
             "" if holder.answered is None else step.text(holder.answered.aside),
             "" if holder.answered is None else step.text(holder.answered.heard),
-            _answered(progress, holder),
+            _response_label(progress, holder),
         )
         for progress in recall_progress
         for step in [steps.get(progress.lot, Step())]
@@ -410,10 +419,10 @@ def format_recall_progress(recall_progress: Sequence[RecallProgress], steps: Map
     return Answer(answer_json, table(title, columns, rows))
 
 
-def _answered(recall: RecallProgress, holder: Holder) -> str:
+def _response_label(progress: RecallProgress, holder: Holder) -> str:
     if holder.answered is not None:
         return day_of(holder.answered.at_ms)
-    return "not yet" if holder in recall.silent else ""
+    return "not yet" if holder in progress.silent else ""
 
 
 def format_responses(responses: Sequence[tuple[Lot, int, int]]) -> Answer:

@@ -61,12 +61,12 @@ async def prepare_sale(session: Session, inventory_database: InventoryDatabase, 
         raise contract.EXPIRED(f"the expiry date in the scanned code is {goods.first_over}")
     goods = goods._replace(items=await correct_case(session, inventory_database, goods.items))
     sold_packs: list[tuple[str, str, bytes]] = []
-    for key in goods.items:
-        if isinstance(key, gs1_keys.Pack):
-            pack = await inventory_database.pack(key)
-            lot = pack.lot if pack else await _look_up_lot(session, key)
-            if lot is not None:
-                sold_packs.append((key.gtin, key.serial, lot))
+    for scanned_key in goods.items:
+        if isinstance(scanned_key, gs1_keys.Pack):
+            pack = await inventory_database.pack(scanned_key)
+            lot_id = pack.lot if pack else await _look_up_lot(session, scanned_key)
+            if lot_id is not None:
+                sold_packs.append((scanned_key.gtin, scanned_key.serial, lot_id))
     for amount in goods.amounts:
         if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
             lot_number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
@@ -75,10 +75,10 @@ async def prepare_sale(session: Session, inventory_database: InventoryDatabase, 
                 for stored_lot in await inventory_database.lots(amount.of.gtin, lot_number)
                 if stored_lot.is_on_ledger
             ]
-    ledger_lots = await session.states(contract.LOTS, [lot for _, _, lot in sold_packs])
+    ledger_lots = await session.states(contract.LOTS, [lot_id for _, _, lot_id in sold_packs])
     receipts = [
-        PackReceipt(day, (lot, *(ledger_lot.made_of if ledger_lot else ())), gtin, serial)
-        for (gtin, serial, lot), ledger_lot in zip(sold_packs, ledger_lots, strict=True)
+        PackReceipt(day, (lot_id, *(ledger_lot.made_of if ledger_lot else ())), gtin, serial)
+        for (gtin, serial, lot_id), ledger_lot in zip(sold_packs, ledger_lots, strict=True)
     ]
     return Sale(inventory_database, goods, receipts)
 

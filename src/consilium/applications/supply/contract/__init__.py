@@ -463,10 +463,10 @@ def maker_of(state: StateReader, prefix: str, time_ms: int) -> bytes | None:
 
 def recall_of(state: StateReader, lot: bytes, lot_state: Lot) -> bytes | None:
     """Return the id of this lot if it is recalled, or else that of a recalled ingredient lot, or None."""
-    for lot_id in (lot, *lot_state.made_of):
-        checked_lot = lot_state if lot_id == lot else LOTS.get(state, lot_id)
+    for checked_id in (lot, *lot_state.made_of):
+        checked_lot = lot_state if checked_id == lot else LOTS.get(state, checked_id)
         if checked_lot is not None and checked_lot.recalled is not None:
-            return lot_id
+            return checked_id
     return None
 
 
@@ -537,15 +537,15 @@ def commission(body: Make, context: OperationContext, ends_after_ms: int, charge
     LOTS.put(context.state, msgspec.structs.replace(lot_state, made=lot_state.made + body.count), body.lot)
 
 
-def _with_ingredient_lots(lots: list[bytes], context: OperationContext) -> list[bytes]:
+def _with_ingredient_lots(lot_ids: list[bytes], context: OperationContext) -> list[bytes]:
     """Return these lots and all of their ingredient lots."""
-    all_lots: dict[bytes, None] = {}
-    for lot in lots:
-        lot_state = _require_lot(lot, context)
-        all_lots |= dict.fromkeys((lot, *lot_state.made_of))
-    if len(all_lots) > MADE_OF_MAX:
-        raise TOLD_OTHERWISE(f"the lot is made of {len(all_lots)} lots; the limit is {MADE_OF_MAX}")
-    return list(all_lots)
+    all_lot_ids: dict[bytes, None] = {}
+    for lot_id in lot_ids:
+        lot_state = _require_lot(lot_id, context)
+        all_lot_ids |= dict.fromkeys((lot_id, *lot_state.made_of))
+    if len(all_lot_ids) > MADE_OF_MAX:
+        raise TOLD_OTHERWISE(f"the lot is made of {len(all_lot_ids)} lots; the limit is {MADE_OF_MAX}")
+    return list(all_lot_ids)
 
 
 def _describe(body: Describe, context: OperationContext) -> None:
@@ -648,15 +648,15 @@ def _recall(body: Recall, context: OperationContext) -> None:
         raise NOT_THE_MAKER(lot.maker.hex())
     if lot.recalled is not None:
         raise RECALLED(f"since {lot.recalled.since_ms} ms")
-    key = month_key(context.time_ms)
-    month_recalls = RECALLS.get(context.state, key)
-    lots = [] if month_recalls is None else month_recalls.lots
-    is_nearly_full = len(lots) >= RECALLS_OF_MAKERS_MAX
-    if len(lots) >= RECALLS_MAX or (
+    month_state_key = month_key(context.time_ms)
+    month_recalls = RECALLS.get(context.state, month_state_key)
+    recalled_lot_ids = [] if month_recalls is None else month_recalls.lots
+    is_nearly_full = len(recalled_lot_ids) >= RECALLS_OF_MAKERS_MAX
+    if len(recalled_lot_ids) >= RECALLS_MAX or (
         is_nearly_full and not identity.has_role(context.state, context.sender, identity.ISSUER)
     ):
-        raise TOO_MANY_RECALLS(f"there are {len(lots)}")
-    RECALLS.put(context.state, Recalls([*lots, body.lot]), key)
+        raise TOO_MANY_RECALLS(f"the number of recalls this month is {len(recalled_lot_ids)}")
+    RECALLS.put(context.state, Recalls([*recalled_lot_ids, body.lot]), month_state_key)
     recall = Recalled(context.sender, context.time_ms, body.reach, body.notice)
     LOTS.put(context.state, msgspec.structs.replace(lot, recalled=recall), body.lot)
     event_subjects = dict.fromkeys((lot.maker, context.sender, body.lot))
@@ -669,12 +669,12 @@ def _lift(body: Lift, context: OperationContext) -> None:
         raise NOT_RECALLED(body.lot.hex())
     if lot.recalled.by != context.sender:
         raise NOT_THE_MAKER(lot.recalled.by.hex())
-    key = month_key(lot.recalled.since_ms)
-    month_recalls = RECALLS.get(context.state, key)
+    month_state_key = month_key(lot.recalled.since_ms)
+    month_recalls = RECALLS.get(context.state, month_state_key)
     RECALLS.put(
         context.state,
         Recalls([lot_id for lot_id in month_recalls.lots if lot_id != body.lot] if month_recalls else []),
-        key,
+        month_state_key,
     )
     LOTS.put(context.state, msgspec.structs.replace(lot, recalled=None), body.lot)
     event_subjects = dict.fromkeys((lot.maker, context.sender, body.lot))
@@ -689,7 +689,7 @@ def _answer(body: Answer, context: OperationContext) -> None:
     if lot.cleared == lot.made:
         raise UNKNOWN(body.lot.hex())
     if body.aside + body.heard > lot.made:
-        raise MORE_THAN_THERE(f"the lot has {lot.made}")
+        raise MORE_THAN_THERE(f"the lot's total number of packs is {lot.made}")
     response = packs.Answered(context.sender, body.aside, body.heard, context.time_ms)
     packs.answer(context, body.lot, response)
 
@@ -702,31 +702,31 @@ def _clear(body: Clear, context: OperationContext) -> None:
             if stored_entry is not None and context.time_ms >= stored_entry.until_ms:
                 state.delete(slot.key(identifier))
                 has_cleared = True
-    for lot in body.lots:
-        lot_state = LOTS.get(state, lot)
+    for lot_id in body.lots:
+        lot_state = LOTS.get(state, lot_id)
         if lot_state is not None and is_to_clear(lot_state, context.time_ms):
-            _delete_lot_chunks(lot, lot_state, context)
+            _delete_lot_chunks(lot_id, lot_state, context)
             has_cleared = True
     if not has_cleared:
         raise NOTHING_TO_CLEAR()
 
 
-def _delete_lot_chunks(lot: bytes, lot_state: Lot, context: OperationContext) -> None:
+def _delete_lot_chunks(lot_id: bytes, lot_state: Lot, context: OperationContext) -> None:
     """Delete the next batch of an expired lot's pack chunks. After the last, delete the lot unless it is recalled."""
     chunk_count = 0 if lot_state.told == "never" else -(-lot_state.made // CHUNK_PACKS)
     first_chunk = lot_state.cleared // CHUNK_PACKS
     end_chunk = min(first_chunk + CLEARED_CHUNKS, chunk_count)
     for chunk_number in range(first_chunk, end_chunk):
         context.charge(packs.CHUNK_WEIGHT // 4)
-        context.state.delete(packs.CHUNKS.key(lot, chunk_number.to_bytes(4, "big")))
+        context.state.delete(packs.CHUNKS.key(lot_id, chunk_number.to_bytes(4, "big")))
     if end_chunk < chunk_count:
-        LOTS.put(context.state, msgspec.structs.replace(lot_state, cleared=end_chunk * CHUNK_PACKS), lot)
+        LOTS.put(context.state, msgspec.structs.replace(lot_state, cleared=end_chunk * CHUNK_PACKS), lot_id)
         return
-    packs.drop_pages(context, lot)
+    packs.drop_pages(context, lot_id)
     if lot_state.recalled is None:
-        context.state.delete(LOTS.key(lot))
+        context.state.delete(LOTS.key(lot_id))
     else:
-        LOTS.put(context.state, msgspec.structs.replace(lot_state, cleared=lot_state.made), lot)
+        LOTS.put(context.state, msgspec.structs.replace(lot_state, cleared=lot_state.made), lot_id)
 
 
 # --- internals --------------------------------------------------------------------------------------------------------
@@ -807,20 +807,20 @@ def _require_party(party: Party, expected_party: Party) -> None:
             raise REMOVED(party.state)
 
 
-def _require_sellable(lot: bytes, context: OperationContext) -> None:
+def _require_sellable(lot_id: bytes, context: OperationContext) -> None:
     """Check that a lot can be sold. Raises RECALLED, EXPIRED, UNKNOWN."""
-    lot_state = _require_lot(lot, context)
-    recalled_lot = recall_of(context.state, lot, lot_state)
-    if recalled_lot is not None:
-        raise RECALLED(recalled_lot.hex())
+    lot_state = _require_lot(lot_id, context)
+    recalled_lot_id = recall_of(context.state, lot_id, lot_state)
+    if recalled_lot_id is not None:
+        raise RECALLED(recalled_lot_id.hex())
     if context.time_ms >= lot_state.until_ms:
         raise EXPIRED(f"the lot expired at {lot_state.until_ms} ms")
 
 
-def _require_lot(lot: bytes, context: OperationContext) -> Lot:
-    lot_state = LOTS.get(context.state, lot)
+def _require_lot(lot_id: bytes, context: OperationContext) -> Lot:
+    lot_state = LOTS.get(context.state, lot_id)
     if lot_state is None:
-        raise UNKNOWN(lot.hex())
+        raise UNKNOWN(lot_id.hex())
     return lot_state
 
 

@@ -120,38 +120,38 @@ PartyCheck = Callable[[Party], None]
 """A check that raises Refused if packs may not be taken from this party."""
 
 
-def parties(state: StateReader, lot: bytes, chunk_number: int) -> list[Party]:
+def parties(state: StateReader, lot_id: bytes, chunk_number: int) -> list[Party]:
     """Return the party of each pack in a chunk in order, or an empty list if there is no such chunk."""
-    chunk_parties, party_indexes = _read_chunk(state, lot, chunk_number)
+    chunk_parties, party_indexes = _read_chunk(state, lot_id, chunk_number)
     return [chunk_parties[party_index] for party_index in party_indexes]
 
 
-def party_of(state: StateReader, lot: bytes, pack_number: int) -> Party | None:
+def party_of(state: StateReader, lot_id: bytes, pack_number: int) -> Party | None:
     """Return a pack's holder and status, or None if the lot has no such pack."""
     chunk_number, offset = divmod(pack_number, CHUNK_PACKS)
-    chunk_parties, party_indexes = _read_chunk(state, lot, chunk_number)
+    chunk_parties, party_indexes = _read_chunk(state, lot_id, chunk_number)
     return chunk_parties[party_indexes[offset]] if offset < len(party_indexes) else None
 
 
-def holdings(state: StateReader, lot: bytes, page: int) -> list[Holding]:
+def holdings(state: StateReader, lot_id: bytes, page_number: int) -> list[Holding]:
     """Return the holdings on one page of a lot's counts."""
-    counts_page = COUNTS.get(state, lot, bytes((page,)))
+    counts_page = COUNTS.get(state, lot_id, bytes((page_number,)))
     return [] if counts_page is None else counts_page.holdings
 
 
-def add(context: OperationContext, lot: bytes, first_pack: int, count: int, party: Party) -> None:
+def add(context: OperationContext, lot_id: bytes, first_pack: int, count: int, party: Party) -> None:
     """Append new packs to a lot."""
     while count:
         chunk_number, offset = divmod(first_pack, CHUNK_PACKS)
         added_count = min(count, CHUNK_PACKS - offset)
-        chunk_parties, party_indexes = _read_chunk(context.state, lot, chunk_number)
+        chunk_parties, party_indexes = _read_chunk(context.state, lot_id, chunk_number)
         party_indexes += bytes((_party_index(chunk_parties, party),)) * added_count
-        _store_chunk(context, lot, chunk_number, chunk_parties, party_indexes)
+        _store_chunk(context, lot_id, chunk_number, chunk_parties, party_indexes)
         first_pack, count = first_pack + added_count, count - added_count
 
 
 def move(
-    context: OperationContext, lot: bytes, spans: Sequence[Span], check_party: PartyCheck, to_party: Party
+    context: OperationContext, lot_id: bytes, spans: Sequence[Span], check_party: PartyCheck, to_party: Party
 ) -> None:
     """Assign packs to a party, after checking each current party with `check_party`. Raises UNKNOWN_PACK."""
     chunks: dict[int, tuple[list[Party], bytearray]] = {}
@@ -164,7 +164,7 @@ def move(
         while pack_number < span_end:
             chunk_number, offset = divmod(pack_number, CHUNK_PACKS)
             if chunk_number not in chunks:
-                chunks[chunk_number] = _read_chunk(context.state, lot, chunk_number)
+                chunks[chunk_number] = _read_chunk(context.state, lot_id, chunk_number)
                 _charge(context, chunks[chunk_number][0])
             chunk_parties, party_indexes = chunks[chunk_number]
             end = min(CHUNK_PACKS, offset + span_end - pack_number)
@@ -175,29 +175,32 @@ def move(
             party_indexes[offset:end] = bytes((_party_index(chunk_parties, to_party),)) * (end - offset)
             pack_number += end - offset
     for chunk_number, (chunk_parties, party_indexes) in chunks.items():
-        _store_chunk(context, lot, chunk_number, chunk_parties, party_indexes)
+        _store_chunk(context, lot_id, chunk_number, chunk_parties, party_indexes)
 
 
-def count_in(context: OperationContext, lot: bytes, count: int, party: Party) -> None:
+def count_in(context: OperationContext, lot_id: bytes, count: int, party: Party) -> None:
     """Add packs to a party's count. Raises TOO_MANY_HOLDERS."""
-    page = party.who[0] % PAGES
-    page_holdings = holdings(context.state, lot, page)
+    page_number = party.who[0] % PAGES
+    page_holdings = holdings(context.state, lot_id, page_number)
     _charge(context, page_holdings)
     previous_count = sum(holding.count for holding in page_holdings if _is_same_party(holding.party, party))
     other_holdings = [holding for holding in page_holdings if not _is_same_party(holding.party, party)]
     if len(other_holdings) >= PAGE_HOLDINGS_MAX:
-        raise TOO_MANY_HOLDERS(lot.hex())
+        raise TOO_MANY_HOLDERS(lot_id.hex())
     COUNTS.put(
-        context.state, Counts([*other_holdings, Holding(party, previous_count + count)]), lot, bytes((page,))
+        context.state,
+        Counts([*other_holdings, Holding(party, previous_count + count)]),
+        lot_id,
+        bytes((page_number,)),
     )
 
 
 def count_out(
-    context: OperationContext, lot: bytes, count: int, party: Party, check_party: PartyCheck
+    context: OperationContext, lot_id: bytes, count: int, party: Party, check_party: PartyCheck
 ) -> None:
     """Subtract packs from a party's count, after checking the party with `check_party`. Raises MORE_THAN_THERE."""
-    page = party.who[0] % PAGES
-    page_holdings = holdings(context.state, lot, page)
+    page_number = party.who[0] % PAGES
+    page_holdings = holdings(context.state, lot_id, page_number)
     _charge(context, page_holdings)
     own_holding = next((holding for holding in page_holdings if _is_same_party(holding.party, party)), None)
     if own_holding is None or own_holding.count < count:
@@ -208,45 +211,45 @@ def count_out(
     )
     new_holdings = [holding for holding in page_holdings if holding is not own_holding] + reduced_holdings
     if new_holdings:
-        COUNTS.put(context.state, Counts(new_holdings), lot, bytes((page,)))
+        COUNTS.put(context.state, Counts(new_holdings), lot_id, bytes((page_number,)))
     else:
-        context.state.delete(COUNTS.key(lot, bytes((page,))))
+        context.state.delete(COUNTS.key(lot_id, bytes((page_number,))))
 
 
-def answers(state: StateReader, lot: bytes, page: int) -> list[Answered]:
+def answers(state: StateReader, lot_id: bytes, page_number: int) -> list[Answered]:
     """Return one page of the responses to a lot's recall."""
-    answers_page = ANSWERS.get(state, lot, bytes((page,)))
+    answers_page = ANSWERS.get(state, lot_id, bytes((page_number,)))
     return [] if answers_page is None else answers_page.answers
 
 
-def answer(context: OperationContext, lot: bytes, response: Answered) -> None:
+def answer(context: OperationContext, lot_id: bytes, response: Answered) -> None:
     """Store an institution's response to a recall, replacing its previous one. Raises TOO_MANY_HOLDERS."""
-    page = response.who[0] % PAGES
-    page_responses = answers(context.state, lot, page)
+    page_number = response.who[0] % PAGES
+    page_responses = answers(context.state, lot_id, page_number)
     _charge(context, page_responses)
     other_responses = [
         stored_response for stored_response in page_responses if stored_response.who != response.who
     ]
     if len(other_responses) >= PAGE_HOLDINGS_MAX:
-        raise TOO_MANY_HOLDERS(lot.hex())
-    ANSWERS.put(context.state, Answers([*other_responses, response]), lot, bytes((page,)))
+        raise TOO_MANY_HOLDERS(lot_id.hex())
+    ANSWERS.put(context.state, Answers([*other_responses, response]), lot_id, bytes((page_number,)))
 
 
-def drop_pages(context: OperationContext, lot: bytes) -> None:
+def drop_pages(context: OperationContext, lot_id: bytes) -> None:
     """Delete a lot's counts and recall responses."""
     context.charge(CHUNK_WEIGHT)
-    for page in range(PAGES):
-        context.state.delete(COUNTS.key(lot, bytes((page,))))
-        context.state.delete(ANSWERS.key(lot, bytes((page,))))
+    for page_number in range(PAGES):
+        context.state.delete(COUNTS.key(lot_id, bytes((page_number,))))
+        context.state.delete(ANSWERS.key(lot_id, bytes((page_number,))))
 
 
 def _is_same_party(party: Party, other_party: Party) -> bool:
     return (party.who, party.state) == (other_party.who, other_party.state)
 
 
-def _read_chunk(state: StateReader, lot: bytes, chunk_number: int) -> tuple[list[Party], bytearray]:
+def _read_chunk(state: StateReader, lot_id: bytes, chunk_number: int) -> tuple[list[Party], bytearray]:
     """Return a chunk's parties and the decoded party index of each pack."""
-    chunk = CHUNKS.get(state, lot, chunk_number.to_bytes(4, "big"))
+    chunk = CHUNKS.get(state, lot_id, chunk_number.to_bytes(4, "big"))
     if chunk is None:
         return [], bytearray()
     party_indexes = bytearray(chunk.packs)
@@ -273,18 +276,20 @@ def _party_index(chunk_parties: list[Party], party: Party) -> int:
 
 def _store_chunk(
     context: OperationContext,
-    lot: bytes,
+    lot_id: bytes,
     chunk_number: int,
     chunk_parties: list[Party],
     party_indexes: bytearray,
 ) -> None:
     """Store a chunk, dropping unused parties and ordering the rest by their first pack."""
     used_indexes = list(dict.fromkeys(party_indexes))
-    table = bytearray(range(256))
+    index_translation = bytearray(range(256))
     for new_index, old_index in enumerate(used_indexes):
-        table[old_index] = new_index
-    packs = bytes(party_indexes.translate(table))
-    runs = b"".join(bytes((new_index, len(list(run)))) for new_index, run in groupby(packs))
-    shortest_encoding = min(packs, runs, key=len)
-    chunk = Chunk([chunk_parties[old_index] for old_index in used_indexes], len(packs), shortest_encoding)
-    CHUNKS.put(context.state, chunk, lot, chunk_number.to_bytes(4, "big"))
+        index_translation[old_index] = new_index
+    renumbered_indexes = bytes(party_indexes.translate(index_translation))
+    runs = b"".join(bytes((new_index, len(list(run)))) for new_index, run in groupby(renumbered_indexes))
+    shortest_encoding = min(renumbered_indexes, runs, key=len)
+    chunk = Chunk(
+        [chunk_parties[old_index] for old_index in used_indexes], len(renumbered_indexes), shortest_encoding
+    )
+    CHUNKS.put(context.state, chunk, lot_id, chunk_number.to_bytes(4, "big"))

@@ -31,10 +31,12 @@ def find(database: Database, job_id: str) -> bytes | None:
         return None if row is None else transaction.decrypt(row.record)
 
 
-def page(database: Database, before: int | None, count: int) -> tuple[list[bytes], int | None]:
-    """Return up to `count` reports, newest first, and the value of `before` for the next page, if there is one."""
+def page(database: Database, before_sequence: int | None, count: int) -> tuple[list[bytes], int | None]:
+    """Return up to `count` capture reports, newest first, and the `before_sequence` of the next page, if there is one."""
     query = CAPTURE_JOBS.select().order_by(_JOBS.sequence.desc()).limit(count + 1)
     with database.read() as transaction:
-        rows = transaction.execute(query if before is None else query.where(_JOBS.sequence < before)).all()
+        rows = transaction.execute(
+            query if before_sequence is None else query.where(_JOBS.sequence < before_sequence)
+        ).all()
         reports = [transaction.decrypt(row.record) for row in rows[:count]]
     return reports, rows[count - 1].sequence if len(rows) > count else None

@@ -69,7 +69,7 @@ def search(database: Database, query: EventQuery, after: Position | None, count:
     """Return up to `count` matching events that follow a position."""
     if query.terms:
         update_index(database)
-    conditions = [compare(_TIMES[name], bound) for name, compare, bound in query.times]
+    conditions = [compare(_TIMES[time_field], bound) for time_field, compare, bound in query.times]
     for terms in query.terms:
         has_term = EVENT_TERMS.c.term.in_([_term(database, *field_and_value) for field_and_value in terms])
         conditions.append(_LOG.sequence.in_(sa.select(EVENT_TERMS.c.sequence).where(has_term)))

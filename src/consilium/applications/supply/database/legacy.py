@@ -60,10 +60,10 @@ def _load(store: Inventory, file: sqlite3.Connection) -> None:
         elif queries.claim(transaction, institution) != institution:
             raise ANOTHERS_BOOK(f"the inventory belongs to {institution.hex()}")
     revision = 1
-    for table, (name, record_type) in _TABLES.items():
+    for table_name, (collection_name, record_type) in _TABLES.items():
         collection, cursor = (
-            store.collections[name],
-            file.execute(f"SELECT rowid, * FROM {table} ORDER BY rowid"),
+            store.collections[collection_name],
+            file.execute(f"SELECT rowid, * FROM {table_name} ORDER BY rowid"),
         )
         while rows := cursor.fetchmany(ROWS_PER_STATEMENT):
             transaction.insert(
@@ -72,8 +72,8 @@ def _load(store: Inventory, file: sqlite3.Connection) -> None:
             revision = max(revision, rows[-1][0])
     for pending_row in file.execute("SELECT id, raw FROM waiting"):
         queries.save_pending(transaction, records.PendingTransaction(*pending_row))
-        for table, (name, record_type) in _TABLES.items():
-            save_undo(transaction, revision, name, _undo_record(file, table, record_type))
+        for table_name, (collection_name, record_type) in _TABLES.items():
+            save_undo(transaction, revision, collection_name, _undo_record(file, table_name, record_type))
     transaction.insert(schema.REVISION, {"id": 1, "number": revision})
 
 
@@ -81,13 +81,13 @@ def _numbered(row: Sequence[Any], record_type: Any) -> tuple[int, Any]:
     return row[0], msgspec.convert(tuple(row)[1:], record_type, strict=False)
 
 
-def _undo_record(file: sqlite3.Connection, table: str, record_type: Any) -> tuple[list[Any], list[Any]]:
+def _undo_record(file: sqlite3.Connection, table_name: str, record_type: Any) -> tuple[list[Any], list[Any]]:
     """Convert a table's undo log into two lists: the changed rows to remove, and their original versions to restore."""
     current_rows = file.execute(
-        f"SELECT rowid, * FROM {table} WHERE rowid IN (SELECT changed FROM undo_{table})"
+        f"SELECT rowid, * FROM {table_name} WHERE rowid IN (SELECT changed FROM undo_{table_name})"
     )
     first_changes = file.execute(
-        f"SELECT * FROM undo_{table} WHERE change IN (SELECT MIN(change) FROM undo_{table} GROUP BY changed)"
+        f"SELECT * FROM undo_{table_name} WHERE change IN (SELECT MIN(change) FROM undo_{table_name} GROUP BY changed)"
     )
     original_records = [
         _numbered((rowid, *values), record_type) for _, rowid, is_new, *values in first_changes if not is_new

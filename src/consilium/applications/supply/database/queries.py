@@ -99,4 +99,4 @@ def stock(store: Inventory) -> list[Stock]:
         totals[row.lot, row.state] += row.packs
     for amount in store.amounts.where():
         totals[amount.lot, amount.state] += amount.packs
-    return [Stock(lot, state, packs) for (lot, state), packs in sorted(totals.items())]
+    return [Stock(lot_id, state, pack_count) for (lot_id, state), pack_count in sorted(totals.items())]

@@ -55,7 +55,7 @@ class Collection(Generic[_R]):
             name,
             sa.Column("key", sa.LargeBinary, primary_key=True),
             *(sa.Column(field, sa.LargeBinary, nullable=False) for field in hashed),
-            *(sa.Column(field, kind, nullable=False) for field, kind in plain_columns.items()),
+            *(sa.Column(field, column_type, nullable=False) for field, column_type in plain_columns.items()),
             sa.Column("record", sa.LargeBinary, nullable=False),
             *(sa.Index(f"ix_supply_{name}_{fields[0]}", *fields) for fields in indexes),
         )

@@ -45,8 +45,8 @@ class Goods:
     @property
     def states(self) -> set[State]:
         """The set of states that these goods are in."""
-        packs = {pack.state for pack in self.packs.values()}
-        return packs | set(self.cases.values()) | {amount.state for amount in self.amounts}
+        pack_states = {pack.state for pack in self.packs.values()}
+        return pack_states | set(self.cases.values()) | {amount.state for amount in self.amounts}
 
 
 def pick(
@@ -56,15 +56,15 @@ def pick(
     states: Sequence[State],
     listings: Mapping[gs1_keys.Pack, ListedPack | None],
     *,
-    alone: bool = False,
-    also: Collection[State] = (),
+    may_unpack: bool = False,
+    extra_states: Collection[State] = (),
 ) -> Goods:
     """Select the goods that an event refers to, with the contents of its cases.
 
     Args:
         states: The expected states. For goods in another state, the ledger reports the reason.
-        alone: Whether items may be taken out of their case without an unpacking event.
-        also: Further states that are allowed for individually identified packs.
+        may_unpack: Whether items may be taken out of their case without an unpacking event.
+        extra_states: Further states that are allowed for individually identified packs.
 
     Raises:
         Refused: `supply.inside_another`, `supply.more_than_there`, `supply.not_the_holder`,
@@ -79,23 +79,23 @@ def pick(
     for key in items:
         if isinstance(key, gs1_keys.Pack) and (key.gtin, key.serial) not in goods.packs:
             picked_pack = require_pack(store, key, listings)
-            if picked_pack.state not in (*states, *also) and tally.is_counted_until_sold(
+            if picked_pack.state not in (*states, *extra_states) and tally.is_counted_until_sold(
                 store, picked_pack.lot
             ):
-                picked_pack = tally.track_individually(store, picked_pack, states, alone=alone)
+                picked_pack = tally.track_individually(store, picked_pack, states, may_unpack=may_unpack)
             goods.packs[key.gtin, key.serial] = picked_pack
     for amount in amounts:
         goods.amounts += _pick_amount(store, amount, states)
     if "coming" not in states:
         require_registered(store, goods)
-    if not alone:
+    if not may_unpack:
         for pack in goods.packs.values():
             if pack.state in states and pack.inside and pack.inside not in goods.cases:
                 raise INSIDE_ANOTHER(f"{pack.serial} is in {pack.inside}")
-        for name, state in goods.cases.items():
-            outer_case = inside_of(store, name)
+        for case_name, state in goods.cases.items():
+            outer_case = inside_of(store, case_name)
             if state in states and outer_case and outer_case not in goods.cases:
-                raise INSIDE_ANOTHER(f"{name} is in {outer_case}")
+                raise INSIDE_ANOTHER(f"{case_name} is in {outer_case}")
     return goods
 
 
@@ -114,9 +114,9 @@ def require_registered(store: Inventory, goods: Goods) -> None:
         raise contract.ON_ITS_WAY("the goods come from a supplier outside the network")
 
 
-def is_from_supplier(store: Inventory, shipment: bytes) -> bool:
+def is_from_supplier(store: Inventory, shipment_id: bytes) -> bool:
     """Return whether a shipment comes from outside the network."""
-    stored_shipment = store.shipments.get(shipment)
+    stored_shipment = store.shipments.get(shipment_id)
     return stored_shipment is not None and not stored_shipment.partner
 
 
@@ -124,7 +124,7 @@ def put(
     store: Inventory,
     goods: Goods,
     state: State,
-    shipment: bytes = NO_SHIPMENT,
+    shipment_id: bytes = NO_SHIPMENT,
     at_ms: int = 0,
     moving_cases: Collection[str] | None = None,
 ) -> None:
@@ -137,42 +137,46 @@ def put(
         pack._replace(
             state=state,
             inside=pack.inside if pack.inside in moving_cases else NOWHERE,
-            shipment=shipment,
+            shipment=shipment_id,
             at_ms=at_ms,
         )
         for pack in goods.packs.values()
     ]
     tally.put_packs(store, moved_packs)
-    for name in goods.cases:
-        outer_case = inside_of(store, name)
+    for moved_case_name in goods.cases:
+        outer_case = inside_of(store, moved_case_name)
         update_case(
             store,
-            name,
+            moved_case_name,
             state=state,
             inside=outer_case if outer_case in moving_cases else NOWHERE,
-            shipment=shipment,
+            shipment=shipment_id,
         )
     for amount in goods.amounts:
         case_name = amount.inside if amount.inside in moving_cases else NOWHERE
         take(store, amount)
-        add(store, PackQuantity(amount.lot, state, case_name, shipment, amount.packs))
+        add(store, PackQuantity(amount.lot, state, case_name, shipment_id, amount.packs))
 
 
-def put_into(store: Inventory, goods: Goods, top_level_keys: Collection[gs1_keys.Key], case: str) -> None:
-    """Put an event's top-level items into a case, or take them out if `case` is empty. They keep their contents."""
-    set_case(store, [key for key in top_level_keys if isinstance(key, gs1_keys.Pack)], case)
+def put_into(
+    store: Inventory, goods: Goods, top_level_keys: Collection[gs1_keys.Key], case_name: str
+) -> None:
+    """Put an event's top-level items into a case, or take them out if `case_name` is empty. Nested cases keep their
+    contents.
+    """
+    set_case(store, [key for key in top_level_keys if isinstance(key, gs1_keys.Pack)], case_name)
     for key in top_level_keys:
         if not isinstance(key, gs1_keys.Pack):
-            update_case(store, str(key), inside=case)
+            update_case(store, str(key), inside=case_name)
     for amount in goods.amounts:
         if amount.inside not in goods.cases:
             take(store, amount)
-            add(store, amount._replace(inside=case))
+            add(store, amount._replace(inside=case_name))
 
 
-def set_case(store: Inventory, packs: Iterable[gs1_keys.Pack], case: str) -> None:
-    """Put packs into a case, or take them out if `case` is empty."""
-    tally.put_packs(store, [pack._replace(inside=case) for pack in known_packs(store, packs)])
+def set_case(store: Inventory, packs: Iterable[gs1_keys.Pack], case_name: str) -> None:
+    """Put packs into a case, or take them out if `case_name` is empty."""
+    tally.put_packs(store, [pack._replace(inside=case_name) for pack in known_packs(store, packs)])
 
 
 def known_packs(store: Inventory, packs: Iterable[gs1_keys.Pack]) -> list[Pack]:
@@ -185,75 +189,75 @@ def pack_of(store: Inventory, key: gs1_keys.Pack) -> Pack | None:
     return store.packs.get(key.gtin, key.serial)
 
 
-def lots_of(store: Inventory, gtin: str, lot: str | None = None, **fields: object) -> list[Lot]:
+def lots_of(store: Inventory, gtin: str, lot_number: str | None = None, **fields: object) -> list[Lot]:
     """Return a product's lots, oldest first. A printed lot number or the values of other fields narrow the result."""
     return [
         stored_lot
         for stored_lot in store.lots.where(gtin=gtin)
-        if lot in (None, stored_lot.lot)
-        and all(getattr(stored_lot, name) == value for name, value in fields.items())
+        if lot_number in (None, stored_lot.lot)
+        and all(getattr(stored_lot, field_name) == value for field_name, value in fields.items())
     ]
 
 
-def begin_case(store: Inventory, name: str, state: State = "held") -> None:
+def begin_case(store: Inventory, case_name: str, state: State = "held") -> None:
     """Create an empty case, or empty an existing one for reuse."""
-    if store.cases.get(name) is not None:
-        store.packs.put_many(pack._replace(inside=NOWHERE) for pack in store.packs.where(inside=name))
-        store.cases.put_many(case._replace(inside=NOWHERE) for case in store.cases.where(inside=name))
-    store.cases.put(Case(name, state, NOWHERE, NO_SHIPMENT))
+    if store.cases.get(case_name) is not None:
+        store.packs.put_many(pack._replace(inside=NOWHERE) for pack in store.packs.where(inside=case_name))
+        store.cases.put_many(case._replace(inside=NOWHERE) for case in store.cases.where(inside=case_name))
+    store.cases.put(Case(case_name, state, NOWHERE, NO_SHIPMENT))
 
 
-def update_case(store: Inventory, name: str, **changes: Any) -> None:
+def update_case(store: Inventory, case_name: str, **changes: Any) -> None:
     """Change the fields of a case if it is known."""
-    if (case := store.cases.get(name)) is not None:
+    if (case := store.cases.get(case_name)) is not None:
         store.cases.put(case._replace(**changes))
 
 
-def case_state(store: Inventory, name: str) -> State | None:
+def case_state(store: Inventory, case_name: str) -> State | None:
     """Return a case's state, or None if it is unknown."""
-    case = store.cases.get(name)
+    case = store.cases.get(case_name)
     return None if case is None else case.state
 
 
-def inside_of(store: Inventory, name: str) -> str:
+def inside_of(store: Inventory, case_name: str) -> str:
     """Return the name of the case that contains this case, or an empty string."""
-    case = store.cases.get(name)
+    case = store.cases.get(case_name)
     return NOWHERE if case is None else case.inside
 
 
-def require_no_cycle(store: Inventory, inner_name: str, case: str) -> None:
-    """Check that packing `inner_name` into `case` creates no cycle. Raises Refused `supply.nesting_cycle`."""
-    outer_case = case
+def require_no_cycle(store: Inventory, inner_name: str, case_name: str) -> None:
+    """Check that packing `inner_name` into `case_name` creates no cycle. Raises Refused `supply.nesting_cycle`."""
+    outer_case = case_name
     while outer_case:
         if outer_case == inner_name:
-            raise NESTING_CYCLE(f"{case} is in {inner_name}")
+            raise NESTING_CYCLE(f"{case_name} is in {inner_name}")
         outer_case = inside_of(store, outer_case)
 
 
-def contents(store: Inventory, case: str) -> Goods:
+def contents(store: Inventory, case_name: str) -> Goods:
     """Return a case with all of its nested contents."""
     goods = Goods()
-    _pick_case(store, case, goods)
+    _pick_case(store, case_name, goods)
     return goods
 
 
-def _pick_case(store: Inventory, name: str, goods: Goods) -> None:
-    if name in goods.cases:
+def _pick_case(store: Inventory, case_name: str, goods: Goods) -> None:
+    if case_name in goods.cases:
         return
-    state = case_state(store, name)
+    state = case_state(store, case_name)
     if state is None:
-        raise contract.NOT_THE_HOLDER(f"the case {name} is not recorded at this institution")
-    pending_cases = [name]
+        raise contract.NOT_THE_HOLDER(f"the case {case_name} is not recorded at this institution")
+    pending_cases = [case_name]
     while pending_cases:
-        case = pending_cases.pop()
-        goods.cases[case] = state
+        nested_name = pending_cases.pop()
+        goods.cases[nested_name] = state
         goods.packs |= {
-            (pack.gtin, pack.serial): pack for pack in store.packs.where(inside=case, state=state)
+            (pack.gtin, pack.serial): pack for pack in store.packs.where(inside=nested_name, state=state)
         }
-        goods.amounts += store.amounts.where(inside=case, state=state)
+        goods.amounts += store.amounts.where(inside=nested_name, state=state)
         pending_cases += [
             inner_case.name
-            for inner_case in store.cases.where(inside=case, state=state)
+            for inner_case in store.cases.where(inside=nested_name, state=state)
             if inner_case.name not in goods.cases
         ]
 
@@ -291,35 +295,35 @@ def _pick_amount(store: Inventory, amount: Amount, states: Sequence[State]) -> l
         raise contract.TOLD_OTHERWISE(
             f"{amount.of} is tracked in {lots[0].unit or 'packs'}, not in {amount.unit or 'packs'}"
         )
-    available = [quantity for lot in lots for quantity in tally.quantities(store, lot.id, states)]
-    selected, shortfall = portion(
+    available_quantities = [quantity for lot in lots for quantity in tally.quantities(store, lot.id, states)]
+    selected_quantities, shortfall = portion(
         store,
         amount,
-        [quantity for quantity in available if not quantity.inside or quantity.state == "coming"],
+        [quantity for quantity in available_quantities if not quantity.inside or quantity.state == "coming"],
     )
-    if shortfall or not selected:
+    if shortfall or not selected_quantities:
         requested_text = format_quantity(amount.count, amount.unit) if amount.count else "all"
         raise MORE_THAN_THERE(f"{amount.of}: {(amount.count or 0) - shortfall:f} of {requested_text}")
-    return selected
+    return selected_quantities
 
 
 def portion(
-    store: Inventory, amount: Amount, available: Iterable[PackQuantity]
+    store: Inventory, amount: Amount, available_quantities: Iterable[PackQuantity]
 ) -> tuple[list[PackQuantity], Decimal]:
     """Take an amount from the available quantities, in order. Return the parts taken and the amount still missing.
 
     Raises Refused `supply.too_precise`.
     """
     if amount.count is None:
-        return list(available), Decimal(0)
-    selected, remaining, coarse_step_text = [], Fraction(amount.count), ""
-    for quantity in available:
+        return list(available_quantities), Decimal(0)
+    selected_quantities, remaining_amount, coarse_step_text = [], Fraction(amount.count), ""
+    for quantity in available_quantities:
         step = store.lots.require(quantity.lot).step
         if (step_size := step.size_in(amount.unit)) is not None:
-            count = min(remaining // step_size, quantity.packs)
-            remaining -= count * step_size
-            selected += [quantity._replace(packs=count)] if count else []
+            count = min(remaining_amount // step_size, quantity.packs)
+            remaining_amount -= count * step_size
+            selected_quantities += [quantity._replace(packs=count)] if count else []
             coarse_step_text = step.text(1) if count < quantity.packs else coarse_step_text
-    if remaining and coarse_step_text:
+    if remaining_amount and coarse_step_text:
         raise TOO_PRECISE(f"{amount.of} is tracked in steps of {coarse_step_text}")
-    return selected, Decimal(remaining.numerator) / remaining.denominator
+    return selected_quantities, Decimal(remaining_amount.numerator) / remaining_amount.denominator

@@ -99,17 +99,17 @@ class InventoryDatabase:
         """Return a pack by serial number, or None if this institution has never held or expected it."""
         return await self.ask(lambda store: store.packs.get(key.gtin, key.serial))
 
-    async def lot(self, lot: bytes) -> Lot | None:
+    async def lot(self, lot_id: bytes) -> Lot | None:
         """Return the lot with this ledger id, or None."""
-        return await self.ask(lambda store: store.lots.get(lot))
+        return await self.ask(lambda store: store.lots.get(lot_id))
 
-    async def lots(self, gtin: str, lot: str | None = None) -> list[Lot]:
+    async def lots(self, gtin: str, lot_number: str | None = None) -> list[Lot]:
         """Return a product's lots, or those with this printed lot number, which manufacturers may reuse."""
-        return await self.ask(lambda store: lots_of(store, gtin, lot))
+        return await self.ask(lambda store: lots_of(store, gtin, lot_number))
 
-    async def packs(self, lot: bytes, state: State = "held") -> list[Pack]:
+    async def packs(self, lot_id: bytes, state: State = "held") -> list[Pack]:
         """Return a lot's packs in one state, ordered by number."""
-        packs = await self.ask(lambda store: store.packs.where(lot=lot, state=state))
+        packs = await self.ask(lambda store: store.packs.where(lot=lot_id, state=state))
         return sorted(packs, key=lambda pack: pack.place)
 
     async def stock(self) -> list[Stock]:
@@ -230,9 +230,9 @@ class InventoryDatabase:
         return await self.ask(lambda store: queries.pending(store.transaction()))
 
     async def letters(self) -> list[PendingPrivateData]:
-        """Return the undelivered private data.
+        """Return the private data that has not been delivered to the nodes yet.
 
-        Return none while a transaction is pending, since it may depend on that.
+        The list is empty while a transaction is pending, because the data may depend on that transaction.
         """
         return await self.ask(
             lambda store: [] if queries.pending(store.transaction()) else store.letters.where()

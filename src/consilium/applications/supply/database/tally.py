@@ -51,35 +51,35 @@ def take(store: Inventory, quantity: PackQuantity) -> None:
         store.amounts.delete(quantity)
 
 
-def quantities(store: Inventory, lot: bytes, states: Sequence[State]) -> list[PackQuantity]:
+def quantities(store: Inventory, lot_id: bytes, states: Sequence[State]) -> list[PackQuantity]:
     """Return a lot's quantities in any of the states, starting with those that are not in a case."""
     lot_quantities = [
-        quantity for state in sorted(set(states)) for quantity in store.amounts.where(lot=lot, state=state)
+        quantity for state in sorted(set(states)) for quantity in store.amounts.where(lot=lot_id, state=state)
     ]
     return sorted(lot_quantities, key=lambda quantity: (quantity.inside, quantity.shipment))
 
 
-def is_counted_until_sold(store: Inventory, lot: bytes) -> bool:
+def is_counted_until_sold(store: Inventory, lot_id: bytes) -> bool:
     """Return whether a lot's packs are tracked by quantity until they are sold."""
-    stored_lot = store.lots.get(lot)
+    stored_lot = store.lots.get(lot_id)
     return stored_lot is not None and stored_lot.told == "sales"
 
 
-def track_individually(store: Inventory, pack: Pack, states: Sequence[State], *, alone: bool) -> Pack:
+def track_individually(store: Inventory, pack: Pack, states: Sequence[State], *, may_unpack: bool) -> Pack:
     """Start to track a pack by serial number, and subtract it from the stock that is tracked only by quantity.
 
-    The pack comes from a quantity of its lot in one of `states`. If `alone` is true, that quantity may be in a case.
+    The pack comes from a quantity of its lot in one of `states`. If `may_unpack` is true, that quantity may be in a case.
 
     Raises Refused `supply.more_than_there`, `supply.inside_another`, or the error for the pack's own state.
     """
     if pack.state in _ERRORS_BY_STATE:
         owner = store.owner()
         raise _ERRORS_BY_STATE[pack.state](owner.hex() if owner else pack.serial)
-    available = quantities(store, pack.lot, states)
-    if not available:
+    available_quantities = quantities(store, pack.lot, states)
+    if not available_quantities:
         raise MORE_THAN_THERE(f"the lot of {pack.serial} has no packs in stock")
-    single_pack = available[0]._replace(packs=1)
-    if single_pack.inside and not alone:
+    single_pack = available_quantities[0]._replace(packs=1)
+    if single_pack.inside and not may_unpack:
         raise INSIDE_ANOTHER(f"{pack.serial} is in a case")
     take(store, single_pack)
     pack = pack._replace(state=single_pack.state, inside=single_pack.inside, shipment=single_pack.shipment)

@@ -33,38 +33,38 @@ class Trade(NamedTuple):
 
 def write(store: Inventory, move: Move, time_ms: int) -> None:
     """Record a transfer, or remove one that was cancelled."""
-    shipment = move.of[0] if move.of else None
-    if not isinstance(shipment, bytes):
+    shipment_id = move.of[0] if move.of else None
+    if not isinstance(shipment_id, bytes):
         return
     if move.kind == "call_off":
-        _remove_cancelled(store, shipment, move)
+        _remove_cancelled(store, shipment_id, move)
         return
-    rows = [(lot, COUNTED, count) for lot, count in move.selection.counts_by_lot.items()]
-    rows += [
-        (lot, span.first, span.count)
-        for lot, numbers in move.selection.numbers_by_lot.items()
-        for span in spans_of(numbers)
+    pack_ranges = [(lot_id, COUNTED, count) for lot_id, count in move.selection.counts_by_lot.items()]
+    pack_ranges += [
+        (lot_id, span.first, span.count)
+        for lot_id, pack_numbers in move.selection.numbers_by_lot.items()
+        for span in spans_of(pack_numbers)
     ]
-    for lot, first_pack, count in rows:
-        transfer = store.transfers.get(shipment, lot, first_pack) or Transfer(
-            shipment, lot, first_pack, 0, time_ms
+    for lot_id, first_pack, count in pack_ranges:
+        transfer = store.transfers.get(shipment_id, lot_id, first_pack) or Transfer(
+            shipment_id, lot_id, first_pack, 0, time_ms
         )
         store.transfers.put(transfer._replace(packs=transfer.packs + count))
 
 
-def of_lot(store: Inventory, lot: bytes, pack_number: int | None = None) -> list[Trade]:
+def of_lot(store: Inventory, lot_id: bytes, pack_number: int | None = None) -> list[Trade]:
     """Return the transfers of a lot, or of its pack with number `pack_number`, in chronological order."""
     transfers = [
         transfer
-        for transfer in store.transfers.where(lot=lot)
+        for transfer in store.transfers.where(lot=lot_id)
         if pack_number is None or 0 <= pack_number - transfer.first < transfer.packs
     ]
     return _trades(store, sorted(transfers, key=lambda transfer: transfer.at_ms))
 
 
-def of_shipment(store: Inventory, shipment: bytes) -> list[Trade]:
+def of_shipment(store: Inventory, shipment_id: bytes) -> list[Trade]:
     """Return the transfers in one shipment."""
-    return _trades(store, sorted(store.transfers.where(shipment=shipment)))
+    return _trades(store, sorted(store.transfers.where(shipment=shipment_id)))
 
 
 def _trades(store: Inventory, transfers: Iterable[Transfer]) -> list[Trade]:
@@ -85,21 +85,21 @@ def _trades(store: Inventory, transfers: Iterable[Transfer]) -> list[Trade]:
     ]
 
 
-def _remove_cancelled(store: Inventory, shipment: bytes, move: Move) -> None:
-    for lot, numbers in move.selection.numbers_by_lot.items():
-        transfers = sorted(store.transfers.where(shipment=shipment, lot=lot))
+def _remove_cancelled(store: Inventory, shipment_id: bytes, move: Move) -> None:
+    for lot_id, pack_numbers in move.selection.numbers_by_lot.items():
+        transfers = sorted(store.transfers.where(shipment=shipment_id, lot=lot_id))
         remaining_numbers = {
             pack_number
             for transfer in transfers
             for pack_number in range(transfer.first, transfer.first + transfer.packs)
-        } - set(numbers)
+        } - set(pack_numbers)
         for transfer in transfers:
             store.transfers.delete(transfer)
         store.transfers.put_many(
             transfers[0]._replace(first=span.first, packs=span.count) for span in spans_of(remaining_numbers)
         )
-    for lot, count in move.selection.counts_by_lot.items():
-        counted_transfer = store.transfers.get(shipment, lot, COUNTED)
+    for lot_id, count in move.selection.counts_by_lot.items():
+        counted_transfer = store.transfers.get(shipment_id, lot_id, COUNTED)
         if counted_transfer is not None and counted_transfer.packs > count:
             store.transfers.put(counted_transfer._replace(packs=counted_transfer.packs - count))
         elif counted_transfer is not None:

@@ -46,8 +46,8 @@ class Records(Generic[_R]):
 
     def get(self, *key: object) -> _R | None:
         """Return the record with a key, or None."""
-        numbered = self._current(key)
-        return None if numbered is None else numbered[1]
+        numbered_record = self._current(key)
+        return None if numbered_record is None else numbered_record[1]
 
     def require(self, *key: object) -> _R:
         """Return a record that another record refers to. Raises Refused `database.damaged` if it is missing."""
@@ -69,7 +69,11 @@ class Records(Generic[_R]):
                 )
                 for key in batch:
                     self._stored.setdefault(key, None)
-        return [numbered[1] for numbered in map(self._current, requested_keys) if numbered is not None]
+        return [
+            numbered_record[1]
+            for numbered_record in map(self._current, requested_keys)
+            if numbered_record is not None
+        ]
 
     def where(self, **conditions: Any) -> list[_R]:
         """Return the records whose fields have these values, or lie in these ranges. Name the most selective first."""
@@ -80,11 +84,11 @@ class Records(Generic[_R]):
             )
         keys = {*self._results[query], *self._changed_candidates(query)}
         matches = [
-            numbered
-            for numbered in map(self._current, keys)
-            if numbered is not None and _matches(numbered[1], query)
+            numbered_record
+            for numbered_record in map(self._current, keys)
+            if numbered_record is not None and _matches(numbered_record[1], query)
         ]
-        return [record for _, record in sorted(matches, key=lambda numbered: numbered[0])]
+        return [record for _, record in sorted(matches, key=lambda numbered_record: numbered_record[0])]
 
     def put(self, record: _R) -> None:
         """Insert a record, or replace the one with its key."""
@@ -119,51 +123,55 @@ class Records(Generic[_R]):
 
     def roll_back(self) -> None:
         """Undo the changes since the savepoint."""
-        for key, numbered in self._at_savepoint.items():
-            self._set(key, numbered)
+        for key, numbered_record in self._at_savepoint.items():
+            self._set(key, numbered_record)
         self._at_savepoint.clear()
 
     def changes(self) -> tuple[list[dict[str, Any]], list[dict[str, bytes]]]:
         """Return the encrypted rows to write, and the keys of the rows to delete."""
         rows_to_write, keys_to_delete = [], []
-        for key, numbered in self._differences():
-            if numbered is None:
+        for key, numbered_record in self._differences():
+            if numbered_record is None:
                 keys_to_delete.append({"old_key": self.key_hash(key)})
             else:
-                rows_to_write.append(self.row_of(numbered))
+                rows_to_write.append(self.row_of(numbered_record))
         return rows_to_write, keys_to_delete
 
-    def row_of(self, numbered: Numbered[_R]) -> dict[str, Any]:
+    def row_of(self, numbered_record: Numbered[_R]) -> dict[str, Any]:
         """Return a record's encrypted row."""
-        record = numbered[1]
+        record = numbered_record[1]
         row = {field: getattr(record, field) for field in self.collection.plain}
         row |= {field: self._hash(field, getattr(record, field)) for field in self.collection.hashed}
         row["key"] = self.key_hash(self.key_of(record))
-        row["record"] = self._unit.transaction().pack(None, numbered)
+        row["record"] = self._unit.transaction().pack(None, numbered_record)
         return row
 
     def undo_record(self) -> tuple[list[Numbered[_R]], list[Numbered[_R]]]:
         """Return the records that the changes insert, and the earlier versions of those that they replace or delete."""
-        pairs = [(self._stored[key], numbered) for key, numbered in self._differences()]
+        pairs = [(self._stored[key], numbered_record) for key, numbered_record in self._differences()]
         inserted_records = [
             new_record for old_record, new_record in pairs if old_record is None and new_record is not None
         ]
         return inserted_records, [old_record for old_record, _ in pairs if old_record is not None]
 
-    def undo(self, encoded: bytes) -> None:
+    def undo(self, encoded_undo: bytes) -> None:
         """Reverse the changes that an encoded `undo_record` describes."""
-        parts = msgspec.msgpack.decode(encoded, type=list[list[msgspec.Raw]])
+        parts = msgspec.msgpack.decode(encoded_undo, type=list[list[msgspec.Raw]])
         inserted_records, earlier_records = (
             [self.collection.decoder.decode(encoded_record) for encoded_record in part] for part in parts
         )
         self.get_many(self.key_of(record) for _, record in inserted_records + earlier_records)
         for _, record in inserted_records:
             self.delete(record)
-        for numbered in earlier_records:
-            self._change(self.key_of(numbered[1]), numbered)
+        for numbered_record in earlier_records:
+            self._change(self.key_of(numbered_record[1]), numbered_record)
 
     def _differences(self) -> Iterator[tuple[Key, Numbered[_R] | None]]:
-        return ((key, numbered) for key, numbered in self._changed.items() if numbered != self._stored[key])
+        return (
+            (key, numbered_record)
+            for key, numbered_record in self._changed.items()
+            if numbered_record != self._stored[key]
+        )
 
     def _current(self, key: Key) -> Numbered[_R] | None:
         if key in self._changed:
@@ -174,21 +182,21 @@ class Records(Generic[_R]):
 
     def _read(self, query: sa.Executable, values: dict[str, Any] | None = None) -> list[Key]:
         transaction, keys = self._unit.transaction(), []
-        for encrypted in transaction.execute(query, values).scalars():
-            numbered = self.collection.decoder.decode(transaction.decrypt(encrypted))
-            keys.append(self.key_of(numbered[1]))
-            self._stored[keys[-1]] = numbered
+        for ciphertext in transaction.execute(query, values).scalars():
+            numbered_record = self.collection.decoder.decode(transaction.decrypt(ciphertext))
+            keys.append(self.key_of(numbered_record[1]))
+            self._stored[keys[-1]] = numbered_record
         return keys
 
-    def _change(self, key: Key, numbered: Numbered[_R] | None) -> None:
+    def _change(self, key: Key, numbered_record: Numbered[_R] | None) -> None:
         self._at_savepoint.setdefault(key, self._current(key))
-        self._set(key, numbered)
+        self._set(key, numbered_record)
 
-    def _set(self, key: Key, numbered: Numbered[_R] | None) -> None:
-        self._changed[key] = numbered
-        if numbered is not None:
+    def _set(self, key: Key, numbered_record: Numbered[_R] | None) -> None:
+        self._changed[key] = numbered_record
+        if numbered_record is not None:
             for field, index in self._indexes.items():
-                index[getattr(numbered[1], field)].add(key)
+                index[getattr(numbered_record[1], field)].add(key)
 
     def _changed_candidates(self, query: Key) -> Iterable[Key]:
         if not query or isinstance(query[0][1], range):
@@ -196,9 +204,9 @@ class Records(Generic[_R]):
         field, value = query[0]
         if field not in self._indexes:
             index = self._indexes.setdefault(field, defaultdict(set))
-            for key, numbered in self._changed.items():
-                if numbered is not None:
-                    index[getattr(numbered[1], field)].add(key)
+            for key, numbered_record in self._changed.items():
+                if numbered_record is not None:
+                    index[getattr(numbered_record[1], field)].add(key)
         return self._indexes[field].get(value, ())
 
     def _sql(self, field: str, value: Any) -> sa.ColumnElement[bool]:

@@ -84,9 +84,14 @@ class _Batch(NamedTuple):
 
 
 def _batch(
-    item_number: str, name: str, lot: str, days: int, packs: int, prefix: str = MAKER_PREFIX
+    item_number: str,
+    name: str,
+    lot_number: str,
+    days_to_expiry: int,
+    pack_count: int,
+    prefix: str = MAKER_PREFIX,
 ) -> _Batch:
-    return _Batch(_with_check_digit(f"0{prefix}{item_number}"), name, lot, days, packs)
+    return _Batch(_with_check_digit(f"0{prefix}{item_number}"), name, lot_number, days_to_expiry, pack_count)
 
 
 _AMOXICILLIN: Final = _Batch(example.GTIN, example.NAME, "AX4417", 540, 12)
@@ -117,8 +122,8 @@ async def seed(demo: DemoNetwork) -> None:
         demo.session(DemoSite.INSURER), MAKER_PREFIX, maker.identity, now_ms + 1_000 * DAY_MS
     )
 
-    def event(kind: Callable[..., Event], codes: Sequence[str], **fields: Any) -> ReportedEvent:
-        return typed_events.manual_event(kind, typed_events.parse_codes(codes), now_ms, **fields)
+    def event(event_class: Callable[..., Event], codes: Sequence[str], **fields: Any) -> ReportedEvent:
+        return typed_events.manual_event(event_class, typed_events.parse_codes(codes), now_ms, **fields)
 
     shelf_codes = [code for batch in _ON_SHELF for code in batch.codes(today)]
     case_codes, loose_codes = (
@@ -168,9 +173,11 @@ async def _announce_wholesaler(pharmacy: Session, pharmacy_inventory: InventoryD
     steps = [(Commissioning, batch.codes(today)) for batch in batches]
     steps.append((Shipping, [code for batch in batches for code in batch.codes(today)]))  # type: ignore[arg-type]
     events = []
-    for kind, codes in steps:
-        event: Any = typed_events.manual_event(kind, typed_events.parse_codes(codes), now_ms - DAY_MS).event
-        body = body_of(event, WHOLESALER_GLN, PHARMACY_GLN, has_labels=kind is Commissioning)
+    for event_class, codes in steps:
+        event: Any = typed_events.manual_event(
+            event_class, typed_events.parse_codes(codes), now_ms - DAY_MS
+        ).event
+        body = body_of(event, WHOLESALER_GLN, PHARMACY_GLN, has_labels=event_class is Commissioning)
         events.append(epcis_writer.ExportedEvent(decode(body.json)))
     with strict.collect():  # The capture notes that a lot has expired, which is intended here.
         for outcome in await capture.capture(

@@ -74,12 +74,12 @@ class Scan(msgspec.Struct, frozen=True, kw_only=True):
     pzn: str = ""
 
 
-def read(text: str) -> Key:
+def read(code_text: str) -> Key:
     """Parse any pack, case or location code into its GS1 key. Raises the same errors as `scanned`."""
-    beginning = text[:8].lower()
-    if len(text) <= CODE_CHARS_MAX and beginning == "urn:epc:":
-        return of_urn(text)
-    return scanned(text).key
+    beginning = code_text[:8].lower()
+    if len(code_text) <= CODE_CHARS_MAX and beginning == "urn:epc:":
+        return of_urn(code_text)
+    return scanned(code_text).key
 
 
 @lru_cache(maxsize=KEY_CACHE_SIZE)
@@ -119,29 +119,29 @@ def link_of(uri: str) -> str | None:
     return uri if isinstance(key, Other) and is_uri(key.path) else key.link
 
 
-def scanned(text: str, today: date | None = None) -> Scan:
+def scanned(code_text: str, today: date | None = None) -> Scan:
     """Parse all fields of a scan, a GS1 Digital Link, an EPC URN or a typed number.
 
     Raises Refused `supply.bad_code`, `supply.bad_check_digit`, `supply.bad_date`, `supply.no_key`,
     `supply.too_long`, `supply.too_short`, `supply.compressed_link`, `supply.lost_separator`,
     `supply.rounded_number`, `supply.caps_lock`, `supply.keyboard_layout`.
     """
-    if len(text) > CODE_CHARS_MAX:
-        raise TOO_LONG(f"{len(text)} characters; the limit is {CODE_CHARS_MAX}")
-    text = text.strip("\ufeff \t\r\n\x02\x03")
-    if text.startswith(_INVERTED_SYMBOLOGY):
-        raise CAPS_LOCK(f"the scanner's prefix {text[:3].swapcase()} was read as {text[:3]}")
+    if len(code_text) > CODE_CHARS_MAX:
+        raise TOO_LONG(f"{len(code_text)} characters; the limit is {CODE_CHARS_MAX}")
+    code_text = code_text.strip("\ufeff \t\r\n\x02\x03")
+    if code_text.startswith(_INVERTED_SYMBOLOGY):
+        raise CAPS_LOCK(f"the scanner's prefix {code_text[:3].swapcase()} was read as {code_text[:3]}")
     try:
-        return _scanned(text, today)
+        return _scanned(code_text, today)
     except Refused as refusal:
         if refusal.code != LOST_SEPARATOR.code:
-            _require_same_layout(text, today)
+            _require_same_layout(code_text, today)
         raise
 
 
-def _require_same_layout(text: str, today: date | None) -> None:
+def _require_same_layout(code_text: str, today: date | None) -> None:
     """Raise KEYBOARD_LAYOUT if an unreadable scan would be a valid code under another keyboard layout."""
-    for intended_text, mismatch in in_other_layouts(text):
+    for intended_text, mismatch in in_other_layouts(code_text):
         try:
             scan = _scanned(intended_text, today)
         except Refused:
@@ -150,24 +150,24 @@ def _require_same_layout(text: str, today: date | None) -> None:
             raise KEYBOARD_LAYOUT(f"the code reads as if {mismatch}")
 
 
-def _scanned(text: str, today: date | None) -> Scan:
-    cell_match = _IN_CELL.fullmatch(text)
-    text = SYMBOLOGY.sub("", (cell_match[1] or cell_match[2] or "") if cell_match else text)
-    if not text.strip():
+def _scanned(code_text: str, today: date | None) -> Scan:
+    cell_match = _IN_CELL.fullmatch(code_text)
+    code_text = SYMBOLOGY.sub("", (cell_match[1] or cell_match[2] or "") if cell_match else code_text)
+    if not code_text.strip():
         raise BAD_CODE("the code is empty")
-    if _WITHOUT_SCHEME.match(text):
-        text = "https://" + text
-    beginning = text[:8].lower()
+    if _WITHOUT_SCHEME.match(code_text):
+        code_text = "https://" + code_text
+    beginning = code_text[:8].lower()
     if beginning == "urn:epc:":
-        return _scan(of_urn(text), {}, today)
+        return _scan(of_urn(code_text), {}, today)
     if beginning.startswith(_WEB):
-        fields = link_fields(text)
-    elif _ROUNDED.fullmatch(text):
-        raise ROUNDED_NUMBER(text)
-    elif _NUMBER.fullmatch(text):
-        fields = _of_number(re.sub("[^0-9]", "", text.removesuffix(".0")))
+        fields = link_fields(code_text)
+    elif _ROUNDED.fullmatch(code_text):
+        raise ROUNDED_NUMBER(code_text)
+    elif _NUMBER.fullmatch(code_text):
+        fields = _of_number(re.sub("[^0-9]", "", code_text.removesuffix(".0")))
     else:
-        fields = fields_of(text)
+        fields = fields_of(code_text)
     if "PPN" in fields:
         fields = {"01": gtin_of(pzn_of(fields["PPN"])), **fields}
     return _scan(key_of(fields), fields, today)
@@ -202,9 +202,9 @@ def _of_number(digits: str) -> dict[str, str]:
     ]
     if len(digits) in (SSCC_DIGITS - 1, SSCC_DIGITS):
         attempts.insert(1 if digits.startswith("01") else 0, (_sscc, digits))
-    for parse, text in attempts:
+    for parse, candidate_digits in attempts:
         try:
-            fields = parse(text)
+            fields = parse(candidate_digits)
             key_of(fields)
         except Refused as refusal:
             first_refusal = first_refusal or refusal

@@ -39,14 +39,14 @@ _LINK: Final = re.compile(r"https?://[^/?#\s]+(/[^?#]*)?(?:\?([^#]*))?(?:#.*)?",
 _COMPRESSED: Final = re.compile(r"(?=.*[a-z])(?=.*[A-Z])(?=.*[0-9])[A-Za-z0-9_-]{10,}")
 
 
-def link_fields(text: str) -> dict[str, str]:
+def link_fields(url: str) -> dict[str, str]:
     """Return a GS1 Digital Link's fields by application identifier.
 
     Raises Refused `supply.no_key`, `supply.compressed_link`, `supply.bad_code`.
     """
-    link = _LINK.fullmatch(text)
+    link = _LINK.fullmatch(url)
     if link is None:
-        raise BAD_CODE(f"{text[:80]!r} is not a web address")
+        raise BAD_CODE(f"{url[:80]!r} is not a web address")
     segments = [segment for segment in (link[1] or "").split("/") if segment]
     coded_segments = [_IDENTIFIERS_BY_SHORT_NAME.get(segment.lower(), segment) for segment in segments]
     key_index = next(
@@ -59,12 +59,12 @@ def link_fields(text: str) -> dict[str, str]:
     )
     if key_index is None:
         if segments and _COMPRESSED.fullmatch(segments[-1]):
-            raise COMPRESSED_LINK(text[:200])
-        raise NO_KEY(f"{text[:200]} is not a GS1 Digital Link")
+            raise COMPRESSED_LINK(url[:200])
+        raise NO_KEY(f"{url[:200]} is not a GS1 Digital Link")
     pairs = list(zip(coded_segments[key_index::2], segments[key_index + 1 :: 2], strict=True))
     if any(not identifier.isdigit() for identifier, _ in pairs):
         raise BAD_CODE(
-            f"{text[:200]}: the key must be followed by pairs of application identifiers and values"
+            f"{url[:200]}: the key must be followed by pairs of application identifiers and values"
         )
     for parameter in re.split("[&;]", link[2] or ""):
         name, _, value = parameter.partition("=")

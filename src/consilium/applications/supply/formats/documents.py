@@ -82,21 +82,21 @@ def parse(raw: bytes, faults: Faults) -> epcis_json.Parsed:
     """Parse a document without classifying its events. Raises Refused `bundle.*`, `supply.bad_document`."""
     decompressed = _decompress(raw)
     recognition.refuse_other_formats(decompressed, ("epcis",), "EPCIS 1.2 and 2.0")
-    text = as_utf8(decompressed)
-    if text.lstrip()[:1] != b"<":
-        return epcis_json.parse(read_json(text, DEPTH_MAX, VALUES_MAX), faults)
-    xml = _recode_xml(text.lstrip()) if text is decompressed else text.lstrip()
+    utf8_document = as_utf8(decompressed)
+    if utf8_document.lstrip()[:1] != b"<":
+        return epcis_json.parse(read_json(utf8_document, DEPTH_MAX, VALUES_MAX), faults)
+    xml = _recode_xml(utf8_document.lstrip()) if utf8_document is decompressed else utf8_document.lstrip()
     return epcis_xml.parse(xml, VALUES_MAX, DEPTH_MAX, faults)
 
 
-def head_of(start: bytes, bytes_max: int) -> bytes:
+def head_of(first_bytes: bytes, bytes_max: int) -> bytes:
     """Return the ASCII characters at the start of a file that may be compressed or in UTF-16."""
-    if start.startswith(_GZIP):
+    if first_bytes.startswith(_GZIP):
         try:
-            start = zlib.decompressobj(zlib.MAX_WBITS | 16).decompress(start, bytes_max)
+            first_bytes = zlib.decompressobj(zlib.MAX_WBITS | 16).decompress(first_bytes, bytes_max)
         except zlib.error:
             return b""
-    return start.replace(b"\0", b"")
+    return first_bytes.replace(b"\0", b"")
 
 
 def _decompress(raw: bytes) -> bytes:
@@ -105,22 +105,22 @@ def _decompress(raw: bytes) -> bytes:
             with gzip.GzipFile(fileobj=io.BytesIO(raw)) as gzip_file:
                 raw = gzip_file.read(DOCUMENT_BYTES_MAX + 1)
         except (EOFError, zlib.error, gzip.BadGzipFile) as error:
-            raise BAD_DOCUMENT(f"its gzip data is damaged: {error}") from None
+            raise BAD_DOCUMENT(f"the document's gzip data is damaged: {error}") from None
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise BAD_DOCUMENT(
-            f"it has more than {DOCUMENT_BYTES_MAX} bytes: send its events in several documents"
+            f"the document has more than {DOCUMENT_BYTES_MAX} bytes: send its events in several documents"
         )
     return raw
 
 
-def _recode_xml(text: bytes) -> bytes:
+def _recode_xml(xml_bytes: bytes) -> bytes:
     """Convert XML from its declared encoding to UTF-8."""
-    declaration = _ENCODING_DECLARATION.match(text)
+    declaration = _ENCODING_DECLARATION.match(xml_bytes)
     if declaration is None or declaration[1].lower() in (b"utf-8", b"utf8", b"us-ascii"):
-        return text
+        return xml_bytes
     try:
-        return text.decode(declaration[1].decode()).encode()
+        return xml_bytes.decode(declaration[1].decode()).encode()
     except (LookupError, UnicodeError):
         raise BAD_DOCUMENT(
-            f"it cannot be decoded in its declared encoding, {declaration[1].decode()}"
+            f"the document cannot be decoded in its declared encoding, {declaration[1].decode()}"
         ) from None

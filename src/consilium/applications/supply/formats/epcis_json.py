@@ -164,12 +164,12 @@ def _event_list(document: Json, document_type: str, faults: Faults) -> tuple[lis
     return body["eventList"], "eventList"
 
 
-def require_created(text: Any, faults: Faults) -> None:
-    """Record a fault unless the document has a valid creation date. It needs no offset, as no rule depends on it."""
-    if text is None:
+def require_created(creation_date: Any, faults: Faults) -> None:
+    """Record a fault unless the document has a valid creation date. The date may omit its time zone offset."""
+    if creation_date is None:
         faults.add("creationDate", "it is missing")
-    elif not isinstance(text, str) or loose_ms_of(text) is None:
-        faults.add("creationDate", f"{quote_value(text)} is not a date with a time")
+    elif not isinstance(creation_date, str) or loose_ms_of(creation_date) is None:
+        faults.add("creationDate", f"{quote_value(creation_date)} is not a date with a time")
 
 
 def _context_prefixes(

@@ -40,10 +40,12 @@ def document(events: Sequence[ExportedEvent], created_ms: int) -> Json:
     return _envelope("EPCISDocument", context, created_ms) | header | {"epcisBody": {"eventList": event_list}}
 
 
-def query_document(events: Sequence[ExportedEvent], created_ms: int, name: str = "SimpleEventQuery") -> Json:
+def query_document(
+    events: Sequence[ExportedEvent], created_ms: int, query_name: str = "SimpleEventQuery"
+) -> Json:
     """Return an `EPCISQueryDocument` with these events as the results of a query."""
     context, event_list = _shared_context(events)
-    results = {"queryName": name, "resultsBody": {"eventList": event_list} | _master_data(events)}
+    results = {"queryName": query_name, "resultsBody": {"eventList": event_list} | _master_data(events)}
     return _envelope("EPCISQueryDocument", context, created_ms) | {"epcisBody": {"queryResults": results}}
 
 
@@ -69,9 +71,9 @@ def with_digital_links(value: Any) -> Any:
     return (link_of(value) or value) if isinstance(value, str) and value.startswith("urn:") else value
 
 
-def _envelope(kind: str, context: list[Any], created_ms: int) -> Json:
+def _envelope(document_type: str, context: list[Any], created_ms: int) -> Json:
     created = dates.format_instant(created_ms)
-    return {"@context": context, "type": kind, "schemaVersion": VERSION, "creationDate": created}
+    return {"@context": context, "type": document_type, "schemaVersion": VERSION, "creationDate": created}
 
 
 def _shared_context(events: Iterable[ExportedEvent]) -> tuple[list[Any], list[Json]]:

@@ -90,13 +90,13 @@ class _Element:
         return matches
 
 
-def parse(text: bytes, elements_max: int, depth_max: int, faults: Faults) -> Parsed:
+def parse(xml_bytes: bytes, elements_max: int, depth_max: int, faults: Faults) -> Parsed:
     """Parse a UTF-8 document, which may be in a SOAP envelope, or a single event.
 
     Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`.
     """
     tree = _TreeParser(elements_max, depth_max)
-    root = tree.root(text)
+    root = tree.root(xml_bytes)
     if root.local_name == "Envelope" and len(enclosed_documents := root.find("Body", "EPCISDocument")) == 1:
         (root,) = enclosed_documents
     elif root.local_name in FIELDS:
@@ -221,9 +221,9 @@ def _parse_sensor(element: _Element) -> Json:
 
 
 def _convert_quantity(fields: Json) -> Json:
-    text = fields.get("quantity")
-    if isinstance(text, str) and _DECIMAL.fullmatch(text):
-        fields["quantity"] = Decimal(text)
+    quantity_text = fields.get("quantity")
+    if isinstance(quantity_text, str) and _DECIMAL.fullmatch(quantity_text):
+        fields["quantity"] = Decimal(quantity_text)
     return fields
 
 
@@ -274,22 +274,22 @@ class _TreeParser:
         self.prefixes: dict[str, str] = {}
         """The first namespace that the document declares for each prefix."""
 
-    def root(self, text: bytes) -> _Element:
+    def root(self, xml_bytes: bytes) -> _Element:
         """Parse a document and return its root.
 
         Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`.
         """
-        parser = parser_for(self._begin, self._end)
+        parser = parser_for(self._start_element, self._end_element)
         parser.buffer_text = True
         parser.CharacterDataHandler = self._append_text
         parser.StartDoctypeDeclHandler = _require_empty_doctype
-        parser.StartNamespaceDeclHandler = self._declare
-        parse_xml(parser, text)
+        parser.StartNamespaceDeclHandler = self._declare_prefix
+        parse_xml(parser, xml_bytes)
         if self._root is None:
             raise Refused("bundle.not_xml", "it has no element")
         return self._root
 
-    def _begin(self, name: str, attributes: dict[str, str]) -> None:
+    def _start_element(self, name: str, attributes: dict[str, str]) -> None:
         self._element_count += 1
         if self._element_count > self._elements_max:
             raise Refused("bundle.oversized", f"the document has more than {self._elements_max} elements")
@@ -304,11 +304,11 @@ class _TreeParser:
             self._root = element
         self._open_elements.append(element)
 
-    def _declare(self, prefix: str | None, namespace: str | None) -> None:
+    def _declare_prefix(self, prefix: str | None, namespace: str | None) -> None:
         if prefix and namespace and len(self.prefixes) < PREFIXES_MAX:
             self.prefixes.setdefault(prefix, namespace)
 
-    def _end(self, name: str) -> None:
+    def _end_element(self, name: str) -> None:
         self._open_elements.pop()
 
     def _append_text(self, text: str) -> None:

@@ -81,7 +81,7 @@ def json_ld(event: Json, prefixes: Mapping[str, str]) -> Json:
     certificates = body.get("certificationInfo", [])
     if not all(map(vocabulary.is_uri, certificates if isinstance(certificates, list) else [certificates])):
         _add_epcis_prefix(body, "certificationInfo")
-    return {"@context": [context.used], **body} if context.used else body
+    return {"@context": [context.used_prefixes], **body} if context.used_prefixes else body
 
 
 def _add_epcis_prefix(fields: Any, name: str) -> None:
@@ -154,8 +154,8 @@ def _normalise_time(text: str) -> str | None:
     return None if time_ms is None else dates.format_instant(time_ms)
 
 
-def _persistent_disposition(value: Any) -> Json | None:
-    if not isinstance(value, dict):
+def _persistent_disposition(persistent_disposition: Any) -> Json | None:
+    if not isinstance(persistent_disposition, dict):
         return None
     return {
         name: list(
@@ -165,13 +165,13 @@ def _persistent_disposition(value: Any) -> Json | None:
         )
         if name in ("set", "unset") and isinstance(terms, list)
         else terms
-        for name, terms in value.items()
+        for name, terms in persistent_disposition.items()
         if terms
     }
 
 
-def _normalise_declaration(value: Json) -> Json:
-    declaration = _trim_fields(value)
+def _normalise_declaration(raw_declaration: Json) -> Json:
+    declaration = _trim_fields(raw_declaration)
     _convert(declaration, "declarationTime", _normalise_time)
     _convert(declaration, "reason", vocabulary.ERRORS.word)
     return declaration
@@ -225,7 +225,7 @@ class _Context:
             name: uri for name, uri in declared_prefixes.items() if _PREFIX.fullmatch(name)
         } | PREFIXES
         self._prefix_by_namespace = {uri: name for name, uri in self._namespace_by_prefix.items()}
-        self.used: dict[str, str] = {}
+        self.used_prefixes: dict[str, str] = {}
 
     def compact(self, value: Any) -> Any:
         """Replace each `{namespace}name` with `prefix:name`, and record the prefixes that need a declaration."""
@@ -259,4 +259,4 @@ class _Context:
 
     def _mark_used(self, prefix: str) -> None:
         if prefix in self._namespace_by_prefix and prefix not in PREFIXES:
-            self.used[prefix] = self._namespace_by_prefix[prefix]
+            self.used_prefixes[prefix] = self._namespace_by_prefix[prefix]

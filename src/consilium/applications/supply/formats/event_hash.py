@@ -151,7 +151,7 @@ def _uri(text: str) -> str:
     return f"ni:///sha-256;{hashlib.sha256(text.encode()).hexdigest()}?ver=CBV2.0"
 
 
-def _canonical_event(event: Mapping[str, Any], rules: list[Any]) -> str:
+def _canonical_event(event: Mapping[str, Any], sensor_rules: list[Any]) -> str:
     ordered_text = "".join(
         _canonical_field("", name, event[name]) for name in _ORDERED_FIELDS if name in event
     )
@@ -160,7 +160,7 @@ def _canonical_event(event: Mapping[str, Any], rules: list[Any]) -> str:
         for name in event
         if name not in _EXCLUDED_FIELDS and name not in _ORDERED_FIELDS
     ]
-    other_texts.append(_canonical_field("", "sensorElementList", rules))
+    other_texts.append(_canonical_field("", "sensorElementList", sensor_rules))
     return f"eventType={event['type']}{ordered_text}{''.join(sorted(other_texts))}"
 
 

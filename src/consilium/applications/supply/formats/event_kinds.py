@@ -116,13 +116,13 @@ def events_of(document: Parsed, faults: Faults) -> list[Event | ErrorDeclaration
     unhashed_names = {name for name in document.unhashed if name.startswith("{")}
     events: list[Event | ErrorDeclaration] = []
     unread_paths: dict[str, None] = {}
-    for number, (event_path, event) in enumerate(document.events):
+    for event_index, (event_path, event) in enumerate(document.events):
         digest = event_hash({name: value for name, value in event.items() if name not in unhashed_names})
         legacy_may_differ = "sensorElementList" in event or not unhashed_names.isdisjoint(event)
         legacy_digest = legacy_hash(event) if legacy_may_differ else ""
         reader = EventReader(strict.track(event), event_path, faults, allows_repeats=document.is_xml)
         if (
-            classified_event := _classify_event(reader, number, digest, legacy_digest, master_data)
+            classified_event := _classify_event(reader, event_index, digest, legacy_digest, master_data)
         ) is not None:
             events.append(classified_event)
             unread_paths |= {f"{event['type']}.{path}": None for path in strict.unread(reader.event)}
@@ -133,7 +133,7 @@ def events_of(document: Parsed, faults: Faults) -> list[Event | ErrorDeclaration
 
 
 def _classify_event(
-    reader: EventReader, number: int, digest: str, legacy_digest: str, master_data: labels.MasterData
+    reader: EventReader, event_index: int, digest: str, legacy_digest: str, master_data: labels.MasterData
 ) -> Event | ErrorDeclaration | None:
     """Parse and classify one event. Return None if its type is invalid."""
     event = reader.event
@@ -146,7 +146,7 @@ def _classify_event(
     for name in event:
         if not name.startswith("{") and name not in FIELDS.get(event_type, event):
             reader.fault(name[:80], f"this field is not allowed in {event_type}")
-    common_fields = _parse_common_fields(reader, number, digest) | {"legacy_hash": legacy_digest}
+    common_fields = _parse_common_fields(reader, event_index, digest) | {"legacy_hash": legacy_digest}
     match event_type:
         case "ObjectEvent":
             classified_event = _parse_object_event(reader, common_fields)
@@ -222,7 +222,7 @@ def _list(event: Json, name: str) -> list[Any]:
     return value if isinstance(value, list) else []
 
 
-def _parse_common_fields(reader: EventReader, number: int, digest: str) -> dict[str, Any]:
+def _parse_common_fields(reader: EventReader, event_index: int, digest: str) -> dict[str, Any]:
     """Parse the fields that all events share, and validate some that are not otherwise used."""
     if "recordTime" in reader.event:
         reader.loose_timestamp("recordTime")
@@ -236,7 +236,7 @@ def _parse_common_fields(reader: EventReader, number: int, digest: str) -> dict[
     reader.typed_values("bizTransactionList", "bizTransaction", TRANSACTIONS, needs_type=False)
     read_point, location = reader.location_gln("readPoint"), reader.location_gln("bizLocation")
     return {
-        "number": number,
+        "number": event_index,
         "id": reader.uri("eventID") or digest,
         "hash": digest,
         "time_ms": reader.timestamp("eventTime"),
@@ -311,8 +311,8 @@ def _parse_other_event(reader: EventReader, common_fields: dict[str, Any]) -> Ev
         strict.note(
             f"The {reader.event['type']} for {common_fields['step']} moves no goods. Send an ObjectEvent too."
         )
-    name = "childEPCs" if "childEPCs" in reader.event else "epcList"
-    return Observation(**common_fields, items=reader.keys(name))
+    list_name = "childEPCs" if "childEPCs" in reader.event else "epcList"
+    return Observation(**common_fields, items=reader.keys(list_name))
 
 
 def _classify_by_step(reader: EventReader, common_fields: dict[str, Any], is_delete: bool) -> Event:
@@ -366,7 +366,7 @@ def _parse_action(reader: EventReader) -> str:
 
 def _party_gln(uris_by_type: dict[str, str]) -> str:
     """Return the GLN of the possessing party, or else of the owning party or the location."""
-    for kind in ("possessing_party", "owning_party", "location"):
-        if uris_by_type.get(kind):
-            return gln_at(uris_by_type[kind])
+    for party_type in ("possessing_party", "owning_party", "location"):
+        if uris_by_type.get(party_type):
+            return gln_at(uris_by_type[party_type])
     return ""

@@ -37,9 +37,9 @@ class EventReader:
         self._path = path
         self._faults = faults
 
-    def fault(self, name: str, text: str) -> None:
+    def fault(self, name: str, message: str) -> None:
         """Record a fault for a field, naming it without its namespace."""
-        self._faults.add(f"{self._path}.{name.rpartition('}')[2]}", text)
+        self._faults.add(f"{self._path}.{name.rpartition('}')[2]}", message)
 
     def text(self, name: str) -> str:
         """Return a text field, or an empty string."""
@@ -66,23 +66,23 @@ class EventReader:
     def timestamp(self, name: str) -> int:
         """Return a required timestamp in milliseconds since 1970."""
         text = self.text(name)
-        ms = ms_of(text) if text else None
-        if ms is None and (text or name not in self.event):
+        time_ms = ms_of(text) if text else None
+        if time_ms is None and (text or name not in self.event):
             self.fault(
                 name,
                 f"{quote_value(text)} is not a date with a time and an offset" if text else "it is missing",
             )
-        return ms or 0
+        return time_ms or 0
 
     def loose_timestamp(self, name: str) -> int:
-        """Return a required timestamp in milliseconds. It may lack seconds or an offset, because no rule depends on
-        it.
+        """Return a required timestamp in milliseconds. The timestamp may omit its seconds or its time zone offset,
+        because no rule depends on it.
         """
         text = self.text(name)
-        ms = loose_ms_of(text)
-        if ms is None and (text or name not in self.event):
+        time_ms = loose_ms_of(text)
+        if time_ms is None and (text or name not in self.event):
             self.fault(name, f"{quote_value(text)} is not a date with a time" if text else "it is missing")
-        return ms or 0
+        return time_ms or 0
 
     def require_offset(self, name: str) -> None:
         """Record a fault unless the field is a valid time zone offset."""
@@ -103,15 +103,15 @@ class EventReader:
         A repeated URI is a fault in JSON, but the XML schema allows it. The same key in two notations is accepted.
         """
         keys_by_uri: dict[str, Key | None] = {}
-        for index, text in enumerate(self._list(name)):
-            if not isinstance(text, str):
-                self.fault(f"{name}[{index}]", f"{quote_value(text)} is not a text")
-            elif text in keys_by_uri and self._allows_repeats:
+        for index, uri in enumerate(self._list(name)):
+            if not isinstance(uri, str):
+                self.fault(f"{name}[{index}]", f"{quote_value(uri)} is not a text")
+            elif uri in keys_by_uri and self._allows_repeats:
                 strict.note(f"{self._path}.{name} repeats an identifier, which was counted once.")
-            elif text in keys_by_uri:
-                self.fault(f"{name}[{index}]", f"{quote_value(text)} is already in the list")
+            elif uri in keys_by_uri:
+                self.fault(f"{name}[{index}]", f"{quote_value(uri)} is already in the list")
             else:
-                keys_by_uri[text] = self._key(f"{name}[{index}]", text)
+                keys_by_uri[uri] = self._key(f"{name}[{index}]", uri)
         return tuple(dict.fromkeys(key for key in keys_by_uri.values() if key is not None))
 
     def amounts(self, name: str) -> tuple[Amount, ...]:
@@ -222,9 +222,9 @@ class EventReader:
             return Decimal(value), unit
         return None, unit
 
-    def _key(self, name: str, text: str) -> Key | None:
+    def _key(self, name: str, uri: str) -> Key | None:
         try:
-            return identified(text)
+            return identified(uri)
         except Refused as refusal:
             self.fault(name, refusal.detail)
             return None

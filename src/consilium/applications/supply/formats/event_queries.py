@@ -122,59 +122,66 @@ def positive_integer(text: str) -> int:
     return int(text)
 
 
-def _add_parameter(query: EventQuery, name: str, text: str, prefixes: Mapping[str, str]) -> None:
-    if name in _EQUALITY_PARAMETERS:
-        _add_equality(query, name, _values(text))
-    elif name in _MATCH_PARAMETERS:
-        _add_match(query, name, _values(text))
-    elif time_match := _TIME.fullmatch(name):
-        compare, bound = _COMPARISONS[time_match[1]], _time(text)
+def _add_parameter(
+    query: EventQuery, parameter_name: str, value_text: str, prefixes: Mapping[str, str]
+) -> None:
+    if parameter_name in _EQUALITY_PARAMETERS:
+        _add_equality(query, parameter_name, _split_alternatives(value_text))
+    elif parameter_name in _MATCH_PARAMETERS:
+        _add_match(query, parameter_name, _split_alternatives(value_text))
+    elif time_match := _TIME.fullmatch(parameter_name):
+        compare, bound = _COMPARISONS[time_match[1]], _parse_time(value_text)
         is_indexed = time_match[2] in ("eventTime", "recordTime")
         path = (time_match[2],) if is_indexed else ("errorDeclaration", "declarationTime")
         query.times += [(time_match[2], compare, bound)] if is_indexed else []
         query.conditions.append(
             lambda event: _any_satisfies(values_at(event, *path), timestamps.ms_of, compare, bound)
         )
-    elif typed_match := _TYPED.fullmatch(name):
-        query.conditions.append(_typed_condition(typed_match[1], typed_match[2], _values(text)))
-    elif quantity_match := _QUANTITY.fullmatch(name):
-        if (number := _number(text)) is None:
-            raise ValueError(f"{quote_value(text)} is not a number")
-        test = _comparison(quantity_match[1], str(number))
+    elif typed_match := _TYPED.fullmatch(parameter_name):
         query.conditions.append(
-            lambda event: test(
+            _typed_condition(typed_match[1], typed_match[2], _split_alternatives(value_text))
+        )
+    elif quantity_match := _QUANTITY.fullmatch(parameter_name):
+        if (number := _parse_number(value_text)) is None:
+            raise ValueError(f"{quote_value(value_text)} is not a number")
+        predicate = _comparison_predicate(quantity_match[1], str(number))
+        query.conditions.append(
+            lambda event: predicate(
                 [amount for list_name in QUANTITY_LISTS for amount in values_at(event, list_name, "quantity")]
             )
         )
-    elif name == "EXISTS_errorDeclaration":
-        test = _comparison("EXISTS", text)
-        query.conditions.append(lambda event: test(values_at(event, "errorDeclaration")))
-    elif extension_match := _EXTENSION.fullmatch(name):
-        query.conditions.append(_extension_condition(extension_match, text, prefixes))
-    elif name == "orderBy":
-        query.order_by = _one_of(text, ("eventTime", "recordTime"))
-    elif name == "orderDirection":
-        _one_of(text, ("ASC", "DESC"))
-    elif name == "eventCountLimit":
-        query.count_limit = positive_integer(text)
-    elif name == "maxEventCount":
-        query.count_max = positive_integer(text)
+    elif parameter_name == "EXISTS_errorDeclaration":
+        predicate = _comparison_predicate("EXISTS", value_text)
+        query.conditions.append(lambda event: predicate(values_at(event, "errorDeclaration")))
+    elif extension_match := _EXTENSION.fullmatch(parameter_name):
+        query.conditions.append(_extension_condition(extension_match, value_text, prefixes))
+    elif parameter_name == "orderBy":
+        query.order_by = _require_one_of(value_text, ("eventTime", "recordTime"))
+    elif parameter_name == "orderDirection":
+        _require_one_of(value_text, ("ASC", "DESC"))
+    elif parameter_name == "eventCountLimit":
+        query.count_limit = positive_integer(value_text)
+    elif parameter_name == "maxEventCount":
+        query.count_max = positive_integer(value_text)
     else:
         raise ValueError("this parameter is not supported")
 
 
 def _add_equality(query: EventQuery, name: str, values: list[str]) -> None:
-    (path, terms), field_name = _EQUALITY_PARAMETERS[name], name.removeprefix("EQ_")
+    (path, field_vocabulary), field_name = _EQUALITY_PARAMETERS[name], name.removeprefix("EQ_")
     for value in values:
         if name == "EQ_action":
-            _one_of(value, ACTIONS)
+            _require_one_of(value, ACTIONS)
         elif name == "eventType" and not vocabulary.is_uri(value):
-            _one_of(value, tuple(FIELDS))
+            _require_one_of(value, tuple(FIELDS))
         elif path[-1] == "id":
-            _key(value)
-        elif terms is None and name != "eventType":
-            _uri(value)
-    accepted_values = {_term(value, terms) if terms else canonical(field_name, value) for value in values}
+            _parse_key(value)
+        elif field_vocabulary is None and name != "eventType":
+            _require_uri(value)
+    accepted_values = {
+        _parse_term(value, field_vocabulary) if field_vocabulary else canonical(field_name, value)
+        for value in values
+    }
     query.terms += (
         [{(field_name, value) for value in accepted_values}] if field_name in _INDEXED_FIELDS else []
     )
@@ -187,43 +194,44 @@ def _add_equality(query: EventQuery, name: str, values: list[str]) -> None:
 
 def _add_match(query: EventQuery, name: str, values: list[str]) -> None:
     """Add a `MATCH_` parameter. A product matches its packs and lots, and a company pattern matches all its keys."""
-    companies = [
+    company_patterns = [
         (pattern_match[1], pattern_match[2].strip("*"))
         for uri in values
         if (pattern_match := _COMPANY_PATTERN.fullmatch(uri))
     ]
-    keys = {_key(uri) for uri in values if not _COMPANY_PATTERN.fullmatch(uri)}
-    is_class = name.endswith("Class")
-    if not is_class and any(isinstance(key, gs1_keys.Lot) for key in keys):
+    keys = {_parse_key(uri) for uri in values if not _COMPANY_PATTERN.fullmatch(uri)}
+    matches_classes = name.endswith("Class")
+    if not matches_classes and any(isinstance(key, gs1_keys.Lot) for key in keys):
         raise ValueError("a lot is not an EPC: use MATCH_anyEPCClass or EQ_ILMD_cbvmda:lotNumber")
 
     def matches_key(key: gs1_keys.Key | None) -> bool:
-        numbers = {"sgtin": getattr(key, "gtin", ""), "sscc": getattr(key, "sscc", "")}
+        numbers_by_scheme = {"sgtin": getattr(key, "gtin", ""), "sscc": getattr(key, "sscc", "")}
         is_of_company = any(
-            numbers[kind] and numbers[kind][1:].startswith(prefix) for kind, prefix in companies
+            numbers_by_scheme[scheme] and numbers_by_scheme[scheme][1:].startswith(prefix)
+            for scheme, prefix in company_patterns
         )
-        return key in keys or gs1_keys.Product(numbers["sgtin"]) in keys or is_of_company
+        return key in keys or gs1_keys.Product(numbers_by_scheme["sgtin"]) in keys or is_of_company
 
-    path = ("epcClass",) if is_class else ()
+    path = ("epcClass",) if matches_classes else ()
     query.conditions.append(
         lambda event: any(matches_key(key_at(uri)) for uri in texts(event, _MATCH_PARAMETERS[name], *path))
     )
-    if not companies and (not is_class or all(hasattr(key, "gtin") for key in keys)):
-        query.terms.append({_goods_term(uri, is_class) for uri in values})
+    if not company_patterns and (not matches_classes or all(hasattr(key, "gtin") for key in keys)):
+        query.terms.append({_goods_term(uri, matches_classes) for uri in values})
 
 
 def _goods_term(uri: str, is_class: bool) -> tuple[str, str]:
-    key = _key(uri)
+    key = _parse_key(uri)
     if is_class or isinstance(key, gs1_keys.Product):
         return "gtin", getattr(key, "gtin", "")
     return "epc", canonical("epc", uri)
 
 
 def _typed_condition(value_field: str, value_type: str, values: list[str]) -> Condition:
-    term = _term(
+    term = _parse_term(
         value_type, vocabulary.TRANSACTIONS if value_field == "bizTransaction" else vocabulary.PARTIES
     )
-    accepted_values = {canonical(value_field, _uri(uri)) for uri in values}
+    accepted_values = {canonical(value_field, _require_uri(uri)) for uri in values}
     return lambda event: any(
         isinstance(typed_item, dict)
         and typed_item.get("type") == term
@@ -232,7 +240,9 @@ def _typed_condition(value_field: str, value_type: str, values: list[str]) -> Co
     )
 
 
-def _extension_condition(name_match: re.Match[str], text: str, prefixes: Mapping[str, str]) -> Condition:
+def _extension_condition(
+    name_match: re.Match[str], value_text: str, prefixes: Mapping[str, str]
+) -> Condition:
     comparison, is_inner, scope, name = name_match.groups()
     namespace, separator, local_name = name.rpartition("#" if "#" in name else ":")
     if separator == ":" and namespace not in prefixes:
@@ -241,7 +251,7 @@ def _extension_condition(name_match: re.Match[str], text: str, prefixes: Mapping
         )
     target_name = ((namespace if separator == "#" else prefixes[namespace]).rstrip("#/:"), local_name)
     path = {"ILMD_": ("ilmd",), "ERROR_DECLARATION_": ("errorDeclaration",)}.get(scope, ())
-    test = _comparison(comparison, text)
+    predicate = _comparison_predicate(comparison, value_text)
 
     def condition(event: Json) -> bool:
         event_prefixes = PREFIXES | {
@@ -258,7 +268,7 @@ def _extension_condition(name_match: re.Match[str], text: str, prefixes: Mapping
             if (event_prefixes.get(key.partition(":")[0], "").rstrip("#/:"), key.partition(":")[2])
             == target_name
         ]
-        return test(values_at(field_values))
+        return predicate(values_at(field_values))
 
     return condition
 
@@ -270,21 +280,25 @@ def _objects(value: Any) -> Iterator[Json]:
             yield from _objects(list(element.values()))
 
 
-def _comparison(name: str, text: str) -> Callable[[list[Any]], bool]:
-    """Return a predicate for a field's values. It compares numbers or times if `text` is a number or a time."""
-    if name == "EXISTS":
-        _one_of(text, ("", "true"))
+def _comparison_predicate(operator_name: str, operand: str) -> Callable[[list[Any]], bool]:
+    """Return a predicate for a field's values. The predicate compares numbers or times if `operand` is a number or a
+    time.
+    """
+    if operator_name == "EXISTS":
+        _require_one_of(operand, ("", "true"))
         return lambda field_values: any(value not in ("", {}) for value in field_values)
-    parsers: tuple[Callable[[str], Any], ...] = (_number, timestamps.ms_of, _day)
-    has_leading_zero = name == "EQ" and re.match(r"0[0-9]", text)  # A lot number such as 007 is text.
-    parse_value = next((parser for parser in parsers if parser(text) is not None), None)
+    parsers: tuple[Callable[[str], Any], ...] = (_parse_number, timestamps.ms_of, _parse_day)
+    has_leading_zero = operator_name == "EQ" and re.match(
+        r"0[0-9]", operand
+    )  # A lot number such as 007 is text.
+    parse_value = next((parser for parser in parsers if parser(operand) is not None), None)
     if parse_value is not None and not has_leading_zero:
         return lambda field_values: _any_satisfies(
-            field_values, parse_value, _COMPARISONS[name], parse_value(text)
+            field_values, parse_value, _COMPARISONS[operator_name], parse_value(operand)
         )
-    if name != "EQ":
-        raise ValueError(f"{quote_value(text)} is not a number, a date, or a time with an offset")
-    accepted_values = set(_values(text))
+    if operator_name != "EQ":
+        raise ValueError(f"{quote_value(operand)} is not a number, a date, or a time with an offset")
+    accepted_values = set(_split_alternatives(operand))
     return lambda field_values: any(
         (str(value).lower() if isinstance(value, bool) else str(value)) in accepted_values
         for value in field_values
@@ -300,47 +314,47 @@ def _any_satisfies(
     )
 
 
-def _values(text: str) -> list[str]:
+def _split_alternatives(text: str) -> list[str]:
     values = [alternative.strip() for alternative in text.split("|")]
     if not all(values) or len(values) > VALUES_MAX:
         raise ValueError(f"it needs between 1 and {VALUES_MAX} values, none of which is empty")
     return values
 
 
-def _number(text: str) -> Decimal | None:
+def _parse_number(text: str) -> Decimal | None:
     return Decimal(text) if _NUMBER.fullmatch(text) else None
 
 
-def _day(text: str) -> str | None:
+def _parse_day(text: str) -> str | None:
     return text if re.fullmatch(r"[0-9]{4}-[0-9]{2}-[0-9]{2}", text) else None
 
 
-def _time(text: str) -> int:
+def _parse_time(text: str) -> int:
     time_ms = timestamps.ms_of(text.replace(" ", "+"))  # A plus sign that is not encoded arrives as a space.
     if time_ms is None:
         raise ValueError(f"{quote_value(text)} is not a date with a time and an offset")
     return time_ms
 
 
-def _one_of(text: str, allowed: tuple[str, ...]) -> str:
+def _require_one_of(text: str, allowed: tuple[str, ...]) -> str:
     if text not in allowed:
         raise ValueError(f"{quote_value(text)} is not one of {', '.join(filter(None, allowed))}")
     return text
 
 
-def _term(text: str, terms: Vocabulary) -> str:
-    if (term := terms.word(text)) is None:
+def _parse_term(text: str, term_vocabulary: Vocabulary) -> str:
+    if (term := term_vocabulary.word(text)) is None:
         raise ValueError(f"{quote_value(text)} is not a term of the Core Business Vocabulary")
     return term
 
 
-def _uri(text: str) -> str:
+def _require_uri(text: str) -> str:
     if not vocabulary.is_uri(text):
         raise ValueError(f"{quote_value(text)} is not a URI")
     return text
 
 
-def _key(text: str) -> gs1_keys.Key:
+def _parse_key(text: str) -> gs1_keys.Key:
     try:
         key = identified(text)
     except Refused as refusal:

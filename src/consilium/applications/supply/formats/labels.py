@@ -101,18 +101,18 @@ def of_goods(
     for key in keys:
         if isinstance(key, Pack | Lot | Product):
             default_label = event_label._replace(lot=key.lot) if isinstance(key, Lot) else event_label
-            statements = [
+            stated_labels = [
                 default_label,
                 link_labels.get(key, LotAndExpiry()),
                 master_labels.get(key, LotAndExpiry()),
             ]
-            statements += [
-                master_labels.get(Lot(key.gtin, statement.lot), LotAndExpiry())
-                for statement in statements
-                if statement.lot
+            stated_labels += [
+                master_labels.get(Lot(key.gtin, stated_label.lot), LotAndExpiry())
+                for stated_label in stated_labels
+                if stated_label.lot
             ]
             merged_label = _merge_statements(
-                statements,
+                stated_labels,
                 lambda name, text: reader.fault(name, f"{key}: {text}"),  # noqa: B023
             )
             if merged_label != default_label:
@@ -135,38 +135,43 @@ def _labels_in_links(reader: EventReader, uris: Iterable[Any]) -> Iterable[tuple
                 yield scan.key, LotAndExpiry(scan.lot, scan.expiry)
 
 
-def _parse_fields(fields: Iterable[tuple[str, Any]], report: FaultReporter) -> LotAndExpiry:
-    statements = []
+def _parse_fields(fields: Iterable[tuple[str, Any]], report_fault: FaultReporter) -> LotAndExpiry:
+    stated_labels = []
     for name, value in fields:
         for field_value in value if isinstance(value, list) else [value]:
             text = field_value.get("@value") if isinstance(field_value, dict) else field_value
             if not isinstance(text, str):
-                report(name, f"{quote_value(field_value)} is not a text")
+                report_fault(name, f"{quote_value(field_value)} is not a text")
             elif text.strip():
-                statements.append(_parse_field(name, text.strip(), report))
-    return _merge_statements(statements, report)
+                stated_labels.append(_parse_field(name, text.strip(), report_fault))
+    return _merge_statements(stated_labels, report_fault)
 
 
-def _parse_field(name: str, text: str, report: FaultReporter) -> LotAndExpiry:
+def _parse_field(name: str, text: str, report_fault: FaultReporter) -> LotAndExpiry:
     try:
         if name.rpartition(".")[2] in LOT_NAMES:
             return LotAndExpiry(lot=checked_text(text, LOT_CHARS_MAX, "lot number"))
         return LotAndExpiry(last_day=_parse_day(text))
     except Refused as refusal:
-        report(name, refusal.detail)
+        report_fault(name, refusal.detail)
     except ValueError:
-        report(name, f"{quote_value(text)} is not a date such as 2028-02-29")
+        report_fault(name, f"{quote_value(text)} is not a date such as 2028-02-29")
     return LotAndExpiry()
 
 
-def _merge_statements(statements: list[LotAndExpiry], report: FaultReporter) -> LotAndExpiry:
-    lots = sorted({statement.lot for statement in statements if statement.lot})
-    days = sorted({statement.last_day for statement in statements if statement.last_day})
-    if len(lots) > 1:
-        report("lotNumber", f"the document states both {quote_value(lots[0])} and {quote_value(lots[1])}")
-    if len(days) > 1:
-        report("itemExpirationDate", f"the document states both {days[0]} and {days[1]}")
-    return LotAndExpiry(lots[0] if lots else "", days[0] if days else None)
+def _merge_statements(stated_labels: list[LotAndExpiry], report_fault: FaultReporter) -> LotAndExpiry:
+    lot_numbers = sorted({label.lot for label in stated_labels if label.lot})
+    expiry_dates = sorted({label.last_day for label in stated_labels if label.last_day})
+    if len(lot_numbers) > 1:
+        report_fault(
+            "lotNumber",
+            f"the document states both {quote_value(lot_numbers[0])} and {quote_value(lot_numbers[1])}",
+        )
+    if len(expiry_dates) > 1:
+        report_fault(
+            "itemExpirationDate", f"the document states both {expiry_dates[0]} and {expiry_dates[1]}"
+        )
+    return LotAndExpiry(lot_numbers[0] if lot_numbers else "", expiry_dates[0] if expiry_dates else None)
 
 
 def _parse_day(text: str) -> date:

@@ -42,9 +42,9 @@ class Faults:
     def __init__(self) -> None:
         self.recorded: list[Fault] = []
 
-    def add(self, path: str, text: str) -> None:
+    def add(self, path: str, description: str) -> None:
         """Record a fault. Raises NotValid when the limit is reached."""
-        self.recorded.append(Fault(path, text))
+        self.recorded.append(Fault(path, description))
         if len(self.recorded) >= FAULTS_MAX:
             raise NotValid(self.recorded)
 

@@ -43,15 +43,17 @@ def redacted(event: Json) -> Json:
     """
     is_dispensing = event.get("bizStep") in DISPENSING_STEPS or event.get("disposition") in _DISPENSED
     body = _without_patient_fields(event) if is_dispensing else dict(event)
-    for name, identifier in _LOCATION_FIELDS.items():
+    for name, id_field in _LOCATION_FIELDS.items():
         if name not in body:
             continue
-        entries = body[name] if isinstance(body[name], list) else [body[name]]
-        allowed_entries = [entry for entry in entries if _may_keep(entry, identifier, is_dispensing)]
-        if len(allowed_entries) < len(entries):
+        locations = body[name] if isinstance(body[name], list) else [body[name]]
+        allowed_locations = [
+            location for location in locations if _may_keep(location, id_field, is_dispensing)
+        ]
+        if len(allowed_locations) < len(locations):
             strict.note(f"Not stored: an entry of {name} that is an internal GLN or can identify a patient.")
-            body[name] = allowed_entries
-            if not allowed_entries:
+            body[name] = allowed_locations
+            if not allowed_locations:
                 del body[name]
     for name in ("epcList", "childEPCs"):
         if isinstance(body.get(name), list) and any(map(_is_patient, body[name])):
@@ -85,8 +87,8 @@ def _without_extensions(value: Any) -> Any:
     return [_without_extensions(element) for element in value] if isinstance(value, list) else value
 
 
-def _may_keep(entry: Any, identifier: str, is_dispensing: bool) -> bool:
-    uri = entry.get(identifier) if isinstance(entry, dict) else None
+def _may_keep(location: Any, id_field: str, is_dispensing: bool) -> bool:
+    uri = location.get(id_field) if isinstance(location, dict) else None
     gln = gln_at(uri) if isinstance(uri, str) else ""
     return not gs1_keys.is_internal(gln) if gln else not (is_dispensing or _is_patient(uri))
 

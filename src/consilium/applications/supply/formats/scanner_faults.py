@@ -69,23 +69,23 @@ def suspicions(key: Key) -> list[Suspicion]:
     ]
 
 
-def fault_in(scanned: str, recorded: str, name: str) -> Refused | None:
+def fault_in(scanned_text: str, recorded_text: str, field_name: str) -> Refused | None:
     """Return the scanner fault that explains why a field differs from the recorded one, or None."""
-    return next((fault for text, fault in _variants(scanned, name) if text == recorded), None)
+    return next((fault for text, fault in _variants(scanned_text, field_name) if text == recorded_text), None)
 
 
-def _variants(text: str, name: str) -> Iterator[tuple[str, Refused]]:
+def _variants(text: str, field_name: str) -> Iterator[tuple[str, Refused]]:
     for intended_text in (text.swapcase(), text.upper()):
         if intended_text != text:
-            yield intended_text, CAPS_LOCK(f"the {name} {intended_text} was read as {text}")
+            yield intended_text, CAPS_LOCK(f"the {field_name} {intended_text} was read as {text}")
     for intended_text, mismatch in in_other_layouts(text):
         if intended_text.isascii():
             yield (
                 intended_text,
-                KEYBOARD_LAYOUT(f"the {name} {intended_text} was read as {text}, as if {mismatch}"),
+                KEYBOARD_LAYOUT(f"the {field_name} {intended_text} was read as {text}, as if {mismatch}"),
             )
     for intended_text, _ in _splits(text):
-        yield intended_text, LOST_SEPARATOR(f"the {name} {intended_text} runs on into the next field")
+        yield intended_text, LOST_SEPARATOR(f"the {field_name} {intended_text} runs on into the next field")
 
 
 def _splits(text: str) -> Iterator[tuple[str, str]]:

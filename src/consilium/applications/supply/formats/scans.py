@@ -94,37 +94,37 @@ def fields_of(text: str) -> dict[str, str]:
 
 def _elements(text: str) -> Iterator[tuple[str, str]]:
     while text := text.lstrip(GS):
-        name, length, is_fixed = _field_at(text[:_IDENTIFIER_DIGITS_MAX])
-        rest = text[len(name) :]
+        identifier, length, is_fixed = _field_at(text[:_IDENTIFIER_DIGITS_MAX])
+        remaining_text = text[len(identifier) :]
         if is_fixed:
-            value, text = rest[:length].partition(GS)[0], rest[length:]
+            value, text = remaining_text[:length].partition(GS)[0], remaining_text[length:]
         else:
-            value, _, text = rest.partition(GS)
+            value, _, text = remaining_text.partition(GS)
             if len(value) > length and not text:
-                _require_separators({name: value[: 4 * length]}, is_overlong=True)
-        yield name, _check_length(name, value)
+                _require_separators({identifier: value[: 4 * length]}, is_overlong=True)
+        yield identifier, _check_length(identifier, value)
 
 
 def _bracketed_fields(text: str) -> Iterator[tuple[str, str]]:
     parts = _BRACKETED.split(text)[1:]
-    for name, value in zip(parts[::2], parts[1::2], strict=True):
-        field, clean_value = _field_at(name), value.strip(GS)
-        if field.name != name:
-            raise BAD_CODE(f"({name}) is not a GS1 application identifier")
+    for identifier, value in zip(parts[::2], parts[1::2], strict=True):
+        field, clean_value = _field_at(identifier), value.strip(GS)
+        if field.name != identifier:
+            raise BAD_CODE(f"({identifier}) is not a GS1 application identifier")
         if field.is_fixed:
             clean_value = clean_value.replace(GS, "")  # digits are printed in groups
-        if name in ("01", "02"):
+        if identifier in ("01", "02"):
             clean_value = clean_value.zfill(field.chars_max)
-        yield name, _check_length(name, clean_value)
+        yield identifier, _check_length(identifier, clean_value)
 
 
-def _check_length(name: str, value: str) -> str:
-    _, chars_max, is_fixed = _field_at(name)
+def _check_length(identifier: str, value: str) -> str:
+    _, chars_max, is_fixed = _field_at(identifier)
     if len(value) > chars_max:
-        raise TOO_LONG(f"({name}) has {len(value)} characters; {chars_max} are allowed")
+        raise TOO_LONG(f"({identifier}) has {len(value)} characters; {chars_max} are allowed")
     if len(value) < (chars_max if is_fixed else 1):
         raise TOO_SHORT(
-            f"({name}) has {len(value)} characters, not {chars_max if is_fixed else 'one or more'}"
+            f"({identifier}) has {len(value)} characters, not {chars_max if is_fixed else 'one or more'}"
         )
     return value
 
@@ -134,12 +134,12 @@ def _require_separators(fields: dict[str, str], *, is_overlong: bool = False) ->
 
     The check looks for an expiry date and, if the value is too long, for a lot or serial number.
     """
-    for name, other_name in (("10", "21"), ("21", "10")):
-        value = fields.get(name, "")
-        if is_overlong and other_name in value[1:-1]:
-            raise LOST_SEPARATOR(f"({name}) would be {value!r}, with ({other_name}) in it")
+    for identifier, other_identifier in (("10", "21"), ("21", "10")):
+        value = fields.get(identifier, "")
+        if is_overlong and other_identifier in value[1:-1]:
+            raise LOST_SEPARATOR(f"({identifier}) would be {value!r}, with ({other_identifier}) in it")
         if any(_LAST_DAY.fullmatch(value, start) for start in range(1, len(value) - 7)):
-            raise LOST_SEPARATOR(f"({name}) would be {value!r}, with a date in it")
+            raise LOST_SEPARATOR(f"({identifier}) would be {value!r}, with a date in it")
 
 
 # --- IFA ------------------------------------------------------------------------------------------------------------
@@ -147,12 +147,12 @@ def _require_separators(fields: dict[str, str], *, is_overlong: bool = False) ->
 
 def _ifa_fields(text: str) -> Iterator[tuple[str, str]]:
     for part in re.split("[\x1d\x1e\x04]+", text):
-        name = next((prefix for prefix in _IFA_FIELDS if part.startswith(prefix)), None)
-        if name is not None:  # other fields do not identify the pack
-            value = part[len(name) :]
-            identifier = _IFA_FIELDS[name]
-            if name != "9N":
-                value = value[2:] if name == "16D" else _check_length(identifier, value)
+        ifa_prefix = next((prefix for prefix in _IFA_FIELDS if part.startswith(prefix)), None)
+        if ifa_prefix is not None:  # other fields do not identify the pack
+            value = part[len(ifa_prefix) :]
+            identifier = _IFA_FIELDS[ifa_prefix]
+            if ifa_prefix != "9N":
+                value = value[2:] if ifa_prefix == "16D" else _check_length(identifier, value)
             yield identifier, value
 
 

@@ -57,16 +57,20 @@ def combined_files(
 ) -> list[Sequence[Event | ErrorDeclaration]]:
     """Combine the files that come from suppliers as if they were one, and return the events of each file."""
     supplier_flags = [
-        any(is_inbound(event, members, own_id) for event in file)
-        or all(_may_be_supplier_event(event, members) for event in file)
-        for file in files
+        any(is_inbound(event, members, own_id) for event in file_events)
+        or all(_may_be_supplier_event(event, members) for event in file_events)
+        for file_events in files
     ]
     events = iter(
-        combined([event for file in compress(files, supplier_flags) for event in file], members, own_id)
+        combined(
+            [event for file_events in compress(files, supplier_flags) for event in file_events],
+            members,
+            own_id,
+        )
     )
     return [
-        list(islice(events, len(file))) if is_supplier_file else file
-        for file, is_supplier_file in zip(files, supplier_flags, strict=True)
+        list(islice(events, len(file_events))) if is_supplier_file else file_events
+        for file_events, is_supplier_file in zip(files, supplier_flags, strict=True)
     ]
 
 

@@ -100,10 +100,10 @@ def of_urn(text: str) -> Key:
             return Place(gs1_number, "" if serial == "0" else checked_text(serial, PART_CHARS_MAX, "part"))
         case "pgln":
             return Party(gs1_number)
-    return _other(scheme, gs1_number, "" if serial == _WILDCARD and form.lower() == "idpat" else serial)
+    return _other_key(scheme, gs1_number, "" if serial == _WILDCARD and form.lower() == "idpat" else serial)
 
 
-def _other(scheme: _Scheme, gs1_number: str, serial: str) -> Other:
+def _other_key(scheme: _Scheme, gs1_number: str, serial: str) -> Other:
     if scheme.code == "8006":  # a piece of a set: its index and the total are part of the number
         piece, total, serial = (*serial.split(".", 2), "", "")[:3]
         gs1_number, serial = gs1_number + piece + total, serial.removesuffix(_WILDCARD)
@@ -121,15 +121,15 @@ def _with_prefix(prefix: str, reference: str) -> str:
 
 
 @lru_cache(maxsize=4_096)
-def _printed_number(prefix: str, reference: str, digits: int, is_turned: bool) -> str:
+def _printed_number(prefix: str, reference: str, digit_count: int, moves_first_digit: bool) -> str:
     """Return the printed form of the number, with its check digit and without a separator after the company prefix."""
     joined_digits = _with_prefix(prefix, reference)
     if not (joined_digits.isascii() and joined_digits.isdigit()):
         raise BAD_CODE(f"{prefix}.{reference[:40]} must contain only digits")
-    if len(joined_digits) != digits:
-        error_type = TOO_SHORT if len(joined_digits) < digits else TOO_LONG
+    if len(joined_digits) != digit_count:
+        error_type = TOO_SHORT if len(joined_digits) < digit_count else TOO_LONG
         raise error_type(
-            f"{prefix}.{reference} has {len(joined_digits)} digits, not {digits}: leading zeros are required"
+            f"{prefix}.{reference} has {len(joined_digits)} digits, not {digit_count}: leading zeros are required"
         )
-    ordered_digits = reference[:1] + prefix + reference[1:] if is_turned else joined_digits
+    ordered_digits = reference[:1] + prefix + reference[1:] if moves_first_digit else joined_digits
     return ordered_digits + check_digit(ordered_digits)

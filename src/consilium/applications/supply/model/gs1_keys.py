@@ -154,22 +154,22 @@ def check_digit(digits: str) -> str:
 
 
 @lru_cache(maxsize=4_096)
-def number(digits: str, length: int, name: str) -> str:
+def number(digits: str, length: int, field_name: str) -> str:
     """Validate a GS1 number and pad it to full length, because spreadsheets drop leading zeros.
 
     Raises Refused `supply.bad_code`, `supply.bad_check_digit`, `supply.too_long`.
     """
     if not (digits.isascii() and digits.isdigit()):
-        raise BAD_CODE(f"{name} {digits[:40]!r} must contain only digits")
+        raise BAD_CODE(f"{field_name} {digits[:40]!r} must contain only digits")
     if len(digits) > length:
-        raise TOO_LONG(f"{name} {digits[:40]} has {len(digits)} digits, not {length}")
+        raise TOO_LONG(f"{field_name} {digits[:40]} has {len(digits)} digits, not {length}")
     padded = digits.zfill(length)
     if not int(padded):
-        raise BAD_CODE(f"{name} {digits} must not be zero")
+        raise BAD_CODE(f"{field_name} {digits} must not be zero")
     expected_digit = check_digit(padded[:-1])
     if padded[-1] != expected_digit:
         raise BAD_CHECK_DIGIT(
-            f"{name} {digits} ends in {padded[-1]}, but its check digit should be {expected_digit}"
+            f"{field_name} {digits} ends in {padded[-1]}, but its check digit should be {expected_digit}"
         )
     return padded
 
@@ -179,14 +179,14 @@ def gtin(digits: str) -> str:
     return number(digits, GTIN_DIGITS, "GTIN")
 
 
-def checked_text(text: str, chars_max: int, name: str) -> str:
+def checked_text(text: str, chars_max: int, field_name: str) -> str:
     """Validate a serial or lot number. Raises Refused `supply.bad_code`, `supply.too_long`, `supply.too_short`."""
     if not text:
-        raise TOO_SHORT(f"the {name} is empty")
+        raise TOO_SHORT(f"the {field_name} is empty")
     if len(text) > chars_max:
-        raise TOO_LONG(f"the {name} {text[:60]!r} has {len(text)} characters; {chars_max} are allowed")
+        raise TOO_LONG(f"the {field_name} {text[:60]!r} has {len(text)} characters; {chars_max} are allowed")
     if not _ALLOWED_CHARS.fullmatch(text):
-        raise BAD_CODE(f"the {name} {text!r} has characters that GS1 does not allow")
+        raise BAD_CODE(f"the {field_name} {text!r} has characters that GS1 does not allow")
     return text
 
 

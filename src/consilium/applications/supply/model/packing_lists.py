@@ -92,9 +92,9 @@ class MeasuredList(ShipmentList, frozen=True):
     measures: Annotated[list[Measure], msgspec.Meta(max_length=LOTS_MAX)]
 
 
-def seal(packing_list: ShipmentList, receiver: bytes) -> bytes:
+def seal(packing_list: ShipmentList, receiver_key: bytes) -> bytes:
     """Compress a packing list and encrypt it for the receiver's encryption key."""
-    return boxes.seal_to(receiver, zlib.compress(codec.encode(packing_list)))
+    return boxes.seal_to(receiver_key, zlib.compress(codec.encode(packing_list)))
 
 
 def decrypt(ciphertext: bytes, key: boxes.BoxKey) -> ShipmentList:

@@ -56,14 +56,14 @@ class ListedPack(NamedTuple):
     place: int
 
 
-def name_of(maker: bytes, gtin: str, number: int) -> bytes:
+def name_of(manufacturer_id: bytes, gtin: str, page_number: int) -> bytes:
     """Derive the ledger id of a page."""
-    return _PAGE.digest(maker, gtin.encode(), number.to_bytes(4, "big"))[:ID_BYTES]
+    return _PAGE.digest(manufacturer_id, gtin.encode(), page_number.to_bytes(4, "big"))[:ID_BYTES]
 
 
-def key_of(maker: bytes, gtin: str, number: int) -> SigningKey:
+def key_of(manufacturer_id: bytes, gtin: str, page_number: int) -> SigningKey:
     """Derive the key that authorises fetching a page from the nodes."""
-    return SigningKey(_PAGE_KEY.digest(maker, gtin.encode(), number.to_bytes(4, "big")))
+    return SigningKey(_PAGE_KEY.digest(manufacturer_id, gtin.encode(), page_number.to_bytes(4, "big")))
 
 
 def page(gtin: str, entries: Iterable[Entry]) -> bytes:
@@ -83,9 +83,9 @@ def look_up(page_bytes: bytes, pack: gs1_keys.Pack) -> Entry | None:
     return Entry(pack.serial, plaintext[:ID_BYTES], int.from_bytes(plaintext[ID_BYTES:], "big"))
 
 
-async def manufacturer_of(session: Session, number: str) -> Manufacturer | None:
+async def manufacturer_of(session: Session, gs1_number: str) -> Manufacturer | None:
     """Return the member that is accredited for the company prefix of a 14-digit GTIN or a GLN, or None."""
-    digits = number[1:] if len(number) == gs1_keys.GTIN_DIGITS else number
+    digits = gs1_number[1:] if len(gs1_number) == gs1_keys.GTIN_DIGITS else gs1_number
     certified_state = CertifiedState(session.rpc)
     time_ms = await session.tip_ms()
     lengths = range(contract.PREFIX_DIGITS, contract.PREFIX_DIGITS_MIN - 1, -1)
@@ -95,9 +95,11 @@ async def manufacturer_of(session: Session, number: str) -> Manufacturer | None:
     )
     for prefix, accreditation in zip(prefixes, accreditations, strict=True):
         if accreditation is not None:
-            maker = await certified_state.judge(lambda state: contract.maker_of(state, prefix, time_ms))  # noqa: B023
-            if maker is not None:
-                return Manufacturer(prefix, maker)
+            manufacturer_id = await certified_state.judge(
+                lambda state: contract.maker_of(state, prefix, time_ms)
+            )  # noqa: B023
+            if manufacturer_id is not None:
+                return Manufacturer(prefix, manufacturer_id)
     return None
 
 
@@ -123,26 +125,30 @@ async def find_any(
     manufacturer = await manufacturer_of(session, gtin)
     if manufacturer is None:
         return None
-    maker = manufacturer.who
+    manufacturer_id = manufacturer.who
     for start in range(0, PAGES_MAX, PAGES_AT_ONCE):
-        page_ids = [name_of(maker, gtin, number) for number in range(start, start + PAGES_AT_ONCE)]
-        for number, page_state in enumerate(await session.states(contract.LIST_PAGES, page_ids), start):
+        page_ids = [
+            name_of(manufacturer_id, gtin, page_number) for page_number in range(start, start + PAGES_AT_ONCE)
+        ]
+        for page_number, page_state in enumerate(await session.states(contract.LIST_PAGES, page_ids), start):
             if page_state is None:
                 return None
-            if page_state.maker != maker:  # anyone who can read the code could have registered this page
+            if (
+                page_state.maker != manufacturer_id
+            ):  # anyone who can read the code could have registered this page
                 continue
-            key = key_of(maker, gtin, number)
+            fetch_key = key_of(manufacturer_id, gtin, page_number)
             page_bytes = await private_data.fetch(
                 session,
                 other_nodes,
                 contract.PAGE_LETTER,
-                page_ids[number - start],
-                key,
+                page_ids[page_number - start],
+                fetch_key,
                 digest=page_state.text,
             )
             for pack in packs:
                 if (entry := look_up(page_bytes, pack)) is not None:
-                    return pack, ListedPack(maker, entry.lot, entry.place)
+                    return pack, ListedPack(manufacturer_id, entry.lot, entry.place)
     return None
 
 
@@ -151,10 +157,11 @@ def _encrypt_entry(gtin: str, entry: Entry) -> bytes:
     return secret[:_TAG_BYTES] + _xor(entry.lot + entry.place.to_bytes(_PACK_NUMBER_BYTES, "big"), secret)
 
 
-def _xor(text: bytes, secret: bytes) -> bytes:
+def _xor(entry_bytes: bytes, secret: bytes) -> bytes:
     """Encrypt or decrypt an entry by XOR with its single-use secret."""
     return bytes(
-        text_byte ^ secret_byte for text_byte, secret_byte in zip(text, secret[_TAG_BYTES:], strict=False)
+        entry_byte ^ secret_byte
+        for entry_byte, secret_byte in zip(entry_bytes, secret[_TAG_BYTES:], strict=False)
     )
 
 

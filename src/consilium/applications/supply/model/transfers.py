@@ -37,7 +37,7 @@ class Move(NamedTuple):
     selection: PackSelection
 
 
-Act: TypeAlias = Move | contract.Make | contract.Recall | contract.Lift | contract.Describe
+PendingOperation: TypeAlias = Move | contract.Make | contract.Recall | contract.Lift | contract.Describe
 
 
 @dataclass
@@ -60,42 +60,42 @@ ORDER: Final = ("receive", "remove", "sell", "send")
 """The order in which merged operations run, so that packs are received before they leave."""
 
 
-def merge_operations(pending_operations: Iterable[Act]) -> list[Act]:
+def merge_operations(pending_operations: Iterable[PendingOperation]) -> list[PendingOperation]:
     """Merge equivalent operations. The caller must not pass events that undo each other."""
-    moves: dict[tuple[str, tuple[Hashable, ...]], PackSelection] = {}
-    makes: dict[bytes, contract.Make] = {}
-    other_operations: list[Act] = []
+    selections_by_move: dict[tuple[str, tuple[Hashable, ...]], PackSelection] = {}
+    makes_by_lot: dict[bytes, contract.Make] = {}
+    other_operations: list[PendingOperation] = []
     for operation in pending_operations:
         if isinstance(operation, Move):
-            selection = moves.setdefault(operation[:2], PackSelection({}, {}))
-            for lot, numbers in operation.selection.numbers_by_lot.items():
-                selection.numbers_by_lot.setdefault(lot, []).extend(numbers)
-            for lot, count in operation.selection.counts_by_lot.items():
-                selection.counts_by_lot[lot] = selection.counts_by_lot.get(lot, 0) + count
+            selection = selections_by_move.setdefault(operation[:2], PackSelection({}, {}))
+            for lot_id, pack_numbers in operation.selection.numbers_by_lot.items():
+                selection.numbers_by_lot.setdefault(lot_id, []).extend(pack_numbers)
+            for lot_id, count in operation.selection.counts_by_lot.items():
+                selection.counts_by_lot[lot_id] = selection.counts_by_lot.get(lot_id, 0) + count
         elif isinstance(operation, contract.Make):
-            earlier_make = makes.get(operation.lot)
+            earlier_make = makes_by_lot.get(operation.lot)
             total_count = operation.count + (earlier_make.count if earlier_make else 0)
             made_of = list(
                 dict.fromkeys([*(earlier_make.made_of if earlier_make else ()), *operation.made_of])
             )
-            makes[operation.lot] = msgspec.structs.replace(
+            makes_by_lot[operation.lot] = msgspec.structs.replace(
                 earlier_make or operation, count=total_count, made_of=made_of
             )
         else:
             other_operations.append(operation)
-    merged_moves = [Move(*move_key, selection) for move_key, selection in moves.items()]
+    merged_moves = [Move(*move_key, selection) for move_key, selection in selections_by_move.items()]
     merged_moves.sort(key=lambda move: ORDER.index(move.kind) if move.kind in ORDER else 0)
-    return [*other_operations, *makes.values(), *merged_moves]
+    return [*other_operations, *makes_by_lot.values(), *merged_moves]
 
 
-def operations(pending: Act, shipments: Shipments) -> list[Operation]:
+def operations(pending_operation: PendingOperation, shipments: Shipments) -> list[Operation]:
     """Build the ledger operations for a pending operation, splitting it if its goods do not fit in one."""
-    if isinstance(pending, Move):
+    if isinstance(pending_operation, Move):
         return [
-            registry.operation(f"supply.{pending.kind}", _body(pending, goods, shipments))
-            for goods in _goods_batches(pending)
+            registry.operation(f"supply.{pending_operation.kind}", _body(pending_operation, goods, shipments))
+            for goods in _goods_batches(pending_operation)
         ]
-    return [registry.operation(f"supply.{type(pending).__name__.lower()}", pending)]
+    return [registry.operation(f"supply.{type(pending_operation).__name__.lower()}", pending_operation)]
 
 
 def _body(
@@ -148,12 +148,12 @@ def _goods_batches(move: Move) -> Iterator[list[Goods]]:
 
 
 def _iter_goods(selection: PackSelection) -> Iterator[Goods]:
-    for lot, numbers in selection.numbers_by_lot.items():
-        spans = iter(spans_of(numbers))
+    for lot_id, pack_numbers in selection.numbers_by_lot.items():
+        spans = iter(spans_of(pack_numbers))
         while span_batch := list(islice(spans, SPANS_PER_OPERATION)):
-            yield Goods(lot, sum(span.count for span in span_batch), span_batch)
-    for lot, count in selection.counts_by_lot.items():
-        yield Goods(lot, count, [])
+            yield Goods(lot_id, sum(span.count for span in span_batch), span_batch)
+    for lot_id, count in selection.counts_by_lot.items():
+        yield Goods(lot_id, count, [])
 
 
 def spans_of(numbers: Iterable[int]) -> list[Span]:

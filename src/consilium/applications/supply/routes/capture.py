@@ -73,7 +73,7 @@ async def _capture_event(call: Call) -> Response:
         document = await _parse_document(call)
         if len(document.events) != 1:
             error = BAD_DOCUMENT(
-                f"it has {len(document.events)} events: send one, or use the capture interface"
+                f"the document has {len(document.events)} events: send one, or use the capture interface"
             )
             raise RouteError(error, 400, field="eventList")
         recorder = Recorder(call.context.session, call.inventory)

@@ -116,7 +116,7 @@ async def _release(action: Action, request: Request) -> None:
     await lot_actions.release(action, lot, None if pack is None else gs1_keys.Pack(pack.gtin, pack.serial))
 
 
-async def _report(action: Action, request: Request) -> None:
+async def _report_withdrawal(action: Action, request: Request) -> None:
     await lot_actions.report(action, await _load_lot(action, request))
 
 
@@ -222,7 +222,7 @@ ROUTES: Final = (
     _route(
         "POST",
         "lots/{id}/recall-response",
-        _report,
+        _report_withdrawal,
         "stock",
         "Report the withdrawn quantity of a recalled lot.",
     ),

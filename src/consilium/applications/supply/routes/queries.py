@@ -71,18 +71,18 @@ async def _event(call: Call) -> Response:
     raise NOT_FOUND(f"there is no event {quote_value(event_id)}")
 
 
-async def _results(call: Call, query: EventQuery, name: str) -> Response:
+async def _results(call: Call, query: EventQuery, query_name: str) -> Response:
     token, page_size = call.position(_Token), call.page_size()
-    after, returned_count = (Position(*token[:2]), token.returned) if token else (None, 0)
+    after_position, returned_count = (Position(*token[:2]), token.returned) if token else (None, 0)
     if query.count_max is not None and token is None:
         await _require_at_most(call, query, query.count_max)
     if query.count_limit is not None:
         page_size = max(0, min(page_size, query.count_limit - returned_count))
-    page = await call.run(event_search.search, query, after, page_size)
+    page = await call.run(event_search.search, query, after_position, page_size)
     returned_count += len(page.events)
     is_last = page.after is None or (query.count_limit is not None and returned_count >= query.count_limit)
     return await _reply(
-        call, page, name, call.next_link(None if is_last else (*(page.after or ()), returned_count))
+        call, page, query_name, call.next_link(None if is_last else (*(page.after or ()), returned_count))
     )
 
 
@@ -97,7 +97,7 @@ async def _require_at_most(call: Call, query: EventQuery, count_max: int) -> Non
         raise TOO_MANY_EVENTS(f"maxEventCount: more than {count_max} events match")
 
 
-async def _reply(call: Call, page: Page, name: str, headers: Mapping[str, str]) -> Response:
+async def _reply(call: Call, page: Page, query_name: str, headers: Mapping[str, str]) -> Response:
     wants_links = _wants_links(call)
 
     def encode_document() -> bytes:
@@ -106,7 +106,7 @@ async def _reply(call: Call, page: Page, name: str, headers: Mapping[str, str]) 
             events = [
                 event._replace(fields=epcis_writer.with_digital_links(event.fields)) for event in events
             ]
-        return encode(epcis_writer.query_document(events, wall_ms(), name))
+        return encode(epcis_writer.query_document(events, wall_ms(), query_name))
 
     epc_format = protocol.DIGITAL_LINKS if wants_links else "Never_Translates"
     return call.reply(
@@ -178,9 +178,18 @@ def _resource_routes() -> Iterator[Route]:
         )
         handler = partial(_subresources, field=field, parameter=parameter)
         yield route("GET", f"{path}/{{value}}", handler, "query", f"List the sub-resources of one {field}.")
-        events, summary = partial(_events_of, parameter=parameter), f"Query the events with one {field}."
+        events_handler, summary = (
+            partial(_events_of, parameter=parameter),
+            f"Query the events with one {field}.",
+        )
         yield route(
-            "GET", f"{path}/{{value}}/events", events, "query", summary, None, timeout_s=SEARCH_TIMEOUT_S
+            "GET",
+            f"{path}/{{value}}/events",
+            events_handler,
+            "query",
+            summary,
+            None,
+            timeout_s=SEARCH_TIMEOUT_S,
         )
 
 

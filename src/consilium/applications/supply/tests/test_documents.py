@@ -257,7 +257,7 @@ def test_the_event_kind_follows_from_action_business_step_and_disposition(
     assert {name: getattr(found, name) for name in members} == members
 
 
-def test_an_error_declaration_names_the_event_that_it_takes_back() -> None:
+def test_an_error_declaration_names_the_event_that_it_retracts() -> None:
     declaration = {
         "declarationTime": "2026-03-02T22:00:00Z",
         "reason": "incorrect_data",
@@ -381,7 +381,7 @@ def test_a_document_with_an_invalid_envelope_is_rejected(raw: bytes, place: str)
     assert place in [fault.path for fault in refusal.value.faults]
 
 
-def test_documents_have_limits(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_epcis_document_beyond_the_limits_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     deep = {"example:a": {}}
     for _ in range(documents.DEPTH_MAX):
         deep = {"example:a": deep}

@@ -148,7 +148,7 @@ def test_a_large_expired_lot_is_cleared_in_several_operations(world: ContractHar
     assert size(world) == 0
 
 
-def test_a_recall_reaches_what_was_made_of_the_lot(world: ContractHarness) -> None:
+def test_a_recall_also_blocks_lots_made_from_the_recalled_lot(world: ContractHarness) -> None:
     world.ok(NORTH, cases.making())
     world.ok(NORTH, cases.making(5, "bottles", made_of=[LOT]))
     world.ok(NORTH, cases.making(5, "halves", made_of=[some("bottles")]))

@@ -99,7 +99,7 @@ async def test_a_large_file_replays_with_the_expected_rejections(
     assert (found["steps"], found["agree"], found["differ"]) == (len(TRADE), 1, [])
 
 
-async def test_packs_that_travelled_by_count_are_found(tmp_path: Path) -> None:
+async def test_replay_finds_packs_that_were_shipped_by_quantity(tmp_path: Path) -> None:
     name = lot("LA26", "9521001.012345")
     some = {"quantityList": [{"epcClass": name, "quantity": 4}]}
     told = [

@@ -133,7 +133,7 @@ def test_unread_fields_are_reported():
     }
 
 
-def test_a_transaction_event_says_that_it_ships_nothing():
+def test_a_transaction_event_warns_that_it_does_not_ship_goods():
     with strict.collect() as notes:
         read(document(event("TransactionEvent", epcList=PACKS, bizStep="shipping")))
     assert notes.lines == ["The TransactionEvent for shipping moves no goods. Send an ObjectEvent too."]

@@ -113,7 +113,7 @@ def _save_arrivals(store: Inventory, new_arrivals: Sequence[Arrival], bookmark: 
     store.notes.put(Note(_BOOKMARK_KEY, str(bookmark)))
 
 
-def mark_incoming(store: Inventory, shipment: bytes, packing_list: packing_lists.ShipmentList) -> None:
+def mark_incoming(store: Inventory, shipment_id: bytes, packing_list: packing_lists.ShipmentList) -> None:
     """Mark the goods on a packing list as incoming. A list never changes goods that are already in stock."""
     case_names = [tally.NOWHERE, *(case.name for case in packing_list.cases)]
     for case in packing_list.cases:
@@ -121,7 +121,7 @@ def mark_incoming(store: Inventory, shipment: bytes, packing_list: packing_lists
         if state in (None, "sent", "void", "sold"):
             stock.begin_case(store, case.name, "coming")
         if state != "held":
-            stock.update_case(store, case.name, inside=case_names[case.inside], shipment=shipment)
+            stock.update_case(store, case.name, inside=case_names[case.inside], shipment=shipment_id)
     measures = packing_list.measures if isinstance(packing_list, packing_lists.MeasuredList) else []
     steps_by_lot = {measure.lot: Step(measure.unit, measure.exponent) for measure in measures}
     for lot in packing_list.lots:
@@ -129,7 +129,7 @@ def mark_incoming(store: Inventory, shipment: bytes, packing_list: packing_lists
             step = steps_by_lot.get(lot.id, Step())
             store.lots.put(Lot(lot.id, lot.gtin, lot.lot, lot.until_ms, lot.told, 0, "received", *step))
         packs = [
-            Pack(lot.gtin, serial, lot.id, pack_number, "coming", case_names[run.inside], shipment, 0)
+            Pack(lot.gtin, serial, lot.id, pack_number, "coming", case_names[run.inside], shipment_id, 0)
             for run in lot.runs
             for pack_number, serial in enumerate(run.serials, run.first)
         ]
@@ -140,7 +140,7 @@ def mark_incoming(store: Inventory, shipment: bytes, packing_list: packing_lists
         store.packs.put_many(pack for pack in packs if pack.serial not in serials_in_stock)
         for amount in lot.amounts:
             tally.add(
-                store, PackQuantity(lot.id, "coming", case_names[amount.inside], shipment, amount.count)
+                store, PackQuantity(lot.id, "coming", case_names[amount.inside], shipment_id, amount.count)
             )
 
 
@@ -155,18 +155,18 @@ def build_packing_list(
     case_indexes = {tally.NOWHERE: 0}
     cases: list[packing_lists.Case] = []
 
-    def case_index_of(name: str) -> int:
-        if name not in case_indexes:
-            parent_index = case_index_of(stock.inside_of(store, name))
-            cases.append(packing_lists.Case(name, parent_index))
-            case_indexes[name] = len(cases)
-        return case_indexes[name]
+    def case_index_of(case_name: str) -> int:
+        if case_name not in case_indexes:
+            parent_index = case_index_of(stock.inside_of(store, case_name))
+            cases.append(packing_lists.Case(case_name, parent_index))
+            case_indexes[case_name] = len(cases)
+        return case_indexes[case_name]
 
-    for name in case_names:
-        case_index_of(name)
+    for case_name in case_names:
+        case_index_of(case_name)
     runs_by_lot: dict[bytes, list[packing_lists.Run]] = {}
-    for _, serial, lot, pack_number, _, inside, *_ in packs:
-        lot_runs, case_index = runs_by_lot.setdefault(lot, []), case_index_of(inside)
+    for _, serial, lot_id, pack_number, _, enclosing_case, *_ in packs:
+        lot_runs, case_index = runs_by_lot.setdefault(lot_id, []), case_index_of(enclosing_case)
         if (
             lot_runs
             and lot_runs[-1].inside == case_index

@@ -33,17 +33,19 @@ async def remove_cancelled(session: Session, inventory_db: InventoryDatabase) ->
     ):
         if ledger_shipment is None:
             await inventory_db.ask(
-                lambda store, shipment_id=shipment, cancelled_packs=listed_packs: _drop(
+                lambda store, shipment_id=shipment, cancelled_packs=listed_packs: _remove_cancelled_packs(
                     store, shipment_id, cancelled_packs, is_closed=True
                 )
             )  # type: ignore[misc]
         elif ledger_shipment.left < len(listed_packs) + sum(incoming_counts.get(shipment, {}).values()):
-            for lot, count in incoming_counts.get(shipment, {}).items():
-                surplus = count - await _quantity_in_transit(state, lot, shipment)
-                await inventory_db.ask(partial(_reduce_incoming, shipment=shipment, lot=lot, surplus=surplus))
+            for lot_id, count in incoming_counts.get(shipment, {}).items():
+                surplus = count - await _quantity_in_transit(state, lot_id, shipment)
+                await inventory_db.ask(
+                    partial(_reduce_incoming, shipment=shipment, lot=lot_id, surplus=surplus)
+                )
             cancelled_packs = [pack for pack in listed_packs if not await _is_in_transit(state, pack)]
             await inventory_db.ask(
-                lambda store, shipment_id=shipment, cancelled_packs=cancelled_packs: _drop(
+                lambda store, shipment_id=shipment, cancelled_packs=cancelled_packs: _remove_cancelled_packs(
                     store, shipment_id, cancelled_packs, is_closed=False
                 )
             )  # type: ignore[misc]
@@ -55,10 +57,10 @@ async def _is_in_transit(state: CertifiedState, pack: Pack) -> bool:
     return party is None or party.state == "loose" or (party.who, party.state) == (pack.shipment, "sent")
 
 
-async def _quantity_in_transit(state: CertifiedState, lot: bytes, shipment: bytes) -> int:
+async def _quantity_in_transit(state: CertifiedState, lot_id: bytes, shipment_id: bytes) -> int:
     """Return the quantity of a lot that is still in a shipment, according to the ledger."""
-    holdings = await state.judge(lambda reader: packs.holdings(reader, lot, shipment[0] % packs.PAGES))
-    return sum(holding.count for holding in holdings if holding.party.who == shipment)
+    holdings = await state.judge(lambda reader: packs.holdings(reader, lot_id, shipment_id[0] % packs.PAGES))
+    return sum(holding.count for holding in holdings if holding.party.who == shipment_id)
 
 
 def _incoming_counts(store: Inventory) -> dict[bytes, dict[bytes, int]]:
@@ -90,7 +92,9 @@ def _incoming_packs(store: Inventory) -> dict[bytes, list[Pack]]:
     }
 
 
-def _drop(store: Inventory, shipment: bytes, cancelled_packs: Iterable[Pack], *, is_closed: bool) -> None:
+def _remove_cancelled_packs(
+    store: Inventory, shipment_id: bytes, cancelled_packs: Iterable[Pack], *, is_closed: bool
+) -> None:
     """Remove cancelled packs and empty cases.
 
     Packs that were made here stay known, so they are not commissioned twice.
@@ -104,16 +108,18 @@ def _drop(store: Inventory, shipment: bytes, cancelled_packs: Iterable[Pack], *,
         else:
             store.packs.delete(pack)
     if is_closed:
-        for amount in store.amounts.where(shipment=shipment, state="coming"):
+        for amount in store.amounts.where(shipment=shipment_id, state="coming"):
             store.amounts.delete(amount)
     while empty_cases := [
-        case for case in store.cases.where(shipment=shipment, state="coming") if _is_empty(store, case.name)
+        case
+        for case in store.cases.where(shipment=shipment_id, state="coming")
+        if _is_empty(store, case.name)
     ]:
         for case in empty_cases:  # Each round removes the innermost cases.
             store.cases.delete(case)
 
 
-def _is_empty(store: Inventory, case: str) -> bool:
+def _is_empty(store: Inventory, case_name: str) -> bool:
     return not any(
-        table.where(inside=case, state="coming") for table in (store.packs, store.amounts, store.cases)
+        table.where(inside=case_name, state="coming") for table in (store.packs, store.amounts, store.cases)
     )

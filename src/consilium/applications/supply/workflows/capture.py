@@ -48,7 +48,7 @@ from consilium.applications.supply.model.events import (
     Transformation,
     VoidShipping,
 )
-from consilium.applications.supply.model.transfers import Act, Move, merge_operations, operations
+from consilium.applications.supply.model.transfers import Move, PendingOperation, merge_operations, operations
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.event_rules import (
     EventEffects,
@@ -124,7 +124,9 @@ class ParsedDocument(NamedTuple):
 
 
 def parse(raw: bytes, by_count: bool = False) -> ParsedDocument:
-    """Read a document. This blocks. Raises NotValid (`supply.bad_document`) and Refused `bundle.*`."""
+    """Read and validate an EPCIS document. This call blocks. Raises NotValid (`supply.bad_document`) and Refused
+    `bundle.*`.
+    """
     contents = documents.read_contents(raw)
     events = [
         msgspec.structs.replace(event, by_count=by_count) if isinstance(event, Commissioning) else event
@@ -233,12 +235,15 @@ class Recorder:
         _note_remedies(outcomes)
         return outcomes
 
-    async def _combine_supplier_events(self, files: list[ParsedDocument]) -> list[ParsedDocument]:
+    async def _combine_supplier_events(self, parsed_documents: list[ParsedDocument]) -> list[ParsedDocument]:
         """Return the documents with the shipments from suppliers outside the network converted to
         `SupplierShipment`.
         """
         members: dict[str, bytes | None] = {}
-        own_id, events = self.session.identity, [event for file in files for event in file.events]
+        own_id, events = (
+            self.session.identity,
+            [event for document in parsed_documents for event in document.events],
+        )
 
         async def look_up(glns: Iterable[str]) -> None:
             for gln in set(glns) - members.keys() - {""}:
@@ -249,16 +254,16 @@ class Recorder:
         shipments = [shipment for shipment in shipments if members.get(shipment.place) is None]
         await look_up(gln for shipment in shipments for gln in (shipment.sender, shipment.receiver))
         if not any(supplier_files.is_inbound(shipment, members, own_id) for shipment in shipments):
-            return files
+            return parsed_documents
         await look_up(
             (event.event if isinstance(event, ErrorDeclaration) else event).place for event in events
         )
         events_per_file = await asyncio.to_thread(
-            supplier_files.combined_files, [file.events for file in files], members, own_id
+            supplier_files.combined_files, [document.events for document in parsed_documents], members, own_id
         )
         return [
-            file._replace(events=file_events)
-            for file, file_events in zip(files, events_per_file, strict=True)
+            document._replace(events=file_events)
+            for document, file_events in zip(parsed_documents, events_per_file, strict=True)
         ]
 
     async def record(self, reported_events: Sequence[ReportedEvent]) -> list[Outcome]:
@@ -364,7 +369,7 @@ class _EventBatch:
         self._inventory_db = inventory_db
         self._facts = Facts(session.identity, 0)
         self._other_nodes = other_nodes
-        self._operations: list[Act] = []
+        self._operations: list[PendingOperation] = []
         self._state = CertifiedState(session.rpc)
         self._has_removed_cancelled = False
         self._version = 0
@@ -387,31 +392,31 @@ class _EventBatch:
                 await self._submit()
         return outcomes
 
-    async def _try_event(self, reported: ReportedEvent) -> Outcome:
+    async def _try_event(self, reported_event: ReportedEvent) -> Outcome:
         try:
-            effects = await self._decide(reported)
+            effects = await self._decide(reported_event)
             await self._dry_run(effects)
         except Refused as refusal:
             if not isinstance(refusal, RefusedByLedger) and not _is_rejection(refusal):
                 raise
             await self._inventory_db.undo_last_change()
-            is_stale = isinstance(reported.event, Receiving) and refusal.code in NOT_INCOMING_CODES
+            is_stale = isinstance(reported_event.event, Receiving) and refusal.code in NOT_INCOMING_CODES
             if (
                 is_stale and not self._has_removed_cancelled
             ):  # the shipment may have been cancelled and sent again
                 self._has_removed_cancelled = True
                 await cancelled_shipments.remove_cancelled(self._session, self._inventory_db)
                 self._facts.has_looked = False
-                return await self._try_event(reported)
-            return Outcome(reported.event, refusal)
+                return await self._try_event(reported_event)
+            return Outcome(reported_event.event, refusal)
         self._operations += effects.operations
-        return Outcome(reported.event, is_known=effects.is_known)
+        return Outcome(reported_event.event, is_known=effects.is_known)
 
-    async def _decide(self, reported: ReportedEvent) -> EventEffects:
+    async def _decide(self, reported_event: ReportedEvent) -> EventEffects:
         facts = self._facts
         while True:  # each round looks up one more missing fact
             try:
-                return await self._inventory_db.try_change(lambda store: decide(store, reported, facts))
+                return await self._inventory_db.try_change(lambda store: decide(store, reported_event, facts))
             except stock.LookupNeeded as lookup:
                 pack = lookup.pack
                 facts.listed[pack] = await serial_lookup.find(self._session, pack, self._other_nodes)
@@ -419,26 +424,28 @@ class _EventBatch:
                 await self._look_up(missing)
 
     async def _look_up(self, missing: MissingInformation) -> None:
-        facts, name = self._facts, missing.name
+        facts, gtin_or_gln = self._facts, missing.name
         match missing.kind:
             case "arrivals":
                 await arrivals.fetch_new(self._session, self._inventory_db, self._other_nodes)
                 facts.has_looked = True
             case "firms":
-                facts.firms[name] = await serial_lookup.manufacturer_of(self._session, name)
+                facts.firms[gtin_or_gln] = await serial_lookup.manufacturer_of(self._session, gtin_or_gln)
             case "places":
-                facts.places[name] = await _member_at(self._session, self._inventory_db, name)
+                facts.places[gtin_or_gln] = await _member_at(self._session, self._inventory_db, gtin_or_gln)
 
     async def _dry_run(self, effects: EventEffects) -> None:
         """Dry-run an event's operations. Raises RefusedByLedger if the ledger would reject them."""
         for pending_operations, keeps_changes in ((effects.checks, False), (effects.operations, True)):
             ledger_operations = [
-                operation for pending in pending_operations for operation in self._dry_run_operations(pending)
+                operation
+                for pending_operation in pending_operations
+                for operation in self._dry_run_operations(pending_operation)
             ]
             if ledger_operations:
                 changes = await rehearse(
                     self._session,
-                    await self._rules(pending_operations),
+                    await self._contract_registry(pending_operations),
                     ledger_operations,
                     self._state,
                     self._facts.time_ms,
@@ -446,7 +453,7 @@ class _EventBatch:
                 if keeps_changes:
                     self._state = self._state.after(changes)
 
-    async def _rules(self, pending_operations: Sequence[Act]) -> registry.Registry:
+    async def _contract_registry(self, pending_operations: Sequence[PendingOperation]) -> registry.Registry:
         """Return the contract registry that the network uses.
 
         The contract versions differ only in commissioning, so the version is queried only for those operations.
@@ -455,26 +462,29 @@ class _EventBatch:
             self._version = await contract_version(self._session, "supply", self._facts.time_ms)
         return _REGISTRY_BY_VERSION.get(self._version, _REGISTRY_BY_VERSION[contract.CONTRACT.version])
 
-    def _dry_run_operations(self, pending: Act) -> list[Operation]:
+    def _dry_run_operations(self, pending_operation: PendingOperation) -> list[Operation]:
         """Return the operations for a dry run of one move. Each send gets a temporary id, as they are merged later."""
         shipments = self._facts.shipments
-        if isinstance(pending, Move) and pending.kind == "send":
+        if isinstance(pending_operation, Move) and pending_operation.kind == "send":
             temporary_id = new_id()
-            return operations(pending._replace(of=(temporary_id,)), {temporary_id: shipments[pending.of[0]]})  # type: ignore[index]
-        return operations(pending, shipments)
+            return operations(
+                pending_operation._replace(of=(temporary_id,)),
+                {temporary_id: shipments[pending_operation.of[0]]},
+            )  # type: ignore[index]
+        return operations(pending_operation, shipments)
 
     async def _submit(self) -> None:
         pending_lists = [
             pending_list
-            for shipment in self._outgoing_shipment_ids()
-            for pending_list in [await self._encrypt_packing_list(shipment)]
+            for shipment_id in self._outgoing_shipment_ids()
+            for pending_list in [await self._encrypt_packing_list(shipment_id)]
         ]
         page_operations, pending_pages = await prepare_pages(self._session, self._inventory_db, self._facts)
         pending_operations = [*page_operations, *merge_operations(self._operations)]
         ledger_operations = [
             operation
-            for pending in pending_operations
-            for operation in operations(pending, self._facts.shipments)
+            for pending_operation in pending_operations
+            for operation in operations(pending_operation, self._facts.shipments)
         ]
         if len(slices(ledger_operations)) > 1:
             raise Refused("codec.oversized", f"{len(ledger_operations)} operations")
@@ -489,19 +499,19 @@ class _EventBatch:
 
     def _outgoing_shipment_ids(self) -> list[bytes]:
         shipment_ids = [
-            pending.of[0]
-            for pending in self._operations
-            if isinstance(pending, Move) and pending.kind == "send"
+            pending_operation.of[0]
+            for pending_operation in self._operations
+            if isinstance(pending_operation, Move) and pending_operation.kind == "send"
         ]
         return [shipment_id for shipment_id in dict.fromkeys(shipment_ids) if isinstance(shipment_id, bytes)]
 
-    async def _encrypt_packing_list(self, shipment: bytes) -> PendingPrivateData:
+    async def _encrypt_packing_list(self, shipment_id: bytes) -> PendingPrivateData:
         """Build and encrypt a shipment's packing list, and store its digest for the ledger."""
-        outgoing = self._facts.shipments[shipment]
+        outgoing_shipment = self._facts.shipments[shipment_id]
         packing_list = await self._inventory_db.ask(
-            lambda store: arrivals.build_packing_list(store, shipment, outgoing)
+            lambda store: arrivals.build_packing_list(store, shipment_id, outgoing_shipment)
         )
-        receiver = await self._session.identity_of(outgoing.to)
+        receiver = await self._session.identity_of(outgoing_shipment.to)
         ciphertext = packing_lists.seal(packing_list, receiver.encryption_key)
         if (
             len(ciphertext) > private_data.LETTER_BYTES_MAX
@@ -511,8 +521,8 @@ class _EventBatch:
                 "codec.oversized",
                 f"the packing list: {len(ciphertext)} bytes, {len(packing_list.cases)} cases",
             )
-        outgoing.text = letter_digest(ciphertext)
-        return PendingPrivateData(shipment, "shipment", ciphertext)
+        outgoing_shipment.text = letter_digest(ciphertext)
+        return PendingPrivateData(shipment_id, "shipment", ciphertext)
 
 
 class _DryRun(_EventBatch):
@@ -524,19 +534,19 @@ class _DryRun(_EventBatch):
         await finish(self._session, self._inventory_db, self._other_nodes)
         async with self._inventory_db.changing(discard=True):
             self._facts.time_ms = await self._session.tip_ms()
-            for reported in reported_events:
+            for reported_event in reported_events:
                 self._operations.clear()
                 self._facts.shipments.clear()
-                outcomes.append(await self._try_event(reported))
-                for shipment in self._outgoing_shipment_ids():  # A later event can cancel the shipment.
-                    outgoing = self._facts.shipments[shipment]
+                outcomes.append(await self._try_event(reported_event))
+                for shipment_id in self._outgoing_shipment_ids():  # A later event can cancel the shipment.
+                    outgoing = self._facts.shipments[shipment_id]
                     await self._inventory_db.ask(
-                        partial(arrivals.build_packing_list, shipment=shipment, outgoing=outgoing)
+                        partial(arrivals.build_packing_list, shipment=shipment_id, outgoing=outgoing)
                     )
         return outcomes
 
-    def _dry_run_operations(self, pending: Act) -> list[Operation]:
-        return operations(pending, self._facts.shipments)
+    def _dry_run_operations(self, pending_operation: PendingOperation) -> list[Operation]:
+        return operations(pending_operation, self._facts.shipments)
 
 
 def _note_remedies(outcomes: Iterable[Outcome]) -> None:

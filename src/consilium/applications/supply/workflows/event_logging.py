@@ -28,15 +28,15 @@ else:  # This module imports SQLAlchemy, which commands without a database do no
 
 def append(
     store: Inventory,
-    reported: Event | ErrorDeclaration,
+    reported_event: Event | ErrorDeclaration,
     body: EventBody | None,
     record: RecordedEvent | None,
     institution: bytes,
     time_ms: int,
 ) -> None:
     """Append an event unless the log has it already. `record` is None if the event is another member's."""
-    is_declaration = isinstance(reported, ErrorDeclaration)
-    event = reported.event if isinstance(reported, ErrorDeclaration) else reported
+    is_declaration = isinstance(reported_event, ErrorDeclaration)
+    event = reported_event.event if isinstance(reported_event, ErrorDeclaration) else reported_event
     event_id, digest = (event.id, event.hash) if record is None else (record.id, record.hash)
     if store.event_log.get(event_id, digest, is_declaration) is not None:
         return
@@ -44,8 +44,8 @@ def append(
         return
     if body is None:
         body = _manual_body(store, event, institution)
-        if isinstance(reported, ErrorDeclaration):
-            declaration = {"declarationTime": dates.format_instant(reported.declared_ms)}
+        if isinstance(reported_event, ErrorDeclaration):
+            declaration = {"declarationTime": dates.format_instant(reported_event.declared_ms)}
             body = body._replace(json=encode(decode(body.json) | {"errorDeclaration": declaration}))
     labels = tuple(
         (label.of.link, label.lot, label.last_day)
@@ -72,8 +72,8 @@ def is_exported(store: Inventory, record: RecordedEvent, event: Event) -> bool:
 def _manual_body(store: Inventory, event: Event, institution: bytes) -> EventBody:
     partner_gln = getattr(event, "sender" if isinstance(event, Receiving) else "receiver", "")
     if gs1_keys.is_internal(partner_gln):
-        partner = queries.partner(store.transaction(), partner_gln)
-        partner_gln = "" if partner is None else queries.public_gln_of(store.transaction(), partner)
+        partner_id = queries.partner(store.transaction(), partner_gln)
+        partner_gln = "" if partner_id is None else queries.public_gln_of(store.transaction(), partner_id)
     gtins = {getattr(label.of, "gtin", "") for label in event.labels}
     has_labels = isinstance(event, Commissioning) or (
         isinstance(event, Receiving) and any(lots_of(store, gtin, origin="outside") for gtin in gtins)

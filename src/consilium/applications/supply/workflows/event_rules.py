@@ -66,7 +66,12 @@ from consilium.applications.supply.model.events import (
 from consilium.applications.supply.model.measures import format_quantity
 from consilium.applications.supply.model.packing_lists import LISTED_MAX, LOTS_MAX
 from consilium.applications.supply.model.serial_lookup import ListedPack, Manufacturer
-from consilium.applications.supply.model.transfers import Act, Move, OutgoingShipment, PackSelection
+from consilium.applications.supply.model.transfers import (
+    Move,
+    OutgoingShipment,
+    PackSelection,
+    PendingOperation,
+)
 from consilium.applications.supply.workflows import event_logging, lot_transfers, new_lots, supplier_shipments
 from consilium.contracts.api import DAY_MS
 
@@ -116,8 +121,8 @@ class EventEffects(NamedTuple):
     has no effect.
     """
 
-    operations: Sequence[Act] = ()
-    checks: Sequence[Act] = ()
+    operations: Sequence[PendingOperation] = ()
+    checks: Sequence[PendingOperation] = ()
     is_known: bool = False
 
 
@@ -155,26 +160,28 @@ class Facts:
         if not self.has_looked:
             raise MissingInformation("arrivals", "")
 
-    def ready(self, to: bytes, is_return: bool, goods: stock.Goods) -> bytes:
+    def ready(self, receiver_id: bytes, is_return: bool, goods: stock.Goods) -> bytes:
         """Add the goods to a prepared shipment that has room for them, or start a new one. Return its id."""
         lot_ids = {pack.lot for pack in goods.packs.values()} | {amount.lot for amount in goods.amounts}
         count = len(goods.packs) + sum(amount.packs for amount in goods.amounts)
-        for shipment, outgoing in self.shipments.items():
+        for shipment_id, outgoing in self.shipments.items():
             has_room = (
                 outgoing.packs + len(goods.packs) <= LISTED_MAX and len(outgoing.lots | lot_ids) <= LOTS_MAX
             )
             if (
                 has_room
                 and outgoing.count + count <= PACKS_MAX
-                and (outgoing.to, outgoing.is_return) == (to, is_return)
+                and (outgoing.to, outgoing.is_return) == (receiver_id, is_return)
             ):
                 outgoing.packs += len(goods.packs)
                 outgoing.count += count
                 outgoing.lots |= lot_ids
-                return shipment
-        shipment = new_id()
-        self.shipments[shipment] = OutgoingShipment(to, is_return, len(goods.packs), lot_ids, count=count)
-        return shipment
+                return shipment_id
+        shipment_id = new_id()
+        self.shipments[shipment_id] = OutgoingShipment(
+            receiver_id, is_return, len(goods.packs), lot_ids, count=count
+        )
+        return shipment_id
 
 
 def decide(store: Inventory, reported: ReportedEvent, facts: Facts) -> EventEffects:
@@ -198,8 +205,10 @@ def decide(store: Inventory, reported: ReportedEvent, facts: Facts) -> EventEffe
         )  # The institution at that location has recorded this event on the ledger.
         return EventEffects(is_known=True)
     effects = _record_transfers(store, _decide(store, _with_cases(store, event), facts), facts)
-    kind = type(event).__name__
-    record = RecordedEvent(event.id, event.hash, reported.document, event.number, kind, event.time_ms, False)
+    event_type = type(event).__name__
+    record = RecordedEvent(
+        event.id, event.hash, reported.document, event.number, event_type, event.time_ms, False
+    )
     store.events.put(record)
     _log(store, reported, record, facts)
     return effects
@@ -233,7 +242,7 @@ def _record_transfers(store: Inventory, effects: EventEffects, facts: Facts) -> 
     return effects._replace(operations=operations, checks=checks)
 
 
-def _adapt_to_tracking_mode(store: Inventory, operation: Act) -> Act:
+def _adapt_to_tracking_mode(store: Inventory, operation: PendingOperation) -> PendingOperation:
     """Replace pack numbers with quantities for `sales` lots, whose packs are identified only in a sale."""
     if not isinstance(operation, Move) or operation.kind in ("sell", "reverse"):
         return operation
@@ -241,9 +250,9 @@ def _adapt_to_tracking_mode(store: Inventory, operation: Act) -> Act:
         dict(operation.selection.numbers_by_lot),
         dict(operation.selection.counts_by_lot),
     )
-    for lot in operation.selection.numbers_by_lot:
-        if tally.is_counted_until_sold(store, lot):
-            counts_by_lot[lot] = counts_by_lot.get(lot, 0) + len(numbers_by_lot.pop(lot))
+    for lot_id in operation.selection.numbers_by_lot:
+        if tally.is_counted_until_sold(store, lot_id):
+            counts_by_lot[lot_id] = counts_by_lot.get(lot_id, 0) + len(numbers_by_lot.pop(lot_id))
     return operation._replace(selection=PackSelection(numbers_by_lot, counts_by_lot))
 
 
@@ -261,7 +270,7 @@ def _hashes(event: Event) -> list[str]:
     return [digest for digest in (event.hash, event.legacy_hash) if digest]
 
 
-def _duplicate_of(store: Inventory, event: Event, document: bytes) -> RecordedEvent | None:
+def _duplicate_of(store: Inventory, event: Event, document_digest: bytes) -> RecordedEvent | None:
     """Return an event's earlier record, or None. Raises Refused `supply.id_conflict`, `supply.repeated_event`."""
     earlier_record = _find_record(store, event)
     if earlier_record is None and event.id == event.hash:
@@ -270,10 +279,10 @@ def _duplicate_of(store: Inventory, event: Event, document: bytes) -> RecordedEv
         )
     if (
         earlier_record is not None
-        and earlier_record.document == document
+        and earlier_record.document == document_digest
         and earlier_record.number != event.number
     ):
-        raise REPEATED_EVENT(f"it repeats event {earlier_record.number}")
+        raise REPEATED_EVENT(f"this event repeats event {earlier_record.number}")
     return earlier_record
 
 
@@ -332,8 +341,8 @@ def _commission(
     items: Iterable[gs1_keys.Key],
     amounts: Sequence[Amount],
     facts: Facts,
-    made_of: tuple[bytes, ...],
-) -> list[Act]:
+    ingredient_lot_ids: tuple[bytes, ...],
+) -> list[PendingOperation]:
     """Create new packs, cases and quantities."""
     packs_by_label: dict[Label, list[gs1_keys.Pack]] = defaultdict(list)
     for label in event.labels_of(items):
@@ -344,7 +353,7 @@ def _commission(
             raise SERIAL_TAKEN(str(key))
         else:
             stock.begin_case(store, str(key))
-    operations: list[Act] = []
+    operations: list[PendingOperation] = []
     for label, new_packs in packs_by_label.items():
         gtin = new_packs[0].gtin
         for existing_pack in stock.known_packs(store, new_packs):
@@ -352,31 +361,31 @@ def _commission(
                 raise SERIAL_TAKEN(f"{existing_pack.gtin} {existing_pack.serial}: {existing_pack.state}")
         counted_lots = lots_of(store, gtin, label.lot, told="sales", origin="made")
         by_count = isinstance(event, Commissioning) and event.by_count
-        is_loose = by_count or any(lot.until_ms > facts.time_ms for lot in counted_lots)
+        is_counted = by_count or any(lot.until_ms > facts.time_ms for lot in counted_lots)
         prefix, amount = _own_prefix(gtin, facts), Amount(label.of, len(new_packs))
         lot, _ = new_lots.lot_for(
-            store, label, amount, "sales" if is_loose else "packs", "made", facts.time_ms
+            store, label, amount, "sales" if is_counted else "packs", "made", facts.time_ms
         )
-        operations.append(new_lots.grow(store, lot, len(new_packs), prefix, made_of))
-        state: State = "loose" if is_loose else "held"
+        operations.append(new_lots.grow(store, lot, len(new_packs), prefix, ingredient_lot_ids))
+        state: State = "loose" if is_counted else "held"
         store.packs.put_many(
             Pack(gtin, pack.serial, lot.id, pack_number, state, tally.NOWHERE, tally.NO_SHIPMENT, 0)
             for pack_number, pack in enumerate(new_packs, lot.made)
         )
-        if is_loose:
+        if is_counted:
             tally.add(store, PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(new_packs)))
     for amount, label in zip(amounts, event.labels_of(amount.of for amount in amounts), strict=True):
         if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product) and amount.count:
             prefix = _own_prefix(amount.of.gtin, facts)
             lot, steps = new_lots.lot_for(store, label, amount, "never", "made", facts.time_ms)
-            operations.append(new_lots.grow(store, lot, steps, prefix, made_of))
+            operations.append(new_lots.grow(store, lot, steps, prefix, ingredient_lot_ids))
             tally.add(store, PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, steps))
     return operations
 
 
-def _convert_lots(store: Inventory, amounts: Iterable[Amount], facts: Facts) -> list[Act]:
+def _convert_lots(store: Inventory, amounts: Iterable[Amount], facts: Facts) -> list[PendingOperation]:
     """Return the operations that convert serialised lots to `sales` mode before their packs are moved by quantity."""
-    operations: list[Act] = []
+    operations: list[PendingOperation] = []
     for lot in lot_transfers.lots_to_convert(store, amounts):
         lot_operations, changed_pages = lot_transfers.convert_to_counted(
             store, lot, _own_prefix(lot.gtin, facts)
@@ -397,47 +406,53 @@ def _own_prefix(gtin: str, facts: Facts) -> str:
 
 
 def _pack(store: Inventory, event: Packing, facts: Facts) -> EventEffects:
-    case = str(event.case)
-    state = stock.case_state(store, case)
+    case_name = str(event.case)
+    state = stock.case_state(store, case_name)
     is_reused = not isinstance(event.case, gs1_keys.Case) and state in ("sent", "sold")
     if state is None or state == "void" or is_reused:
-        stock.begin_case(store, case)
+        stock.begin_case(store, case_name)
     elif state != "held":
-        raise contract.NOT_THE_HOLDER(f"{case}: {state}")
+        raise contract.NOT_THE_HOLDER(f"{case_name}: {state}")
     for key in event.items:
         if isinstance(key, gs1_keys.Pack):
             continue
         if not isinstance(key, gs1_keys.Case) and stock.case_state(store, str(key)) is None:
             stock.begin_case(store, str(key))
-        stock.require_no_cycle(store, str(key), case)
+        stock.require_no_cycle(store, str(key), case_name)
         outer_case = stock.inside_of(store, str(key))
         if outer_case and stock.case_state(store, str(key)) == "held":
             raise ALREADY_PACKED(f"{key} is in {outer_case}")
     conversions = _convert_lots(store, event.amounts, facts)
-    goods = stock.pick(store, event.items, event.amounts, IN_STOCK, facts.listed, alone=True)
+    goods = stock.pick(store, event.items, event.amounts, IN_STOCK, facts.listed, may_unpack=True)
     for pack in goods.packs.values():
         if pack.state == "held" and pack.inside and pack.inside not in goods.cases:
             raise ALREADY_PACKED(f"{pack.serial} is in {pack.inside}")
-    stock.put_into(store, goods, event.items, case)
+    stock.put_into(store, goods, event.items, case_name)
     case_pack = pack_of(store, event.case) if isinstance(event.case, gs1_keys.Pack) else None
-    if case_pack is not None and case_pack.state == "held" and case_pack.inside != case:
+    if case_pack is not None and case_pack.state == "held" and case_pack.inside != case_name:
         # A case with a serial number of its own is also a pack, which must move with it.
-        stock.update_case(store, case, inside=case_pack.inside)
-        store.packs.put(case_pack._replace(inside=case))
+        stock.update_case(store, case_name, inside=case_pack.inside)
+        store.packs.put(case_pack._replace(inside=case_name))
     return EventEffects(conversions, checks=_holder_checks(goods))
 
 
 def _unpack(store: Inventory, event: Unpacking, facts: Facts) -> EventEffects:
-    case = str(event.case)
-    contents = stock.contents(store, case)
-    if contents.cases[case] != "held":
+    case_name = str(event.case)
+    contents = stock.contents(store, case_name)
+    if contents.cases[case_name] != "held":
         stock.require_registered(store, contents)
         return EventEffects(checks=_holder_checks(contents))
-    amounts = [quantity for quantity in contents.amounts if quantity.inside == case]
+    amounts = [quantity for quantity in contents.amounts if quantity.inside == case_name]
     if not event.items and not event.amounts:
-        packs = [gs1_keys.Pack(*pack_key) for pack_key, pack in contents.packs.items() if pack.inside == case]
+        packs = [
+            gs1_keys.Pack(*pack_key) for pack_key, pack in contents.packs.items() if pack.inside == case_name
+        ]
         packs = [pack for pack in packs if pack != event.case]
-        cases = [name for name in contents.cases if stock.inside_of(store, name) == case]
+        cases = [
+            inner_case_name
+            for inner_case_name in contents.cases
+            if stock.inside_of(store, inner_case_name) == case_name
+        ]
         former_contents = UnpackedContents(
             packs, cases, [(quantity.lot, quantity.packs) for quantity in amounts]
         )
@@ -449,18 +464,18 @@ def _unpack(store: Inventory, event: Unpacking, facts: Facts) -> EventEffects:
         packs = [pack for pack in packs if pack not in counted_packs]
         for pack in packs:
             stored_pack = contents.packs.get((pack.gtin, pack.serial))
-            if stored_pack is None or stored_pack.inside != case:
-                raise NOT_IN_CASE(f"{pack}: {case}")
-        for name in cases:
-            if stock.inside_of(store, name) != case:
-                raise NOT_IN_CASE(f"{name}: {case}")
+            if stored_pack is None or stored_pack.inside != case_name:
+                raise NOT_IN_CASE(f"{pack}: {case_name}")
+        for inner_case_name in cases:
+            if stock.inside_of(store, inner_case_name) != case_name:
+                raise NOT_IN_CASE(f"{inner_case_name}: {case_name}")
         amounts = [
             quantity for amount in event.amounts for quantity in _select_from_case(store, amount, amounts)
         ]
         amounts += counted_packs.values()
     stock.set_case(store, packs, tally.NOWHERE)
-    for name in cases:
-        stock.update_case(store, name, inside=tally.NOWHERE)
+    for inner_case_name in cases:
+        stock.update_case(store, inner_case_name, inside=tally.NOWHERE)
     for quantity in amounts:
         tally.take(store, quantity)
         tally.add(store, quantity._replace(inside=tally.NOWHERE))
@@ -483,14 +498,14 @@ def _counted_packs(
         return {}
     quantities_by_pack: dict[gs1_keys.Pack, PackQuantity] = {}
     for pack in dict.fromkeys(packs):
-        lot = stock.require_pack(store, pack, facts.listed).lot
-        if lot in quantities_by_lot:
-            quantities_by_pack[pack] = quantities_by_lot[lot]._replace(packs=1)
+        lot_id = stock.require_pack(store, pack, facts.listed).lot
+        if lot_id in quantities_by_lot:
+            quantities_by_pack[pack] = quantities_by_lot[lot_id]._replace(packs=1)
             if (
-                sum(quantity.lot == lot for quantity in quantities_by_pack.values())
-                > quantities_by_lot[lot].packs
+                sum(quantity.lot == lot_id for quantity in quantities_by_pack.values())
+                > quantities_by_lot[lot_id].packs
             ):
-                raise NOT_IN_CASE(f"{pack}: the case has {quantities_by_lot[lot].packs} of its lot")
+                raise NOT_IN_CASE(f"{pack}: the case has {quantities_by_lot[lot_id].packs} of its lot")
     return quantities_by_pack
 
 
@@ -561,13 +576,13 @@ def _send_goods(
     is_return: bool,
     facts: Facts,
     state: State = "sent",
-) -> Iterable[Act]:
+) -> Iterable[PendingOperation]:
     for part in _split_goods(goods):
-        shipment = facts.ready(receiver_id, is_return, part)
-        stock.put(store, part, state, shipment, moving_cases=goods.cases)
+        shipment_id = facts.ready(receiver_id, is_return, part)
+        stock.put(store, part, state, shipment_id, moving_cases=goods.cases)
         selection = selection_of(part)
         if selection:
-            yield Move("send", (shipment,), selection)
+            yield Move("send", (shipment_id,), selection)
 
 
 def _split_goods(goods: stock.Goods) -> Iterable[stock.Goods]:
@@ -592,10 +607,10 @@ def _split_goods(goods: stock.Goods) -> Iterable[stock.Goods]:
 def _cancel_shipment(store: Inventory, event: VoidShipping | Shipping, facts: Facts) -> EventEffects:
     if _is_from_supplier(store, event):
         return _withdraw(store, event, facts)
-    goods = stock.pick(store, event.items, event.amounts, ("sent",), facts.listed, alone=True)
+    goods = stock.pick(store, event.items, event.amounts, ("sent",), facts.listed, may_unpack=True)
     if goods.states != {"sent"}:
-        raise contract.NOT_IN_SHIPMENT("it was not sent from here")
-    moves = list(_by_shipment("call_off", goods))
+        raise contract.NOT_IN_SHIPMENT("this institution did not ship these goods")
+    moves = list(_moves_by_shipment("call_off", goods))
     if isinstance(event, VoidShipping):
         _save_note(store, _CALLED_OFF + event.id, [move.of[0] for move in moves])
     stock.put(store, goods, "held")
@@ -620,7 +635,7 @@ def _is_from_supplier(store: Inventory, event: Event) -> bool:
 
 
 def _withdraw(store: Inventory, event: Event, facts: Facts) -> EventEffects:
-    goods = stock.pick(store, event.items, event.amounts, ("coming",), facts.listed, alone=True)
+    goods = stock.pick(store, event.items, event.amounts, ("coming",), facts.listed, may_unpack=True)
     supplier_shipments.withdraw(store, goods)
     return EventEffects()
 
@@ -658,7 +673,7 @@ def _receive(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
     for amount in event.amounts:
         if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product) and not _is_coming(store, [amount]):
             raise contract.NOT_IN_SHIPMENT(str(amount.of))
-    goods = stock.pick(store, event.items, event.amounts, ("coming",), facts.listed, alone=True)
+    goods = stock.pick(store, event.items, event.amounts, ("coming",), facts.listed, may_unpack=True)
     if any(state != "coming" for state in goods.states):
         raise contract.NOT_IN_SHIPMENT("some of the goods are not in an incoming shipment")
     return _add_to_stock(store, goods, facts)
@@ -666,12 +681,12 @@ def _receive(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
 
 def _add_to_stock(store: Inventory, goods: stock.Goods, facts: Facts) -> EventEffects:
     """Add incoming goods to the stock. Those from outside the network are new to the ledger."""
-    operations: list[Act] = [*supplier_shipments.register(store, goods)]
-    for move in _by_shipment("receive", goods):
+    operations: list[PendingOperation] = [*supplier_shipments.register(store, goods)]
+    for move in _moves_by_shipment("receive", goods):
         if isinstance(move.of[0], bytes) and stock.is_from_supplier(store, move.of[0]):
             trades.write(store, move, facts.time_ms)
         else:
-            operations.append(move._replace(kind="call_off") if _is_mine(store, move.of[0]) else move)
+            operations.append(move._replace(kind="call_off") if _is_own_shipment(store, move.of[0]) else move)
     stock.put(store, goods, "held")
     return EventEffects(operations)
 
@@ -687,9 +702,9 @@ def _undo_receiving(store: Inventory, event: Receiving, facts: Facts) -> EventEf
         quantity.lot: trades.COUNTED for quantity in goods.amounts
     }
     pack_numbers_by_lot |= {
-        lot: trades.COUNTED for lot in pack_numbers_by_lot if tally.is_counted_until_sold(store, lot)
+        lot_id: trades.COUNTED for lot_id in pack_numbers_by_lot if tally.is_counted_until_sold(store, lot_id)
     }
-    origins = {lot.origin for lot in store.lots.get_many((lot,) for lot in pack_numbers_by_lot)}
+    origins = {lot_id.origin for lot_id in store.lots.get_many((lot_id,) for lot_id in pack_numbers_by_lot)}
     if origins == {"outside"}:
         return _remove(store, event, "void", facts)
     incoming_transfers = [
@@ -702,9 +717,9 @@ def _undo_receiving(store: Inventory, event: Receiving, facts: Facts) -> EventEf
     return EventEffects(list(_send_goods(store, goods, senders.pop(), True, facts, "coming")))
 
 
-def _is_mine(store: Inventory, shipment: Hashable) -> bool:
+def _is_own_shipment(store: Inventory, shipment_id: Hashable) -> bool:
     """Return whether this institution sent the shipment."""
-    shipment_row = store.shipments.get(shipment)
+    shipment_row = store.shipments.get(shipment_id)
     return shipment_row is not None and shipment_row.is_mine
 
 
@@ -741,7 +756,7 @@ def _receive_from_outside(store: Inventory, event: Receiving, facts: Facts) -> E
     supplier_shipments.mark_incoming(store, shipment, facts.time_ms)
     items = _with_cases(store, event).items
     return _add_to_stock(
-        store, stock.pick(store, items, event.amounts, ("coming",), facts.listed, alone=True), facts
+        store, stock.pick(store, items, event.amounts, ("coming",), facts.listed, may_unpack=True), facts
     )
 
 
@@ -760,7 +775,7 @@ def _require_outside(packs: Iterable[gs1_keys.Pack], facts: Facts) -> None:
 
 
 def _sell(store: Inventory, event: Dispensing, facts: Facts) -> EventEffects:
-    goods = stock.pick(store, event.items, event.amounts, IN_STOCK, facts.listed, also=OPENED)
+    goods = stock.pick(store, event.items, event.amounts, IN_STOCK, facts.listed, extra_states=OPENED)
     _require_not_aside(goods, False)
     opened_packs = {pack_key: pack for pack_key, pack in goods.packs.items() if pack.state == "opened"}
     unopened_goods = stock.Goods(
@@ -784,7 +799,7 @@ def _hold(store: Inventory, event: Hold, facts: Facts) -> EventEffects:
     reason: contract.Stopped = "stolen" if event.reason == "stolen" else "suspect"
     state: State = "aside" if event.reason in SET_ASIDE_DISPOSITIONS else reason
     required_states: tuple[State, ...] = (state,) if event.is_lifted else IN_STOCK_OR_ASIDE
-    goods = stock.pick(store, event.items, event.amounts, required_states, facts.listed, alone=True)
+    goods = stock.pick(store, event.items, event.amounts, required_states, facts.listed, may_unpack=True)
     selection = selection_of(goods)
     stock.put(store, goods, "held" if event.is_lifted else state)
     if state == "aside":
@@ -792,7 +807,7 @@ def _hold(store: Inventory, event: Hold, facts: Facts) -> EventEffects:
     return EventEffects(_moves("resume" if event.is_lifted else "stop", selection, reason))
 
 
-def _recall(store: Inventory, event: Recall, facts: Facts) -> list[Act]:
+def _recall(store: Inventory, event: Recall, facts: Facts) -> list[PendingOperation]:
     lot_ids: dict[bytes, None] = {}
     for key in (*event.items, *(amount.of for amount in event.amounts)):
         if isinstance(key, gs1_keys.Pack):
@@ -812,8 +827,8 @@ def _recall(store: Inventory, event: Recall, facts: Facts) -> list[Act]:
         own_lots = [lot for lot in matching_lots if lot.origin != "received"]
         lot_ids |= dict.fromkeys(lot.id for lot in own_lots or matching_lots)
     if event.is_lifted:
-        return [contract.Lift(lot) for lot in lot_ids]
-    return [contract.Recall(lot, "patients", None) for lot in lot_ids]
+        return [contract.Lift(lot_id) for lot_id in lot_ids]
+    return [contract.Recall(lot_id, "patients", None) for lot_id in lot_ids]
 
 
 # --- error declarations -----------------------------------------------------------------------------------------------
@@ -869,16 +884,18 @@ def _undo_event(store: Inventory, event: Event, facts: Facts) -> EventEffects:
             raise NOT_TAKEN_BACK(type(event).__name__)
 
 
-def _restore(store: Inventory, event: Event, reason: contract.Mistaken, facts: Facts) -> list[Act]:
+def _restore(
+    store: Inventory, event: Event, reason: contract.Mistaken, facts: Facts
+) -> list[PendingOperation]:
     """Return wrongly decommissioned packs to stock."""
-    goods = stock.pick(store, event.items, event.amounts, (reason,), facts.listed, alone=True)
+    goods = stock.pick(store, event.items, event.amounts, (reason,), facts.listed, may_unpack=True)
     stock.put(store, goods, "held")
     return _moves("resume", selection_of(goods), reason)
 
 
 def _reverse(store: Inventory, event: Correction | Dispensing, facts: Facts) -> EventEffects:
     """Reverse a sale, checking each pack's own date of sale. The ledger knows only the latest date for a group."""
-    goods = stock.pick(store, event.items, event.amounts, ("sold", "opened"), facts.listed, alone=True)
+    goods = stock.pick(store, event.items, event.amounts, ("sold", "opened"), facts.listed, may_unpack=True)
     for pack in goods.packs.values():
         if pack.state in ("sold", "opened"):
             days = facts.time_ms // DAY_MS - pack.at_ms // DAY_MS
@@ -910,21 +927,21 @@ def selection_of(goods: stock.Goods) -> PackSelection:
     return PackSelection(dict(numbers_by_lot), dict(counts_by_lot))
 
 
-def _moves(kind: str, selection: PackSelection, *details: str) -> list[Act]:
-    return [Move(kind, details, selection)] if selection else []
+def _moves(operation_name: str, selection: PackSelection, *details: str) -> list[PendingOperation]:
+    return [Move(operation_name, details, selection)] if selection else []
 
 
-def _by_shipment(kind: str, goods: stock.Goods) -> Iterable[Move]:
+def _moves_by_shipment(operation_name: str, goods: stock.Goods) -> Iterable[Move]:
     goods_by_shipment: dict[bytes, stock.Goods] = defaultdict(stock.Goods)
     for pack_key, pack in goods.packs.items():
         goods_by_shipment[pack.shipment].packs[pack_key] = pack
     for quantity in goods.amounts:
         goods_by_shipment[quantity.shipment].amounts.append(quantity)
-    for shipment, part in goods_by_shipment.items():
-        yield Move(kind, (shipment,), selection_of(part))
+    for shipment_id, part in goods_by_shipment.items():
+        yield Move(operation_name, (shipment_id,), selection_of(part))
 
 
-def _holder_checks(goods: stock.Goods) -> list[Act]:
+def _holder_checks(goods: stock.Goods) -> list[PendingOperation]:
     """Return operations whose dry run makes the ledger explain why goods are not in stock, or none if they all are."""
     if goods.states <= {"held"}:
         return []
@@ -936,4 +953,4 @@ def _holder_checks(goods: stock.Goods) -> list[Act]:
 
 def _require_not_aside(goods: stock.Goods, is_return: bool) -> None:
     if not is_return and "aside" in goods.states:
-        raise contract.SUSPECT("it was set aside")
+        raise contract.SUSPECT("the goods are in quarantine")

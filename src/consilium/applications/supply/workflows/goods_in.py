@@ -113,7 +113,7 @@ async def check(session: Session, inventory_db: InventoryDatabase, code: str) ->
             and (pack := await inventory_db.pack(verification.key))
             and pack.state == "aside"
         ):
-            raise contract.SUSPECT("it is in quarantine")
+            raise contract.SUSPECT("this pack is in quarantine")
         held_quantities, quarantined_quantities = await inventory_db.ask(
             lambda store: [tally.quantities(store, verification.lot, (state,)) for state in ("held", "aside")]
         )
@@ -146,7 +146,7 @@ async def receive_scan(action: Action, code: str, receipt: Receipt) -> ScanResul
     return result
 
 
-async def receive_delivery(action: Action, shipment: bytes, unpack: bool) -> list[LotLine]:
+async def receive_delivery(action: Action, shipment_id: bytes, unpack: bool) -> list[LotLine]:
     """Receive the rest of a delivery, and quarantine recalled or expired lots. Raises Refused
     `supply.not_in_shipment`.
     """
@@ -155,14 +155,14 @@ async def receive_delivery(action: Action, shipment: bytes, unpack: bool) -> lis
     deliveries = [
         delivery
         for delivery in await inventory.incoming_shipments(action.session, action.book)
-        if delivery.id == shipment and delivery.goods
+        if delivery.id == shipment_id and delivery.goods
     ]
     if not deliveries:
         raise contract.NOT_IN_SHIPMENT("this delivery is not expected, or its packing list cannot be read")
-    counts = await action.book.ask(lambda store: worklists.in_transit(store, shipment))
-    lines = await worklists.lines_of(action.session, action.book, counts)
-    await _receive(action, deliveries[0].goods, lines, unpack)
-    return lines
+    counts = await action.book.ask(lambda store: worklists.in_transit(store, shipment_id))
+    lot_lines = await worklists.lines_of(action.session, action.book, counts)
+    await _receive(action, deliveries[0].goods, lot_lines, unpack)
+    return lot_lines
 
 
 async def _read_code(inventory_db: InventoryDatabase, code: str, result: ScanResult) -> Scan:
@@ -230,13 +230,13 @@ async def _identify_unlisted(action: Action, scan: Scan, result: ScanResult) -> 
     raise verification.against
 
 
-async def _once_per_pack(action: Action, goods: ScannedGoods, lines: list[LotLine]) -> Action:
+async def _once_per_pack(action: Action, goods: ScannedGoods, lot_lines: list[LotLine]) -> Action:
     """Detect the second scan of a pack whose lot is tracked by quantity. Raises Refused `supply.here_already`.
 
     The stock does not list such packs, so the id of the receiving event derives from the pack instead of the request.
     """
-    is_one_pack = len(goods.items) == len(lines) == 1 and isinstance(goods.items[0], gs1_keys.Pack)
-    lot = await action.book.lot(bytes.fromhex(lines[0].lot_id)) if is_one_pack else None
+    is_one_pack = len(goods.items) == len(lot_lines) == 1 and isinstance(goods.items[0], gs1_keys.Pack)
+    lot = await action.book.lot(bytes.fromhex(lot_lines[0].lot_id)) if is_one_pack else None
     if lot is None or lot.told != "sales":
         return action
     transfers = await action.book.ask(lambda store: trades.of_lot(store, lot.id))
@@ -286,8 +286,8 @@ def _local_state(store: Inventory, key: gs1_keys.Key) -> tuple[str | None, Count
     return (None, Counter()) if pack is None else (pack.state, Counter([pack.lot]))
 
 
-def _fitness(lines: list[LotLine], printed_expiry: date | None, today: date) -> Verdict:
-    conditions = {line.condition for line in lines}
+def _fitness(lot_lines: list[LotLine], printed_expiry: date | None, today: date) -> Verdict:
+    conditions = {line.condition for line in lot_lines}
     if "recalled" in conditions:
         return "recalled"
     return "expired" if "expired" in conditions or (printed_expiry or today) < today else "good"
@@ -296,20 +296,22 @@ def _fitness(lines: list[LotLine], printed_expiry: date | None, today: date) -> 
 async def _receive(
     action: Action,
     goods: ScannedGoods,
-    lines: list[LotLine],
+    lot_lines: list[LotLine],
     unpack: bool,
     printed_expiry: date | None = None,
 ) -> None:
     inventory_db = action.book
     await action.record("receive", Receiving, goods)
     received_goods = await inventory_db.ask(lambda store: _contents(store, goods))
-    for name in received_goods.cases if unpack else ():
-        await action.record(f"unpack {name}", Unpacking, ScannedGoods((), ()), case=inventory.case_key(name))
+    for case_name in received_goods.cases if unpack else ():
+        await action.record(
+            f"unpack {case_name}", Unpacking, ScannedGoods((), ()), case=inventory.case_key(case_name)
+        )
     # Only these goods go into quarantine, because the rest of their lot has not been removed from stock yet.
     has_expired = _fitness([], printed_expiry, dates.day_of(await action.session.tip_ms())) == "expired"
     unfit_quantities = {
         bytes.fromhex(line.lot_id): Decimal(line.quantity)
-        for line in lines
+        for line in lot_lines
         if has_expired or line.condition in _UNFIT
     }
     if has_expired:

@@ -158,13 +158,13 @@ def _load_shipments(store: Inventory, shipment_ids: Iterable[bytes]) -> list[Inc
     ]
 
 
-def _goods(store: Inventory, shipment: bytes) -> tuple[ScannedGoods, int]:
+def _goods(store: Inventory, shipment_id: bytes) -> tuple[ScannedGoods, int]:
     """Return a shipment's top-level cases, packs and quantities, and its total number of packs."""
     cases, packs = (
-        store.cases.where(shipment=shipment, state="coming"),
-        store.packs.where(shipment=shipment, state="coming"),
+        store.cases.where(shipment=shipment_id, state="coming"),
+        store.packs.where(shipment=shipment_id, state="coming"),
     )
-    amounts = store.amounts.where(shipment=shipment, state="coming")
+    amounts = store.amounts.where(shipment=shipment_id, state="coming")
     items = [case_key(case.name) for case in cases if not case.inside]
     items += [gs1_keys.Pack(pack.gtin, pack.serial) for pack in packs if not pack.inside]
     loose_amounts = [

@@ -134,7 +134,7 @@ async def destroy(action: Action, lot: Lot) -> None:
     await _dispose(action, lot, Destroying)
 
 
-async def _dispose(action: Action, lot: Lot, kind: Callable[..., Event], **fields: Any) -> None:
+async def _dispose(action: Action, lot: Lot, event_type: Callable[..., Event], **fields: Any) -> None:
     if await action.is_done("dispose"):
         return
     goods = await action.book.ask(lambda store: _goods(store, lot, "aside"))
@@ -142,7 +142,7 @@ async def _dispose(action: Action, lot: Lot, kind: Callable[..., Event], **field
         raise MORE_THAN_THERE(
             "none of this lot is in quarantine, apart from packs that are reported as suspect"
         )
-    await action.record("dispose", kind, goods, **fields)
+    await action.record("dispose", event_type, goods, **fields)
 
 
 def _goods(store: Inventory, lot: Lot, state: State) -> ScannedGoods:

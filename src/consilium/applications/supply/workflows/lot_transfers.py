@@ -17,7 +17,7 @@ from consilium.applications.supply.database.records import Lot, Pack, PackQuanti
 from consilium.applications.supply.database.stock import lots_of
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount
-from consilium.applications.supply.model.transfers import Act, Move, PackSelection, spans_of
+from consilium.applications.supply.model.transfers import Move, PackSelection, PendingOperation, spans_of
 
 if TYPE_CHECKING:
     from consilium.applications.supply.database.unit_of_work import Inventory
@@ -40,7 +40,9 @@ def lots_to_convert(store: Inventory, amounts: Iterable[Amount]) -> list[Lot]:
     return convertible_lots
 
 
-def convert_to_counted(store: Inventory, lot: Lot, prefix: str) -> tuple[list[Act], set[tuple[str, int]]]:
+def convert_to_counted(
+    store: Inventory, lot: Lot, prefix: str
+) -> tuple[list[PendingOperation], set[tuple[str, int]]]:
     """Move a lot's unpacked stock to a `sales` lot. Return the ledger operations and the changed pages of the list."""
     packs = _unpacked_stock(store, lot.id)
     old_numbers = [pack.place for pack in packs]
@@ -54,7 +56,7 @@ def convert_to_counted(store: Inventory, lot: Lot, prefix: str) -> tuple[list[Ac
     )
     tally.add(store, PackQuantity(target_lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(old_numbers)))
     store.lots.put(target_lot._replace(made=target_lot.made + len(old_numbers)))
-    operations: list[Act] = [
+    operations: list[PendingOperation] = [
         contract.Make(
             target_lot.id, target_lot.made, len(old_numbers), "sales", target_lot.until_ms, prefix, [lot.id]
         ),
@@ -63,9 +65,9 @@ def convert_to_counted(store: Inventory, lot: Lot, prefix: str) -> tuple[list[Ac
     return operations, _update_serial_list(store, lot.id, target_lot.id, new_numbers)
 
 
-def whole_lot(store: Inventory, lot: bytes) -> list[Lot]:
+def whole_lot(store: Inventory, lot_id: bytes) -> list[Lot]:
     """Return all ledger lots that share this lot's printed number, unless they state another expiry date."""
-    stored_lot = store.lots.get(lot)
+    stored_lot = store.lots.get(lot_id)
     if stored_lot is None:
         return []
     same_number_lots = lots_of(store, stored_lot.gtin, stored_lot.lot) if stored_lot.lot else []
@@ -74,19 +76,21 @@ def whole_lot(store: Inventory, lot: bytes) -> list[Lot]:
         for other_lot in same_number_lots
         if stored_lot.last_day is None or other_lot.last_day in (None, stored_lot.last_day)
     ]
-    return [stored_lot, *(other_lot for other_lot in matching_lots if other_lot.id != lot)]
+    return [stored_lot, *(other_lot for other_lot in matching_lots if other_lot.id != lot_id)]
 
 
-def _unpacked_stock(store: Inventory, lot: bytes) -> list[Pack]:
-    return sorted(store.packs.where(lot=lot, state="held", inside=tally.NOWHERE), key=lambda pack: pack.place)
+def _unpacked_stock(store: Inventory, lot_id: bytes) -> list[Pack]:
+    return sorted(
+        store.packs.where(lot=lot_id, state="held", inside=tally.NOWHERE), key=lambda pack: pack.place
+    )
 
 
 def _update_serial_list(
-    store: Inventory, lot: bytes, target_lot: bytes, new_numbers: Mapping[int, int]
+    store: Inventory, lot_id: bytes, target_lot_id: bytes, new_numbers: Mapping[int, int]
 ) -> set[tuple[str, int]]:
     """Update the serial number list for converted packs that were shipped and returned. Return the changed pages."""
     changed_pages = set()
-    for listed_range in store.pages.where(lot=lot):
+    for listed_range in store.pages.where(lot=lot_id):
         moved_numbers = [
             new_numbers[pack_number] for pack_number in listed_range.places if pack_number in new_numbers
         ]
@@ -96,8 +100,8 @@ def _update_serial_list(
             pack_number for pack_number in listed_range.places if pack_number not in new_numbers
         ]
         store.pages.delete(listed_range)
-        spans = [(lot, span) for span in spans_of(remaining_numbers)] + [
-            (target_lot, span) for span in spans_of(moved_numbers)
+        spans = [(lot_id, span) for span in spans_of(remaining_numbers)] + [
+            (target_lot_id, span) for span in spans_of(moved_numbers)
         ]
         store.pages.put_many(
             listed_range._replace(lot=lot_id, first=span.first, packs=span.count) for lot_id, span in spans

@@ -45,8 +45,8 @@ def lot_for(
         last_day = expiry_dates[-1]
     for lot in reversed(matching_lots):
         steps = lot.step.steps_in(quantity, amount.unit)
-        is_same = lot.last_day == last_day and (last_day is not None or lot.until_ms > time_ms)
-        if is_same and steps is not None and (not lot.unit or lot.made + steps <= PACKS_MAX):
+        has_same_expiry = lot.last_day == last_day and (last_day is not None or lot.until_ms > time_ms)
+        if has_same_expiry and steps is not None and (not lot.unit or lot.made + steps <= PACKS_MAX):
             return lot, steps
     step = measures.step_for(quantity, amount.unit)
     until_ms = expiry.end_of(last_day, time_ms, is_outside=origin == "outside")
@@ -56,11 +56,17 @@ def lot_for(
 
 
 def grow(
-    store: Inventory, lot: Lot, count: int, prefix: str | None = None, made_of: tuple[bytes, ...] = ()
+    store: Inventory,
+    lot: Lot,
+    count: int,
+    company_prefix: str | None = None,
+    ingredient_lot_ids: tuple[bytes, ...] = (),
 ) -> contract.Make:
     """Add packs to a lot, and return the ledger operation for them."""
     if lot.made + count > PACKS_MAX:
         raise contract.MADE_ALREADY(f"a lot has at most {PACKS_MAX} packs")
     store.lots.put(lot._replace(made=lot.made + count))
     tracking_mode = cast(contract.TrackingMode, lot.told)
-    return contract.Make(lot.id, lot.made, count, tracking_mode, lot.until_ms, prefix, list(made_of))
+    return contract.Make(
+        lot.id, lot.made, count, tracking_mode, lot.until_ms, company_prefix, list(ingredient_lot_ids)
+    )

@@ -43,18 +43,18 @@ async def recalled(session: Session) -> dict[bytes, Recalled]:
 
 
 async def recall_all(
-    session: Session, lots: Sequence[bytes], reach: contract.Reach, notice: bytes | None = None
+    session: Session, lot_ids: Sequence[bytes], reach: contract.Reach, notice: bytes | None = None
 ) -> None:
     """Recall the lots that share a lot number together, skipping any that are already recalled."""
-    ledger_lots = await session.states(contract.LOTS, lots)
-    unrecalled_lots = [
-        lot
-        for lot, ledger_lot in zip(lots, ledger_lots, strict=True)
+    ledger_lots = await session.states(contract.LOTS, lot_ids)
+    unrecalled_ids = [
+        lot_id
+        for lot_id, ledger_lot in zip(lot_ids, ledger_lots, strict=True)
         if ledger_lot is None or ledger_lot.recalled is None
     ]
     recalls = [
-        registry.operation("supply.recall", contract.Recall(lot, reach, notice))
-        for lot in unrecalled_lots or lots
+        registry.operation("supply.recall", contract.Recall(lot_id, reach, notice))
+        for lot_id in unrecalled_ids or lot_ids
     ]
     for batch in slices(recalls):
         await session.submit(batch)
@@ -65,10 +65,10 @@ def affected(
 ) -> list[tuple[PackReceipt, Recalled]]:
     """Return the receipts whose lot or ingredient lot is recalled, each with its recall."""
     return [
-        (receipt, recalls_by_lot[lot])
+        (receipt, recalls_by_lot[lot_id])
         for receipt in receipts
-        for lot in receipt.lots
-        if lot in recalls_by_lot
+        for lot_id in receipt.lots
+        if lot_id in recalls_by_lot
     ]
 
 
@@ -96,15 +96,15 @@ class RecallProgress(NamedTuple):
         return [holder for holder in self.holders if holder.answered is None and holder.who != issuer]
 
 
-async def recall_progress(session: Session, lot: bytes) -> RecallProgress:
+async def recall_progress(session: Session, lot_id: bytes) -> RecallProgress:
     """Return who holds or sold packs of a lot, and who has responded to its recall.
 
     Raises Refused `supply.unknown`.
     """
-    ledger_lot = await session.state(contract.LOTS, lot)
+    ledger_lot = await session.state(contract.LOTS, lot_id)
     if ledger_lot is None:
-        raise contract.UNKNOWN(lot.hex())
-    counts_by_party = await _counts_by_party(session, lot, ledger_lot)
+        raise contract.UNKNOWN(lot_id.hex())
+    counts_by_party = await _counts_by_party(session, lot_id, ledger_lot)
     shipment_ids = [party.who for party in counts_by_party if party.state == "sent"]
     shipments_by_id = dict(
         zip(shipment_ids, await session.states(contract.SHIPMENTS, shipment_ids), strict=True)
@@ -120,41 +120,45 @@ async def recall_progress(session: Session, lot: bytes) -> RecallProgress:
             held_counts[party.who] += count
         elif party.state == "sold":
             sold_counts[party.who] += count
-    answers = await _answers(session, lot)
-    institutions = sorted({*held_counts, *sold_counts, *answers})
+    responses = await _load_responses(session, lot_id)
+    institutions = sorted({*held_counts, *sold_counts, *responses})
     return RecallProgress(
-        lot,
+        lot_id,
         ledger_lot,
         [
-            Holder(institution, held_counts[institution], sold_counts[institution], answers.get(institution))
+            Holder(
+                institution, held_counts[institution], sold_counts[institution], responses.get(institution)
+            )
             for institution in institutions
         ],
     )
 
 
-async def _counts_by_party(session: Session, lot: bytes, ledger_lot: contract.Lot) -> Counter[Party]:
+async def _counts_by_party(session: Session, lot_id: bytes, ledger_lot: contract.Lot) -> Counter[Party]:
     """Return the number of a lot's packs that each party holds."""
     if ledger_lot.told == "packs":
         chunk_numbers = range(ledger_lot.cleared // CHUNK_PACKS, -(-ledger_lot.made // CHUNK_PACKS))
         state = await _prefetch_state(
-            session, [CHUNKS.key(lot, number.to_bytes(4, "big")) for number in chunk_numbers]
+            session, [CHUNKS.key(lot_id, chunk_number.to_bytes(4, "big")) for chunk_number in chunk_numbers]
         )
         chunks = await state.judge(
-            lambda reader: [packs.parties(reader, lot, number) for number in chunk_numbers]
+            lambda reader: [packs.parties(reader, lot_id, chunk_number) for chunk_number in chunk_numbers]
         )
         return Counter(_undated(party) for chunk in chunks for party in chunk)
-    state = await _prefetch_state(session, [COUNTS.key(lot, bytes((page,))) for page in range(PAGES)])
-    pages = await state.judge(lambda reader: [packs.holdings(reader, lot, page) for page in range(PAGES)])
+    state = await _prefetch_state(session, [COUNTS.key(lot_id, bytes((page,))) for page in range(PAGES)])
+    pages = await state.judge(lambda reader: [packs.holdings(reader, lot_id, page) for page in range(PAGES)])
     counts: Counter[Party] = Counter()
     for holding in (holding for page in pages for holding in page):
         counts[_undated(holding.party)] += holding.count
     return counts
 
 
-async def _answers(session: Session, lot: bytes) -> dict[bytes, Answered]:
-    state = await _prefetch_state(session, [packs.ANSWERS.key(lot, bytes((page,))) for page in range(PAGES)])
-    pages = await state.judge(lambda reader: [packs.answers(reader, lot, page) for page in range(PAGES)])
-    return {answer.who: answer for page in pages for answer in page}
+async def _load_responses(session: Session, lot_id: bytes) -> dict[bytes, Answered]:
+    state = await _prefetch_state(
+        session, [packs.ANSWERS.key(lot_id, bytes((page,))) for page in range(PAGES)]
+    )
+    pages = await state.judge(lambda reader: [packs.answers(reader, lot_id, page) for page in range(PAGES)])
+    return {response.who: response for page in pages for response in page}
 
 
 async def _prefetch_state(session: Session, state_keys: Sequence[bytes]) -> CertifiedState:

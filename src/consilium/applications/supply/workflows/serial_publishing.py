@@ -35,11 +35,11 @@ async def prepare_pages(
     session: Session, inventory_db: InventoryDatabase, facts: Facts
 ) -> tuple[list[contract.Describe], list[PendingPrivateData]]:
     """Return the operations and private data that add the packs now being shipped to the manufacturer's list."""
-    shipments = list(facts.shipments)
+    shipment_ids = list(facts.shipments)
     taken_pages: set[_PageId] = set()
     while True:
         changed_pages = await inventory_db.try_change(
-            lambda store: _update_pages(store, shipments, taken_pages, facts.pages)
+            lambda store: _update_pages(store, shipment_ids, taken_pages, facts.pages)
         )
         foreign_pages = await _pages_of_others(session, changed_pages)
         if not foreign_pages:
@@ -91,7 +91,7 @@ def _page_publication(session: Session, page: _Page) -> tuple[contract.Describe,
 
 def _update_pages(
     store: Inventory,
-    shipments: Iterable[bytes],
+    shipment_ids: Iterable[bytes],
     taken_pages: Collection[_PageId],
     already_changed: Iterable[_PageId],
 ) -> list[_Page]:
@@ -102,15 +102,15 @@ def _update_pages(
     """
     unlisted_numbers: dict[tuple[str, bytes], list[int]] = {}
     listed_numbers: dict[bytes, set[int]] = {}
-    for shipment in shipments:
-        for pack in store.packs.where(shipment=shipment, state="sent"):
+    for shipment_id in shipment_ids:
+        for pack in store.packs.where(shipment=shipment_id, state="sent"):
             lot = store.lots.get(pack.lot)
             if lot is not None and lot.origin == "made":
                 if lot.id not in listed_numbers:
                     listed_numbers[lot.id] = _listed_numbers(store, lot.id)
                 if pack.place not in listed_numbers[lot.id]:
                     unlisted_numbers.setdefault((pack.gtin, lot.id), []).append(pack.place)
-        unlisted_numbers |= _unlisted_counted_packs(store, shipment)
+        unlisted_numbers |= _unlisted_counted_packs(store, shipment_id)
     changed_pages: dict[_PageId, None] = dict.fromkeys(sorted(already_changed))
     for (gtin, lot_id), pack_numbers in unlisted_numbers.items():
         for span in spans_of(pack_numbers):
@@ -120,15 +120,17 @@ def _update_pages(
     return [_page(store, gtin, number) for gtin, number in changed_pages]
 
 
-def _listed_numbers(store: Inventory, lot: bytes) -> set[int]:
-    return {pack_number for listed_range in store.pages.where(lot=lot) for pack_number in listed_range.places}
+def _listed_numbers(store: Inventory, lot_id: bytes) -> set[int]:
+    return {
+        pack_number for listed_range in store.pages.where(lot=lot_id) for pack_number in listed_range.places
+    }
 
 
-def _unlisted_counted_packs(store: Inventory, shipment: bytes) -> dict[tuple[str, bytes], list[int]]:
+def _unlisted_counted_packs(store: Inventory, shipment_id: bytes) -> dict[tuple[str, bytes], list[int]]:
     """Return the unlisted packs of the `sales` lots from which this shipment takes a quantity."""
     numbers_by_lot = {}
     for lot in store.lots.get_many(
-        {(quantity.lot,): None for quantity in store.amounts.where(shipment=shipment)}
+        {(quantity.lot,): None for quantity in store.amounts.where(shipment=shipment_id)}
     ):
         if (lot.told, lot.origin) == ("sales", "made") and len(
             listed_numbers := _listed_numbers(store, lot.id)
@@ -141,7 +143,7 @@ def _unlisted_counted_packs(store: Inventory, shipment: bytes) -> dict[tuple[str
 
 
 def _add_to_pages(
-    store: Inventory, gtin: str, lot: bytes, span: Span, taken_pages: Collection[_PageId]
+    store: Inventory, gtin: str, lot_id: bytes, span: Span, taken_pages: Collection[_PageId]
 ) -> Iterable[int]:
     """Add a range of packs to the last page, and to new pages if it is full.
 
@@ -155,7 +157,7 @@ def _add_to_pages(
         while page_fill == serial_lookup.PAGE_PACKS or (gtin, page_number) in taken_pages:
             page_number, page_fill = page_number + 1, 0
         count = min(remaining_count, serial_lookup.PAGE_PACKS - page_fill)
-        store.pages.put(ListedRange(gtin, page_number, lot, first, count))
+        store.pages.put(ListedRange(gtin, page_number, lot_id, first, count))
         yield page_number
         first, remaining_count, page_fill = first + count, remaining_count - count, page_fill + count
 

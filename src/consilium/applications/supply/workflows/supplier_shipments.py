@@ -23,8 +23,8 @@ UNNUMBERED: Final = -1
 
 def mark_incoming(store: Inventory, event: SupplierShipment, time_ms: int) -> None:
     """Record the goods as incoming. Raises Refused `supply.serial_taken`, `supply.told_otherwise`."""
-    shipment = new_id()
-    store.shipments.put(Shipment(shipment, b"", False, False, True, event.supplier))
+    shipment_id = new_id()
+    store.shipments.put(Shipment(shipment_id, b"", False, False, True, event.supplier))
     for existing_pack in stock.known_packs(store, packs_of(event)):
         if existing_pack.state != "void":
             raise SERIAL_TAKEN(f"{existing_pack.gtin} {existing_pack.serial}: {existing_pack.state}")
@@ -35,7 +35,7 @@ def mark_incoming(store: Inventory, event: SupplierShipment, time_ms: int) -> No
             if stock.case_state(store, str(goods)) not in (None, "sent", "sold", "void"):
                 raise SERIAL_TAKEN(str(goods))
             stock.begin_case(store, str(goods), "coming")
-            stock.update_case(store, str(goods), inside=packed.inside, shipment=shipment)
+            stock.update_case(store, str(goods), inside=packed.inside, shipment=shipment_id)
         elif isinstance(goods, gs1_keys.Pack):
             label_key = (goods.gtin, label.lot, label.last_day)
             if label_key not in lot_ids:
@@ -50,7 +50,7 @@ def mark_incoming(store: Inventory, event: SupplierShipment, time_ms: int) -> No
                     UNNUMBERED,
                     "coming",
                     packed.inside,
-                    shipment,
+                    shipment_id,
                     0,
                 )
             )
@@ -58,7 +58,7 @@ def mark_incoming(store: Inventory, event: SupplierShipment, time_ms: int) -> No
             if not goods.count:
                 raise contract.TOLD_OTHERWISE(f"the supplier states no quantity for {goods.of}")
             lot, steps = new_lots.lot_for(store, label, goods, "never", "outside", time_ms)
-            tally.add(store, PackQuantity(lot.id, "coming", packed.inside, shipment, steps))
+            tally.add(store, PackQuantity(lot.id, "coming", packed.inside, shipment_id, steps))
 
 
 def require_contents(event: SupplierShipment) -> None:
@@ -94,7 +94,7 @@ def register(store: Inventory, goods: stock.Goods) -> list[contract.Make]:
     for quantity in goods.amounts:
         if stock.is_from_supplier(store, quantity.shipment):
             added_by_lot[quantity.lot] += quantity.packs
-    return [new_lots.grow(store, store.lots.require(lot), count) for lot, count in added_by_lot.items()]
+    return [new_lots.grow(store, store.lots.require(lot_id), count) for lot_id, count in added_by_lot.items()]
 
 
 def withdraw(store: Inventory, goods: stock.Goods) -> None:

@@ -95,9 +95,9 @@ async def correct_case(
 
 
 def manual_event(
-    kind: Callable[..., _E], goods: ScannedGoods, time_ms: int, **event_fields: Any
+    event_type: Callable[..., _E], goods: ScannedGoods, time_ms: int, **event_fields: Any
 ) -> ReportedEvent:
-    """Build an event of the given kind for these goods, with a new random id.
+    """Build an event of the given type for these goods, with a new random id.
 
     A `lot` or `last_day` among the further fields takes precedence over the codes.
     """
@@ -110,7 +110,7 @@ def manual_event(
         )
         for label in goods.labels
     )
-    event = kind(
+    event = event_type(
         number=0,
         id=event_id,
         hash=event_id,

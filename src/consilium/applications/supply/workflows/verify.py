@@ -79,7 +79,7 @@ async def verify(
             else await _find_counted_lot(session, inventory_db, scan.key, other_nodes)
         )
         if verdict.place == UNNUMBERED:
-            raise contract.ON_ITS_WAY("it comes from a supplier outside the network")
+            raise contract.ON_ITS_WAY("this pack comes from a supplier outside the network")
         lot_id, pack_number = verdict.lot, verdict.place
         state, time_ms = await asyncio.gather(_prefetch_state(session, lot_id, pack_number), session.tip_ms())
         lot = await state.judge(lambda reader: contract.LOTS.get(reader, lot_id))
@@ -181,11 +181,11 @@ async def _find_in_serial_list(
     return None if listed_pack is None else Verdict(key, None, "maker", listed_pack.lot, listed_pack.place)
 
 
-async def _prefetch_state(session: Session, lot: bytes, pack_number: int | None) -> CertifiedState:
+async def _prefetch_state(session: Session, lot_id: bytes, pack_number: int | None) -> CertifiedState:
     """Prefetch the state that the dry run needs in one request, because separate requests would be slow."""
-    state_keys = [contract.LOTS.key(lot), identity.IDENTITIES.key(session.identity)]
+    state_keys = [contract.LOTS.key(lot_id), identity.IDENTITIES.key(session.identity)]
     if pack_number is not None:
-        state_keys.append(packs.CHUNKS.key(lot, (pack_number // packs.CHUNK_PACKS).to_bytes(4, "big")))
+        state_keys.append(packs.CHUNKS.key(lot_id, (pack_number // packs.CHUNK_PACKS).to_bytes(4, "big")))
     return CertifiedState(
         session.rpc, dict(zip(state_keys, await session.rpc.states(state_keys), strict=True))
     )
@@ -201,11 +201,11 @@ async def _require_sellable(session: Session, state: CertifiedState, verdict: Ve
     if lot is None or party is None or verdict.place is None:
         raise contract.UNKNOWN()
     is_loose = party.state == "loose"
-    holder = session.identity if is_loose else party.who if party.state == "held" else lot.maker
-    seller = Session(session.rpc, session.genesis, session.wallet, sender=holder)
+    holder_id = session.identity if is_loose else party.who if party.state == "held" else lot.maker
+    seller_session = Session(session.rpc, session.genesis, session.wallet, sender=holder_id)
     sale = registry.operation("supply.sell", contract.Sell([Goods(verdict.lot, 1, [Span(verdict.place, 1)])]))
     try:
-        await rehearse(seller, _RULES, [sale], state, time_ms)
+        await rehearse(seller_session, _RULES, [sale], state, time_ms)
     except RefusedByLedger as refusal:
         if party.state == "sold" and refusal.code in _NON_HOLDER_ERRORS:
             raise contract.SOLD_ALREADY(party.who.hex()) from None
@@ -226,11 +226,11 @@ def _require_as_printed(verdict: Verdict, scan: Scan, time_ms: int) -> None:
         raise contract.EXPIRED(f"its code says {scan.expiry}")
 
 
-def require_label(scan: Scan, lot: str, last_day: date | None) -> None:
+def require_label(scan: Scan, lot_number: str, last_day: date | None) -> None:
     """Raise Refused `supply.not_as_printed`, or the scanner's fault, if a code contradicts the recorded label."""
     if scan.expiry is not None and last_day is not None and scan.expiry > last_day + timedelta(days=1):
         raise NOT_AS_PRINTED(f"its code says {scan.expiry}, but its manufacturer recorded {last_day}")
-    if scan.lot and lot and scan.lot != lot:
-        raise scanner_faults.fault_in(scan.lot, lot, "lot number") or NOT_AS_PRINTED(
-            f"its code says lot {scan.lot}, but its manufacturer recorded {lot}"
+    if scan.lot and lot_number and scan.lot != lot_number:
+        raise scanner_faults.fault_in(scan.lot, lot_number, "lot number") or NOT_AS_PRINTED(
+            f"its code says lot {scan.lot}, but its manufacturer recorded {lot_number}"
         )

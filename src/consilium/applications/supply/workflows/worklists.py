@@ -93,7 +93,7 @@ async def deliveries(session: Session, inventory_db: InventoryDatabase) -> list[
     shipments = await inventory.incoming_shipments(session, inventory_db)
     counts = [await inventory_db.ask(partial(in_transit, shipment=shipment.id)) for shipment in shipments]
     lines_by_lot = await _describe(
-        session, inventory_db, {lot for lot_counts in counts for lot in lot_counts}
+        session, inventory_db, {lot_id for lot_counts in counts for lot_id in lot_counts}
     )
     member_names_by_id = await member_names(session)
     supplier_names = await inventory_db.names(
@@ -139,31 +139,33 @@ async def recalls(session: Session, inventory_db: InventoryDatabase) -> list[Rec
     member_names_by_id = await member_names(session)
     lots = []
     for row, _, recall in recalled_stock:
-        answer = await own_answer(session, row.lot.id)
+        response = await own_answer(session, row.lot.id)
         lots.append(
             RecalledLot(
                 **msgspec.structs.asdict(_shelf_lot(row, lines_by_lot[row.lot.id][1])),
                 recalled_on=dates.day_of(recall.since_ms),
                 recalled_by=member_names_by_id.get(recall.by, recall.by.hex()),
                 reach=recall.reach,
-                reported=None if answer is None else _quantity(row.lot, answer.aside),
+                reported=None if response is None else _quantity(row.lot, response.aside),
             )
         )
     return lots
 
 
 async def lot_details(
-    session: Session, inventory_db: InventoryDatabase, lot: bytes, supplier: bytes | None
+    session: Session, inventory_db: InventoryDatabase, lot_id: bytes, supplier_id: bytes | None
 ) -> LotDetails:
     """Return the packs of a lot that are on the premises, beginning with those that are not in quarantine."""
     stored_packs: list[Pack] = [
-        pack for state in ("held", *QUARANTINED) for pack in await inventory_db.packs(lot, state)
+        pack for state in ("held", *QUARANTINED) for pack in await inventory_db.packs(lot_id, state)
     ]
     lines = [
         PackLine(pack.serial, _case_label(pack.inside), pack.state != "held")
         for pack in stored_packs[:LISTED_PACKS_MAX]
     ]
-    supplier_name = None if supplier is None else (await member_names(session)).get(supplier, supplier.hex())
+    supplier_name = (
+        None if supplier_id is None else (await member_names(session)).get(supplier_id, supplier_id.hex())
+    )
     return LotDetails(packs=lines, is_truncated=len(stored_packs) > LISTED_PACKS_MAX, supplier=supplier_name)
 
 
@@ -182,11 +184,11 @@ def counts_of(goods: stock.Goods) -> Counter[bytes]:
     return counts
 
 
-async def own_answer(session: Session, lot: bytes) -> packs.Answered | None:
+async def own_answer(session: Session, lot_id: bytes) -> packs.Answered | None:
     """Return this institution's response to a lot's recall, or None."""
     page = session.identity[0] % packs.PAGES
-    answers = await CertifiedState(session.rpc).judge(lambda reader: packs.answers(reader, lot, page))
-    return next((answer for answer in answers if answer.who == session.identity), None)
+    responses = await CertifiedState(session.rpc).judge(lambda reader: packs.answers(reader, lot_id, page))
+    return next((response for response in responses if response.who == session.identity), None)
 
 
 async def member_names(session: Session) -> dict[bytes, str]:
@@ -256,9 +258,9 @@ def _condition(expiry: date | None, today: date) -> Condition:
 
 def _lines(lines_by_lot: Mapping[bytes, tuple[Lot, LotLine]], counts: Mapping[bytes, int]) -> list[LotLine]:
     return [
-        msgspec.structs.replace(lines_by_lot[lot][1], quantity=_quantity(lines_by_lot[lot][0], count))
-        for lot, count in counts.items()
-        if lot in lines_by_lot
+        msgspec.structs.replace(lines_by_lot[lot_id][1], quantity=_quantity(lines_by_lot[lot_id][0], count))
+        for lot_id, count in counts.items()
+        if lot_id in lines_by_lot
     ]
 
 

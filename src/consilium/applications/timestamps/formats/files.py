@@ -42,50 +42,56 @@ class Listing(NamedTuple):
     orphans: list[str]
 
 
-def find(paths: Sequence[Path], proofs: Path | None) -> Listing:
+def find(paths: Sequence[Path], proofs_folder: Path | None) -> Listing:
     """List files, and all files below folders. Proofs are not listed, and links to folders are not followed.
 
-    A proof is stored next to its file, or below `proofs` under the file's or the named folder's name.
+    A proof is stored next to its file, or below `proofs_folder` under the file's or the named folder's name.
 
     Raises:
         Refused: `cli.unreadable`, `timestamps.empty`, or `cli.bad_value` if two files would share a proof.
     """
-    targets: dict[str, Target] = {}
+    targets_by_proof: dict[str, Target] = {}
     skipped, found_proofs = [], set()
     for path in paths:
         root_path, is_folder = os.path.abspath(path), path.is_dir()
-        if not is_folder and proofs is None and _is_next_to_its_file(root_path):
+        if not is_folder and proofs_folder is None and _is_next_to_its_file(root_path):
             root_path = root_path.removesuffix(SUFFIX)
         for file in _walk(root_path) if is_folder else [root_path]:
-            if proofs is None and _is_next_to_its_file(file):
+            if proofs_folder is None and _is_next_to_its_file(file):
                 continue
             if file.endswith(SUFFIX) and _is_proof(file):
-                found_proofs.update([file] if proofs is None else [])
+                found_proofs.update([file] if proofs_folder is None else [])
             elif is_folder and not os.path.isfile(file):
                 skipped.append(file)
             else:
-                relative = file.removeprefix(os.path.dirname(root_path)).lstrip(os.sep)
-                proof = _proof_path(file if proofs is None else os.path.join(proofs, relative))
-                if (other_file := targets.setdefault(proof, Target(file, proof)).file) != file:
-                    raise Refused("cli.bad_value", f"{other_file} and {file} would share the proof {proof}")
+                relative_path = file.removeprefix(os.path.dirname(root_path)).lstrip(os.sep)
+                proof_file = _proof_path(
+                    file if proofs_folder is None else os.path.join(proofs_folder, relative_path)
+                )
+                if (
+                    other_file := targets_by_proof.setdefault(proof_file, Target(file, proof_file)).file
+                ) != file:
+                    raise Refused(
+                        "cli.bad_value", f"{other_file} and {file} would share the proof {proof_file}"
+                    )
         if (
             is_folder
-            and proofs is not None
-            and (proof_folder := proofs / os.path.basename(root_path)).is_dir()
+            and proofs_folder is not None
+            and (proof_folder := proofs_folder / os.path.basename(root_path)).is_dir()
         ):
             unmatched_paths = (
                 proof_path
-                for proof_path in _walk(os.path.join(proofs, proof_folder.name))
-                if proof_path not in targets
+                for proof_path in _walk(os.path.join(proofs_folder, proof_folder.name))
+                if proof_path not in targets_by_proof
             )
             found_proofs.update(
                 proof_path
                 for proof_path in unmatched_paths
                 if proof_path.endswith(SUFFIX) and _is_proof(proof_path)
             )
-    if not targets:
+    if not targets_by_proof:
         raise EMPTY()
-    return Listing(list(targets.values()), skipped, sorted(found_proofs - targets.keys()))
+    return Listing(list(targets_by_proof.values()), skipped, sorted(found_proofs - targets_by_proof.keys()))
 
 
 def _proof_path(file: str) -> str:
@@ -108,7 +114,7 @@ def _is_proof(path: str) -> bool:
     """Return whether a file starts like a proof. Other programs also use the suffix."""
     if not os.path.isfile(path):
         return False
-    with _reporting("cli.unreadable", path), open(path, "rb") as stream:
+    with _os_errors_as("cli.unreadable", path), open(path, "rb") as stream:
         return b'"consilium-timestamp/' in stream.read(256)
 
 
@@ -125,7 +131,7 @@ def _walk(root_path: str) -> Iterator[str]:
 
 def digest_of(file: str) -> bytes:
     """Return the SHA-256 hash of a regular file of any size. Raises Refused `cli.unreadable`."""
-    with _reporting("cli.unreadable", file):
+    with _os_errors_as("cli.unreadable", file):
         if not stat.S_ISREG(os.stat(file).st_mode):
             raise Refused("cli.unreadable", f"{file} is not a regular file")
         with open(file, "rb", buffering=0) as stream:
@@ -150,17 +156,17 @@ def without_proof(targets: Iterable[Target], *, force: bool) -> tuple[list[Targe
     Raises:
         Refused: `timestamps.bad_data` or `timestamps.bad_proof` if an existing proof does not fit, or `cli.*`.
     """
-    pending, digests = [], []
+    pending_targets, digests = [], []
     for target in targets:
         digest, exists = digest_of(target.file), _exists(target.proof)
         if exists and not _is_proof(target.proof) and not _is_empty(target.proof):
             raise BAD_PROOF(f"{target.proof} is not a proof, so it is not replaced; move it away")
         if force or not exists:
-            pending.append(target)
+            pending_targets.append(target)
             digests.append(digest)
         elif read_proof(target).sha256 != digest:
             raise BAD_DATA(f"{target.file} has changed since {target.proof} was written")
-    return pending, digests
+    return pending_targets, digests
 
 
 def require_valid(targets: Iterable[Target], verifier: Verifier) -> None:
@@ -177,11 +183,11 @@ def _is_empty(path: str) -> bool:
     return os.path.isfile(path) and os.path.getsize(path) == 0
 
 
-def _exists(proof: str) -> bool:
+def _exists(proof_path: str) -> bool:
     """Return whether a proof exists. Raises Refused `cli.unwritable` if its path cannot be used."""
-    with _reporting("cli.unwritable", proof):
+    with _os_errors_as("cli.unwritable", proof_path):
         try:
-            os.lstat(proof)
+            os.lstat(proof_path)
         except FileNotFoundError:
             return False
     return True
@@ -190,7 +196,7 @@ def _exists(proof: str) -> bool:
 def prepare_folders(targets: Iterable[Target]) -> None:
     """Create the proofs' folders, and check that they are writable. Raises Refused `cli.unwritable`."""
     for folder in {os.path.dirname(target.proof) for target in targets}:
-        with _reporting("cli.unwritable", folder):
+        with _os_errors_as("cli.unwritable", folder):
             os.makedirs(folder, exist_ok=True)
         if not os.access(folder, os.W_OK | os.X_OK):
             raise Refused("cli.unwritable", f"{folder} is not writable; --proofs names another folder")
@@ -203,39 +209,39 @@ def write_proofs(targets: Sequence[Target], proofs: Iterable[Proof]) -> None:
     """
     is_large = len(targets) > SYNCED_SINGLY_MAX
 
-    def temporaries() -> Iterator[str]:
+    def temporary_paths() -> Iterator[str]:
         """Yield names that a listing ignores. If a crash leaves such a file behind, the next run replaces it."""
         for target in targets:
             folder, name = os.path.split(target.proof)
             yield os.path.join(folder, f".{_hash_of_name(name)}{SUFFIX}")
 
     try:
-        for target, temporary, proof in zip(targets, temporaries(), proofs, strict=True):
+        for target, temporary_path, proof in zip(targets, temporary_paths(), proofs, strict=True):
             with suppress(OSError):
-                os.unlink(temporary)
-            with _reporting("cli.unwritable", target.proof), open(temporary, "xb") as stream:
+                os.unlink(temporary_path)
+            with _os_errors_as("cli.unwritable", target.proof), open(temporary_path, "xb") as stream:
                 stream.write(proof.encode())
                 if not is_large:
                     stream.flush()
                     os.fsync(stream.fileno())
         if is_large:
             os.sync()
-        for target, temporary in zip(targets, temporaries(), strict=True):
-            with _reporting("cli.unwritable", target.proof):
-                os.replace(temporary, target.proof)
+        for target, temporary_path in zip(targets, temporary_paths(), strict=True):
+            with _os_errors_as("cli.unwritable", target.proof):
+                os.replace(temporary_path, target.proof)
     except Refused:
-        for temporary in temporaries():
+        for temporary_path in temporary_paths():
             with suppress(OSError):
-                os.unlink(temporary)
+                os.unlink(temporary_path)
         raise
     for folder in {os.path.dirname(target.proof) for target in targets}:
-        with _reporting("cli.unwritable", folder):
+        with _os_errors_as("cli.unwritable", folder):
             sync_folder(Path(folder))
 
 
 @contextmanager
-def _reporting(code: str, path: str) -> Iterator[None]:
+def _os_errors_as(error_code: str, path: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise Refused(code, f"{path}: {error.strerror}") from None
+        raise Refused(error_code, f"{path}: {error.strerror}") from None

@@ -26,8 +26,8 @@ def format_trial(
     now_ms: int,
 ) -> Answer:
     """Format a trial's roles, progress and notable facts at `now_ms`."""
-    trial, course = overview.trial, overview.course
-    current_form = documents.in_force(course, now_ms)
+    trial, progress = overview.trial, overview.course
+    current_form = documents.in_force(progress, now_ms)
     overdue_ids = [
         reaction_id.hex() for reaction_id, reaction in reactions.items() if reaction.is_late(now_ms)
     ]
@@ -36,44 +36,46 @@ def format_trial(
         "sponsor": trial.owner.hex(),
         "committee": trial.committee.hex(),
         "sites": [site_id.hex() for site_id, site in overview.sites.items() if site.ended_ms is None],
-        "protocol": course.protocol,
+        "protocol": progress.protocol,
         "form": None if current_form is None else current_form.form,
-        "enrolled": course.enrolled,
-        "left": course.left,
-        "randomised": course.randomised,
-        "opened": course.opened,
+        "enrolled": progress.enrolled,
+        "left": progress.left,
+        "randomised": progress.randomised,
+        "opened": progress.opened,
         "registered_after_days": overview.registered_after_days,
-        "locked_ms": course.locked_ms,
-        "revealed_ms": course.revealed_ms,
-        "reports": course.reports,
+        "locked_ms": progress.locked_ms,
+        "revealed_ms": progress.revealed_ms,
+        "reports": progress.reports,
         "reactions": len(reactions),
         "reactions_late": overdue_ids,
     }
-    drawing = trial.drawing
-    if drawing is not None:
+    randomisation_setup = trial.drawing
+    if randomisation_setup is not None:
         json_output |= {
-            "keeper": drawing.keeper.hex(),
-            "desk": drawing.desk.hex(),
-            "monitors": drawing.monitors.hex(),
+            "keeper": randomisation_setup.keeper.hex(),
+            "desk": randomisation_setup.desk.hex(),
+            "monitors": randomisation_setup.monitors.hex(),
         }
     rows = [
-        (name.removesuffix("_ms").replace("_", " "), _cell(name, field_value))
+        (name.removesuffix("_ms").replace("_", " "), _format_cell(name, field_value))
         for name, field_value in json_output.items()
         if field_value not in (None, [])
     ]
     return Answer(
         {**json_output, "facts": facts(overview, registrations, len(overdue_ids))},
-        _page(overview, registrations, overdue_ids, rows),
+        _render_overview(overview, registrations, overdue_ids, rows),
     )
 
 
 def facts(overview: TrialOverview, registrations: Sequence[TrialRegistration], late_count: int) -> list[str]:
     """List the facts that a reader of the results should know, such as late registration or changed outcomes."""
-    course, sentences = overview.course, []
-    days = overview.registered_after_days
-    if days is not None and days > 0:
-        sentences.append(f"It was registered {days} days after the first participant was enrolled.")
-    elif days is not None:
+    progress, sentences = overview.course, []
+    registration_delay_days = overview.registered_after_days
+    if registration_delay_days is not None and registration_delay_days > 0:
+        sentences.append(
+            f"It was registered {registration_delay_days} days after the first participant was enrolled."
+        )
+    elif registration_delay_days is not None:
         sentences.append("It was registered before the first participant was enrolled, or on that day.")
     for earlier_registration, later_registration in itertools.pairwise(registrations):
         if earlier_registration.outcomes != later_registration.outcomes:
@@ -81,23 +83,23 @@ def facts(overview: TrialOverview, registrations: Sequence[TrialRegistration], l
             sentences.append(
                 f"Its primary outcomes were changed on {change_date}, after {later_registration.enrolled} participants."
             )
-    if course.left:
+    if progress.left:
         sentences.append(
-            f"{course.left} of {course.enrolled} participants withdrew. They are still counted as enrolled."
+            f"{progress.left} of {progress.enrolled} participants withdrew. They are still counted as enrolled."
         )
-    if course.opened:
-        sentences.append(f"{course.opened} of {course.randomised} participants were unblinded early.")
+    if progress.opened:
+        sentences.append(f"{progress.opened} of {progress.randomised} participants were unblinded early.")
     if late_count:
         sentences.append(f"{late_count} serious reactions were reported late, or are overdue.")
     return sentences
 
 
-def people(participants: Sequence[tuple[bytes, str, Participant]], course: Course) -> Answer:
+def people(participants: Sequence[tuple[bytes, str, Participant]], progress: Course) -> Answer:
     """Format a site's participants with their names, ids and re-consent deadlines."""
     json_output, rows = [], []
     for participant_id, name, participant in participants:
         deadlines = [
-            form.again_by_ms for form in course.forms if form.form > participant.form and form.again_by_ms
+            form.again_by_ms for form in progress.forms if form.form > participant.form and form.again_by_ms
         ]
         deadline_ms = None if participant.state == "left" else min(deadlines, default=None)
         fields = {
@@ -164,7 +166,10 @@ def results(rows: Sequence[Row]) -> Answer:
         for row in rows
     ]
     lines = [
-        (f"{row.what} ({row.unit})" if row.unit else row.what, *(_summary(row.arms.get(arm)) for arm in arms))
+        (
+            f"{row.what} ({row.unit})" if row.unit else row.what,
+            *(_format_summary(row.arms.get(arm)) for arm in arms),
+        )
         for row in rows
     ]
     return Answer(
@@ -173,7 +178,7 @@ def results(rows: Sequence[Row]) -> Answer:
     )
 
 
-def _page(
+def _render_overview(
     overview: TrialOverview,
     registrations: Sequence[TrialRegistration],
     overdue_ids: Sequence[str],
@@ -184,8 +189,8 @@ def _page(
     return Group(table("", ("", ""), rows), *facts(overview, registrations, len(overdue_ids)))
 
 
-def _cell(name: str, value: Any) -> str:
-    if name.endswith("_ms"):
+def _format_cell(field_name: str, value: Any) -> str:
+    if field_name.endswith("_ms"):
         return when(value)
     return ", ".join(value) if isinstance(value, list) else str(value)
 
@@ -196,7 +201,7 @@ def _summary_json(summary: Summary) -> dict[str, Any]:
     } | {"values": summary.values}
 
 
-def _summary(summary: Summary | None) -> str:
+def _format_summary(summary: Summary | None) -> str:
     if summary is None:
         return ""
     return (

@@ -45,27 +45,27 @@ Text = Annotated[Path, argument("FILE", "The file.")]
 Reason = Annotated[str, option("--reason TEXT", "The reason.")]
 
 
-def site_log_of(session: Session, node: Node, trial: bytes, path: Path | None) -> SiteLog:
+def site_log_of(session: Session, node: Node, trial_id: bytes, path: Path | None) -> SiteLog:
     """Return the site log at `path`, or else the trial's default log in the institution's database."""
     folder = StoreLocation.of(session, node, FOLDER)
     if path is None and not folder.is_in_node_folder:
         private_folder(folder.path)
-    return SiteLog(StoreLocation.of(session, node, f"{FOLDER}/{trial.hex()}{SUFFIX}", path))
+    return SiteLog(StoreLocation.of(session, node, f"{FOLDER}/{trial_id.hex()}{SUFFIX}", path))
 
 
-def participant_id(site_log: SiteLog, text: str) -> bytes:
+def participant_id(site_log: SiteLog, name_or_id: str) -> bytes:
     """Resolve a participant's name or id to their id. Raises `trials.unknown` if there is no match."""
-    person = site_log.person(text)
+    person = site_log.person(name_or_id)
     if person is not None:
         return person.participant
     try:
-        return identifier("a participant's id")(text)
+        return identifier("a participant's id")(name_or_id)
     except Refused:
         known_names = (
             ", ".join(sorted(other_person.name for other_person in site_log.people.values())[:20])
             or "no participants yet"
         )
-        raise UNKNOWN(f"{text!r} is not a participant in {site_log.path}: {known_names}") from None
+        raise UNKNOWN(f"{name_or_id!r} is not a participant in {site_log.path}: {known_names}") from None
 
 
 def number_in(path: Path) -> OfficialNumber:
@@ -82,7 +82,7 @@ def number_in(path: Path) -> OfficialNumber:
 @asynccontextmanager
 async def tagging(
     session: Session,
-    number: OfficialNumber | None,
+    national_identifier: OfficialNumber | None,
     nodes: Sequence[Node],
     *,
     partial: bool = False,
@@ -92,7 +92,7 @@ async def tagging(
 
     The given nodes evaluate the OPRF. If none are given, all institutions do, through the session's node.
     """
-    if number is None:
+    if national_identifier is None:
         yield None
         return
     async with AsyncExitStack() as stack:
@@ -100,4 +100,6 @@ async def tagging(
         members = [
             await patients.member_of(rpc_client) for rpc_client in clients
         ] or await patients.all_members(session)
-        yield national_identifiers.tagger(session, number, members, partial=partial, patient=patient)
+        yield national_identifiers.tagger(
+            session, national_identifier, members, partial=partial, patient=patient
+        )

@@ -192,8 +192,11 @@ async def lots_(
 async def mine(session: Session, code: CodeArgument) -> Answer:
     """Show which consent form you signed for your trial, and whether there is a newer one."""
     _, participant = await queries.participant_for_key(session, participant_key.read(code))
-    course, now_ms = await queries.course(session, participant.trial), await session.tip_ms()
-    current_form, forms = documents.in_force(course, now_ms), await queries.forms(session, participant.trial)
+    progress, now_ms = await queries.course(session, participant.trial), await session.tip_ms()
+    current_form, forms = (
+        documents.in_force(progress, now_ms),
+        await queries.forms(session, participant.trial),
+    )
     json_output: dict[str, Any] = {
         "trial": participant.trial.hex(),
         "state": participant.state,
@@ -203,20 +206,18 @@ async def mine(session: Session, code: CodeArgument) -> Answer:
     if participant.state == "left":
         return Answer(json_output, "You have left the trial. No more data is collected about you.")
     if current_form is not None and current_form.form != participant.form:
-        document = forms[current_form.form].document.hex()
+        document_digest = forms[current_form.form].document.hex()
         json_output |= {
             "newer": current_form.form,
             "sign_by_ms": current_form.again_by_ms,
-            "document": document,
+            "document": document_digest,
         }
         deadline_text = (
             ""
             if current_form.again_by_ms is None
             else f" Sign it by {when(current_form.again_by_ms)}, or leave."
         )
-        message += (
-            f" Form {current_form.form} is in force now: `consilium documents get {document}`.{deadline_text}"
-        )
+        message += f" Form {current_form.form} is in force now: `consilium documents get {document_digest}`.{deadline_text}"
     return Answer(json_output, message)
 
 

@@ -114,10 +114,10 @@ async def invite(
 
     No other institution learns who they are or how many there are.
     """
-    trial = (await recruiting.call_of(session, call)).trial
+    trial_id = (await recruiting.call_of(session, call)).trial
     screenings: list[Screening] = []
     tables = await terminology_of(chosen, session)
-    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+    async with parsers.site_log_of(session, chosen, trial_id, book_file) as site_log:
         invited_count = await client.invite(
             session,
             call,
@@ -233,9 +233,9 @@ async def volunteers(session: Session, trial: TrialArgument) -> Answer:
 
 def _summarise_unknown(screening: Screening, outcome: str) -> tuple[dict[str, Any], list[str]]:
     """Count the patients of unknown eligibility, in total and by criterion, as JSON and as lines of text."""
-    counts = Counter(name for names in screening.unknown.values() for name in names)
+    counts = Counter(criterion for criteria in screening.unknown.values() for criterion in criteria)
     json_output = {"unknown": len(screening.unknown), "unknown_by_criterion": dict(sorted(counts.items()))}
-    lines = [f"  {name} cannot be evaluated for {count}" for name, count in sorted(counts.items())]
+    lines = [f"  {criterion} cannot be evaluated for {count}" for criterion, count in sorted(counts.items())]
     return json_output, [
         f"eligibility unknown: {len(screening.unknown)} ({outcome})",
         *lines,

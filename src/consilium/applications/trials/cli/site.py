@@ -118,8 +118,8 @@ async def consent(
     if patient is not None:
         await require_linkable(session, patient)
     async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
-        course, now_ms = (await queries.look(session, trial)).course, await session.tip_ms()
-        form = queries.form_to_sign(course, form, now_ms)
+        progress, now_ms = (await queries.look(session, trial)).course, await session.tip_ms()
+        form = queries.form_to_sign(progress, form, now_ms)
         if of_age is not None and of_age <= now_ms:
             raise Refused("cli.bad_value", "--of-age must be the future date on which they come of age")
         person = site_log.person(name)
@@ -182,11 +182,11 @@ async def link(
     with `consilium patients register`, so that their erasure destroys the enrolment's link to it.
     """
     async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
-        participant = parsers.participant_id(site_log, who)
-        await accounts.link(session, site_log, participant, patient)
+        participant_id = parsers.participant_id(site_log, who)
+        await accounts.link(session, site_log, participant_id, patient)
     await _declare_retention(session, report)  # The consent may predate retention rules.
     return Answer(
-        {"participant": participant.hex(), "patient": patient.hex()}, f"{who} is linked to {patient.hex()}"
+        {"participant": participant_id.hex(), "patient": patient.hex()}, f"{who} is linked to {patient.hex()}"
     )
 
 
@@ -228,14 +228,14 @@ async def enrol(
     if patient is not None and number is None:
         raise Refused("cli.bad_value", "--patient needs a national identifier")
     async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
-        participant = parsers.participant_id(site_log, who)
-        data_entry.require_own_consent(site_log, participant, await session.tip_ms())
-        patient = await accounts.account_for_enrolment(session, site_log, participant, patient)
+        participant_id = parsers.participant_id(site_log, who)
+        data_entry.require_own_consent(site_log, participant_id, await session.tip_ms())
+        patient = await accounts.account_for_enrolment(session, site_log, participant_id, patient)
     async with parsers.tagging(
         session, number, [find(node_name) for node_name in custodian or ()], partial=partial, patient=patient
-    ) as tag:
-        transaction = await client.enrol(session, participant, tag)
-    json_output = {"participant": participant.hex(), **committed(transaction)}
+    ) as tagger:
+        transaction = await client.enrol(session, participant_id, tagger)
+    json_output = {"participant": participant_id.hex(), **committed(transaction)}
     return Answer(
         json_output,
         f"{who} is enrolled"
@@ -262,12 +262,12 @@ async def randomise(
     The unblinded statistician then sends the arm to the pharmacy.
     """
     async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
-        participant = parsers.participant_id(site_log, who)
-        data_entry.require_own_consent(site_log, participant, await session.tip_ms())
-    transaction = await client.randomise(session, participant, stratum)
-    ledger_participant = await queries.participant(session, participant)
+        participant_id = parsers.participant_id(site_log, who)
+        data_entry.require_own_consent(site_log, participant_id, await session.tip_ms())
+    transaction = await client.randomise(session, participant_id, stratum)
+    ledger_participant = await queries.participant(session, participant_id)
     json_output = {
-        "participant": participant.hex(),
+        "participant": participant_id.hex(),
         "stratum": stratum,
         "place": ledger_participant.place,
         **committed(transaction),
@@ -281,7 +281,7 @@ async def people(
     session: Session, chosen: Node, trial: TrialArgument, book_file: BookOption = None
 ) -> Answer:
     """List your site's participants with their ids and any deadline to sign a newer consent form."""
-    course = (await queries.look(session, trial)).course
+    progress = (await queries.look(session, trial)).course
     async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
         names = {participant_id: person.name for participant_id, person in site_log.people.items()}
     ledger_participants = await session.states(PARTICIPANTS, list(names)) if names else []
@@ -290,7 +290,7 @@ async def people(
         for participant_id, participant in zip(names, ledger_participants, strict=True)
         if participant is not None
     ]
-    return output.people(rows, course)
+    return output.people(rows, progress)
 
 
 @app.command("discharge", epilog=example("consilium trials discharge 9f3e… P01 --node demo/node-1"))
@@ -300,10 +300,10 @@ async def discharge(
 ) -> Answer:
     """Withdraw a participant on the site's initiative. Data that is already recorded is kept."""
     async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
-        participant = parsers.participant_id(site_log, who)
-    transaction = await client.discharge(session, participant)
+        participant_id = parsers.participant_id(site_log, who)
+    transaction = await client.discharge(session, participant_id)
     return Answer(
-        {"participant": participant.hex(), **committed(transaction)}, f"{who} is withdrawn from the trial"
+        {"participant": participant_id.hex(), **committed(transaction)}, f"{who} is withdrawn from the trial"
     )
 
 
@@ -461,7 +461,7 @@ async def export(
     """Export a site's submitted data and full audit trail as CDISC ODM, verified against the ledger."""
     site_id = site or session.identity
     entries = await data_entry.read(session, trial, site_id)
-    protocol = str((await queries.course(session, trial)).protocol or "")
-    odm_xml = odm.write(trial.hex(), protocol, site_id.hex(), entries, await session.tip_ms())
+    protocol_version = str((await queries.course(session, trial)).protocol or "")
+    odm_xml = odm.write(trial.hex(), protocol_version, site_id.hex(), entries, await session.tip_ms())
     write_new(out, odm_xml, SECRET_MODE)
     return Answer({"file": str(out), "entries": len(entries)}, f"{out}: {len(entries)} entries")

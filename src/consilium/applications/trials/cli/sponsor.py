@@ -107,12 +107,12 @@ def _apart(
 ) -> list[Apart]:
     exclusions = []
     for exclusion_text in apart or ():
-        trial, _, days = exclusion_text.partition(":")
-        if not (days or "0").isdecimal():
+        trial_id_text, _, days_text = exclusion_text.partition(":")
+        if not (days_text or "0").isdecimal():
             raise Refused(
                 "cli.bad_value", f"--apart {exclusion_text[:80]!r}: give a trial's id, a colon and days"
             )
-        exclusions.append(Apart(identifier("a trial's id")(trial), int(days or 0)))
+        exclusions.append(Apart(identifier("a trial's id")(trial_id_text), int(days_text or 0)))
     return exclusions
 
 
@@ -296,11 +296,11 @@ async def alert(
     fatal: Annotated[bool, option("--fatal", "The reaction was fatal or life-threatening.")] = False,
 ) -> Answer:
     """Record an unexpected serious adverse reaction. Its report is due in 15 days, or 7 with --fatal."""
-    reaction, transaction = await client.alert(session, trial, fatal=fatal)
+    reaction_id, transaction = await client.alert(session, trial, fatal=fatal)
     days = client.DAYS_IF_FATAL if fatal else client.DAYS
-    json_output = {"reaction": reaction.hex(), "days": days, **committed(transaction)}
+    json_output = {"reaction": reaction_id.hex(), "days": days, **committed(transaction)}
     return Answer(
-        json_output, f"reaction {reaction.hex()}: report it within {days} days (`consilium trials notify`)"
+        json_output, f"reaction {reaction_id.hex()}: report it within {days} days (`consilium trials notify`)"
     )
 
 

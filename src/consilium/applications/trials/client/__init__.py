@@ -174,21 +174,21 @@ async def submit(
     Raises:
         Refused: `trials.not_next` if the latest version is identical; otherwise as `Session.submit`.
     """
-    course = await queries.course(session, which)
+    progress = await queries.course(session, which)
     if paper == "form":
-        version = course.drafts + 1
-        document = await publishing.publish(session, "form", content, media_type)
+        version = progress.drafts + 1
+        document_digest = await publishing.publish(session, "form", content, media_type)
     else:
-        version = course.protocols + 1
-        document = publishing.protocol_digest(session.identity, version, media_type, content)
+        version = progress.protocols + 1
+        document_digest = publishing.protocol_digest(session.identity, version, media_type, content)
     latest_version = await session.state(documents.PAPERS, *documents.paper_key(which, paper, version - 1))
     if latest_version is not None and latest_version.revoked_ms is None:
-        digest_as_latest = document
+        digest_as_latest = document_digest
         if paper == "protocol":
             digest_as_latest = publishing.protocol_digest(session.identity, version - 1, media_type, content)
         if latest_version.document == digest_as_latest:
             raise documents.NOT_NEXT(f"{paper} {version - 1} is identical to this file")
-    return version, await _submit(session, "submit", documents.Submit(which, paper, version, document))
+    return version, await _submit(session, "submit", documents.Submit(which, paper, version, document_digest))
 
 
 async def enforce(
@@ -235,8 +235,8 @@ async def register(
         Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, `documents.withdrawn`, and as
             `Session.submit`.
     """
-    document = await publishing.publish(session, "registration", content, media_type)
-    body = documents.Register(which, document, documents.outcomes_of(list(outcomes)))
+    document_digest = await publishing.publish(session, "registration", content, media_type)
+    body = documents.Register(which, document_digest, documents.outcomes_of(list(outcomes)))
     return await _submit(session, "register", body)
 
 
@@ -298,8 +298,8 @@ async def report(
     data.require_ready(overview.trial, overview.course)
     if overview.course.outcomes != outcomes_digest:
         raise data.OTHER_OUTCOMES()
-    document = await publishing.publish(session, "report", content, media_type)
-    return await _submit(session, "report", data.Report(which, document, outcomes_digest))
+    document_digest = await publishing.publish(session, "report", content, media_type)
+    return await _submit(session, "report", data.Report(which, document_digest, outcomes_digest))
 
 
 async def alert(
@@ -514,8 +514,8 @@ async def record(session: Session, which: bytes, book: SiteLog) -> list[Committe
         Refused: `trials.bad_book` if the log is an outdated copy.
     """
     overview = await queries.look(session, which)
-    readers = [overview.trial.owner, session.identity]
-    readers += [overview.trial.drawing.monitors] if overview.trial.drawing else []
+    reader_ids = [overview.trial.owner, session.identity]
+    reader_ids += [overview.trial.drawing.monitors] if overview.trial.drawing else []
     transactions: list[Committed] = []
     site = overview.sites.get(session.identity) or trial.Site(session.identity, 0)
     if site.entries > len(book.entries):
@@ -530,17 +530,17 @@ async def record(session: Session, which: bytes, book: SiteLog) -> list[Committe
     await _require_same_trial(session, which, book, submitted_count)
     # A participant may have been linked after their entries were sent. Logging is idempotent.
     linked_accounts = book.accounts_of(entry.participant for entry in book.entries[:submitted_count])
-    await _log_batch(session, which, readers, linked_accounts)
+    await _log_batch(session, which, reader_ids, linked_accounts)
     while submitted_count < len(book.entries):
         batch_number += 1
         batch = book.batches.get(batch_number)
         if batch is None:
             batch = await _encrypt_batch(
-                session, readers, batch_number, book.entries[submitted_count:], submitted_count
+                session, reader_ids, batch_number, book.entries[submitted_count:], submitted_count
             )
             await book.save_batch(batch)
         entries = book.entries[submitted_count : batch.entries]
-        await _log_batch(session, which, readers, book.accounts_of(entry.participant for entry in entries))
+        await _log_batch(session, which, reader_ids, book.accounts_of(entry.participant for entry in entries))
         body = data.Record(
             trial=which,
             number=batch_number,
@@ -573,7 +573,7 @@ async def _require_same_trial(
 
 async def _encrypt_batch(
     session: Session,
-    readers: Sequence[bytes],
+    reader_ids: Sequence[bytes],
     batch_number: int,
     pending_entries: Sequence[Entry],
     submitted_count: int,
@@ -582,7 +582,7 @@ async def _encrypt_batch(
     count = min(len(pending_entries), data.ENTRIES_MAX)
     while True:
         try:
-            ciphertext = await _encrypt_for(session, readers, DataText(tuple(pending_entries[:count])))
+            ciphertext = await _encrypt_for(session, reader_ids, DataText(tuple(pending_entries[:count])))
         except ValueError:
             if count == 1:
                 raise
@@ -606,9 +606,9 @@ async def commit(session: Session, which: bytes) -> Committed:
     Raises:
         Refused: `trials.unknown`, `trials.not_yours`, `trials.taken`, and as `Session.submit`.
     """
-    drawing = trial.drawing_of((await queries.look(session, which)).trial)
+    randomisation_setup = trial.drawing_of((await queries.look(session, which)).trial)
     seed = unblinded.own_seed(session.wallet, which)
-    ciphertext = await _encrypt_for(session, [drawing.keeper], SeedText(seed))
+    ciphertext = await _encrypt_for(session, [randomisation_setup.keeper], SeedText(seed))
     body = randomisation.Commit(which, sha256(seed).digest(), letter_digest(ciphertext))
     return await _submit_with_private_data(
         session, "commit", body, randomisation.SEED_LETTER, which + session.identity, ciphertext
@@ -628,8 +628,8 @@ async def draw(session: Session, which: bytes) -> Committed:
         Refused: `trials.unknown`, `trials.not_yours`, `trials.taken`, and as `Session.submit`.
     """
     await _dry_run(session, "draw", randomisation.Draw(which, bytes(32)))  # reports whose seed is missing
-    arms = await unblinded.own_list(session, which)
-    return await _submit(session, "draw", randomisation.Draw(which, arms.root))
+    allocation_list = await unblinded.own_list(session, which)
+    return await _submit(session, "draw", randomisation.Draw(which, allocation_list.root))
 
 
 async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) -> list[bytes]:
@@ -646,8 +646,8 @@ async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) ->
         Refused: `trials.no_consent`, `trials.unknown`, `trials.not_yours`, and as `Session.submit`.
     """
     overview = await queries.look(session, which)
-    emergency_service = trial.drawing_of(overview.trial).desk
-    arms = await unblinded.own_list(session, which)
+    emergency_service_id = trial.drawing_of(overview.trial).desk
+    allocation_list = await unblinded.own_list(session, which)
     assigned_ids: list[bytes] = []
     for participant_id, participant in (await queries.people(session, which)).items():
         if (
@@ -658,8 +658,8 @@ async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) ->
             continue
         ciphertext = await _encrypt_for(
             session,
-            [participant.dispenser or participant.site, emergency_service],
-            unblinded.allocation_of(arms, participant_id, participant),
+            [participant.dispenser or participant.site, emergency_service_id],
+            unblinded.allocation_of(allocation_list, participant_id, participant),
         )
         body = randomisation.Assign(participant_id, letter_digest(ciphertext))
         await _submit_with_private_data(
@@ -709,14 +709,14 @@ async def interim(session: Session, which: bytes) -> Committed:
         Refused: `trials.unknown`, `trials.not_yours`, `trials.not_next`, and as `Session.submit`.
     """
     overview = await queries.look(session, which)
-    monitors = trial.drawing_of(overview.trial).monitors
-    arms = await unblinded.own_list(session, which)
-    allocations = unblinded.allocations_so_far(arms, await queries.people(session, which))
-    ciphertext = await _encrypt_for(session, [monitors], allocations)
-    number = overview.course.interims + 1
-    body = randomisation.Interim(which, number, letter_digest(ciphertext))
+    monitors_id = trial.drawing_of(overview.trial).monitors
+    allocation_list = await unblinded.own_list(session, which)
+    allocations = unblinded.allocations_so_far(allocation_list, await queries.people(session, which))
+    ciphertext = await _encrypt_for(session, [monitors_id], allocations)
+    interim_number = overview.course.interims + 1
+    body = randomisation.Interim(which, interim_number, letter_digest(ciphertext))
     return await _submit_with_private_data(
-        session, "interim", body, randomisation.INTERIM_LETTER, which + number_key(number), ciphertext
+        session, "interim", body, randomisation.INTERIM_LETTER, which + number_key(interim_number), ciphertext
     )
 
 
@@ -772,17 +772,19 @@ async def count(
             `trials.small_count`, `trials.taken`, `trials.bad_criteria` if a value set is not loaded, and
             as `Session.submit`.
     """
-    call = await recruiting.call_of(session, document)
+    recruitment_notice = await recruiting.call_of(session, document)
     # fail before any chart is read
-    await _dry_run(session, "count", recruitment.Count(call.trial, document, 0))
-    terms = (*call.criteria.who.terms, *call.criteria.without.terms)
+    await _dry_run(session, "count", recruitment.Count(recruitment_notice.trial, document, 0))
+    terms = (*recruitment_notice.criteria.who.terms, *recruitment_notice.criteria.without.terms)
     if missing_sets := terminology.Matcher(tables).missing_value_sets(terms):
         raise BAD_CRITERIA(
             f"a count is final, so load the value set {missing_sets[0]} with `terminology load` first"
         )
-    report(screening := await recruiting.screen(session, call, patients, tables))
+    report(screening := await recruiting.screen(session, recruitment_notice, patients, tables))
     lower_bound = recruitment.at_least(len(screening.eligible))
-    return lower_bound, await _submit(session, "count", recruitment.Count(call.trial, document, lower_bound))
+    return lower_bound, await _submit(
+        session, "count", recruitment.Count(recruitment_notice.trial, document, lower_bound)
+    )
 
 
 async def invite(
@@ -814,16 +816,20 @@ async def invite(
         Refused: `trials.unknown`, `trials.no_call`, `identity.not_an_institution`, `trials.locked`,
             `trials.not_approved`, `trials.taken`, and as `Session.submit`.
     """
-    call = await recruiting.call_of(session, document)
-    await recruiting.send_last(session, call.trial, book)  # it may have been saved but not sent
+    recruitment_notice = await recruiting.call_of(session, document)
+    await recruiting.send_last(session, recruitment_notice.trial, book)  # it may have been saved but not sent
     invitation_id = new_id()
     body = recruitment.Invite(
-        invitation_id, call.trial, document, recruiting.opening_key(invitation_id).public, bytes(32)
+        invitation_id,
+        recruitment_notice.trial,
+        document,
+        recruiting.opening_key(invitation_id).public,
+        bytes(32),
     )
     await _dry_run(session, "invite", body)
     # Read every chart each time, because omitting a patient from the access requests would reveal their invitation.
     already_invited = recruiting.already_invited(book)
-    report(screening := await recruiting.screen(session, call, patients, tables))
+    report(screening := await recruiting.screen(session, recruitment_notice, patients, tables))
     candidates = [*screening.eligible, *(screening.unknown if include_unknown else ())]
     invitees = [patient for patient in candidates if patient not in already_invited]
     for start in range(0, len(invitees) or 1, recruiting.SLOTS_MAX):
@@ -831,7 +837,7 @@ async def invite(
         await book.save_invitation(
             Asked(new_id(), document, await recruiting.build_invitation(session, batch), batch)
         )
-        await recruiting.send_last(session, call.trial, book)
+        await recruiting.send_last(session, recruitment_notice.trial, book)
     return len(invitees)
 
 
@@ -885,22 +891,24 @@ async def _submit(session: Session, operation_name: str, body: codec.Wire) -> Co
     return await session.act(f"trials.{operation_name}", body, certified=True)
 
 
-async def _deposit(session: Session, site: bytes, key: ParticipantKey, contact_details: str) -> str:
+async def _deposit(session: Session, site_id: bytes, key: ParticipantKey, contact_details: str) -> str:
     """Deposit a volunteer's contact details at a site, and return the text that the private data must contain."""
     ticket, until_ms = new_id(), await session.tip_ms() + DAY_MS + recruitment.ANSWERED_MS
     deposit = deposits.Deposit(session.identity, "trials", key.participant, ticket, contact_details, until_ms)
-    return deposits.pointer(ticket) if await deposits.store(session, site, deposit) else contact_details
+    return deposits.pointer(ticket) if await deposits.store(session, site_id, deposit) else contact_details
 
 
 async def _log_batch(
-    session: Session, trial_id: bytes, readers: Sequence[bytes], patients: Sequence[bytes]
+    session: Session, trial_id: bytes, reader_ids: Sequence[bytes], patients: Sequence[bytes]
 ) -> None:
     """Log the disclosure of the linked patients' trial data to these readers. Erased patients are skipped."""
-    erased = await erased_patients(session, patients) if patients else []
-    patients_to_log = [patient for patient in patients if patient not in erased]
-    for reader in readers if patients_to_log else ():
-        if reader != session.identity:
-            await log_disclosure(session, Disclosure("trials", trial_id, reader, "CLINTRCH"), patients_to_log)
+    erased_ids = await erased_patients(session, patients) if patients else []
+    patients_to_log = [patient for patient in patients if patient not in erased_ids]
+    for reader_id in reader_ids if patients_to_log else ():
+        if reader_id != session.identity:
+            await log_disclosure(
+                session, Disclosure("trials", trial_id, reader_id, "CLINTRCH"), patients_to_log
+            )
 
 
 async def _relay(session: Session, signed_operation: Carried[Any]) -> Committed:
@@ -915,15 +923,20 @@ async def _dry_run(session: Session, operation_name: str, body: codec.Wire) -> N
 
 
 async def _submit_with_private_data(
-    session: Session, operation_name: str, body: codec.Wire, kind: Any, data_key: bytes, ciphertext: bytes
+    session: Session,
+    operation_name: str,
+    body: codec.Wire,
+    data_kind: Any,
+    data_key: bytes,
+    ciphertext: bytes,
 ) -> Committed:
     """Submit an operation and then store the private data that it refers to."""
     transaction = await _submit(session, operation_name, body)
-    await private_data.leave(session, (), kind, data_key, ciphertext)
+    await private_data.leave(session, (), data_kind, data_key, ciphertext)
     return transaction
 
 
-async def _encrypt_for(session: Session, readers: Sequence[bytes], plaintext: codec.Wire) -> bytes:
+async def _encrypt_for(session: Session, reader_ids: Sequence[bytes], plaintext: codec.Wire) -> bytes:
     """Encrypt private data for these readers. Raises ValueError if it is too large."""
-    identities = [await session.identity_of(reader_id) for reader_id in dict.fromkeys(readers)]
+    identities = [await session.identity_of(reader_id) for reader_id in dict.fromkeys(reader_ids)]
     return await asyncio.to_thread(seal, [reader.encryption_key for reader in identities], plaintext)

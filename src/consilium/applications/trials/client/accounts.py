@@ -16,20 +16,20 @@ RETENTION_YEARS: Final = 25
 """The archiving period in Article 58 of the EU's Clinical Trials Regulation."""
 
 
-async def link(session: Session, site_log: SiteLog, participant: bytes, patient: bytes) -> None:
+async def link(session: Session, site_log: SiteLog, participant_id: bytes, patient: bytes) -> None:
     """Link a participant to an account, replacing any earlier link.
 
     Raises `trials.unknown`, and the errors of `require_linkable`.
     """
     await require_linkable(session, patient)
-    if (person := site_log.people.get(participant)) is None:
-        raise UNKNOWN(f"the participant {participant.hex()} is not in {site_log.path}")
+    if (person := site_log.people.get(participant_id)) is None:
+        raise UNKNOWN(f"the participant {participant_id.hex()} is not in {site_log.path}")
     if person.patient != patient:
         await site_log.save_person(replace(person, patient=patient))
 
 
 async def account_for_enrolment(
-    session: Session, site_log: SiteLog, participant: bytes, requested_account: bytes | None
+    session: Session, site_log: SiteLog, participant_id: bytes, requested_account: bytes | None
 ) -> bytes | None:
     """Return the account whose erasure must destroy the link from a participant's national identifier.
 
@@ -40,10 +40,10 @@ async def account_for_enrolment(
     Raises:
         Refused: `cli.bad_value` if the participant is linked to another account, `erasure.erased`, and as `link`.
     """
-    linked_account = next(iter(site_log.accounts_of([participant])), None)
+    linked_account = next(iter(site_log.accounts_of([participant_id])), None)
     if linked_account is None:
-        if requested_account is not None and participant in site_log.people:
-            await link(session, site_log, participant, requested_account)
+        if requested_account is not None and participant_id in site_log.people:
+            await link(session, site_log, participant_id, requested_account)
         return requested_account
     if requested_account not in (None, linked_account):
         raise Refused(

@@ -46,12 +46,14 @@ class ParticipantCache:
         self._cached: dict[bytes, tuple[participants.Participant, Course, int]] = {}
         self._until_s = 0.0
 
-    async def of(self, session: Session, participant: bytes) -> tuple[participants.Participant, Course, int]:
+    async def of(
+        self, session: Session, participant_id: bytes
+    ) -> tuple[participants.Participant, Course, int]:
         """Return the participant, the trial's progress and the time. Raises `trials.not_yours` or `trials.locked`."""
-        if participant not in self._cached or monotonic_s() >= self._until_s:
-            self._cached = {participant: await _load_site_participant(session, participant)}
+        if participant_id not in self._cached or monotonic_s() >= self._until_s:
+            self._cached = {participant_id: await _load_site_participant(session, participant_id)}
             self._until_s = monotonic_s() + CACHE_TTL_S
-        return self._cached[participant]
+        return self._cached[participant_id]
 
 
 async def enter(
@@ -74,8 +76,8 @@ async def enter(
         Refused: `trials.locked`, `trials.left`, `trials.no_consent`, `trials.of_age`, `trials.entered_already` or
             `erasure.erased`.
     """
-    ledger_participant, course, now_ms = await (recent or ParticipantCache()).of(session, participant)
-    participants.require_taking_part(ledger_participant, course, now_ms)
+    ledger_participant, progress, now_ms = await (recent or ParticipantCache()).of(session, participant)
+    participants.require_taking_part(ledger_participant, progress, now_ms)
     require_own_consent(book, participant, now_ms)
     _require_new(book, participant, what)
     for patient in book.accounts_of([participant]):
@@ -144,7 +146,7 @@ async def grown(
     Raises:
         Refused: `trials.locked`, `trials.left`, `trials.form_over` or `trials.not_of_age`.
     """
-    ledger_participant, course, now_ms = await _load_site_participant(session, participant)
+    ledger_participant, progress, now_ms = await _load_site_participant(session, participant)
     if ledger_participant.state == "left":
         raise participants.LEFT(f"at {ledger_participant.since_ms} ms")
     person = book.people.get(participant)
@@ -152,7 +154,7 @@ async def grown(
         raise NOT_OF_AGE("the site's log has no date on which they come of age")
     if now_ms < person.of_age_ms:
         raise NOT_OF_AGE(f"{person.name} comes of age at {person.of_age_ms} ms")
-    version = queries.form_to_sign(course, form, now_ms)
+    version = queries.form_to_sign(progress, form, now_ms)
     new_key, until_ms = slips.new(), _quarter_day_after(now_ms + OWN_CONSENT_MS)
     signed_consent = new_key.consent(
         session.chain_id,
@@ -162,9 +164,15 @@ async def grown(
         until_ms=until_ms,
         participant=participant,
     )
-    value = carried.write(signed_consent).decode()
+    consent_text = carried.write(signed_consent).decode()
     await _add(
-        book, None, participant=participant, item_name=OWN_CONSENT, value=value, author=by, at_ms=now_ms
+        book,
+        None,
+        participant=participant,
+        item_name=OWN_CONSENT,
+        value=consent_text,
+        author=by,
+        at_ms=now_ms,
     )
     return new_key
 
@@ -180,43 +188,45 @@ def _quarter_day_after(time_ms: int) -> int:
     return day_ms
 
 
-def own_consent(site_log: SiteLog, participant: bytes) -> Carried[participants.Consent]:
+def own_consent(site_log: SiteLog, participant_id: bytes) -> Carried[participants.Consent]:
     """Return the signed consent of a participant who has come of age. Raises `trials.no_consent` if there is none."""
     consent_entries = [
-        entry for entry in site_log.entries if (entry.participant, entry.what) == (participant, OWN_CONSENT)
+        entry
+        for entry in site_log.entries
+        if (entry.participant, entry.what) == (participant_id, OWN_CONSENT)
     ]
     if not consent_entries:
-        raise participants.NO_CONSENT(f"{participant.hex()} has not consented in person")
+        raise participants.NO_CONSENT(f"{participant_id.hex()} has not consented in person")
     return carried.read(consent_entries[-1].value.encode(), "trials.consent", participants.Consent)
 
 
-def require_own_consent(site_log: SiteLog, participant: bytes, now_ms: int) -> None:
+def require_own_consent(site_log: SiteLog, participant_id: bytes, now_ms: int) -> None:
     """Raise `trials.of_age` if a participant has come of age and has only a parent's consent."""
-    person = site_log.people.get(participant)
+    person = site_log.people.get(participant_id)
     if person is None or person.of_age_ms is None or now_ms < person.of_age_ms:
         return
-    if (participant, OWN_CONSENT) not in site_log.current_entries:
+    if (participant_id, OWN_CONSENT) not in site_log.current_entries:
         raise OF_AGE(person.name)
 
 
 async def _load_site_participant(
-    session: Session, participant: bytes
+    session: Session, participant_id: bytes
 ) -> tuple[participants.Participant, Course, int]:
     """Return a participant of this site, the progress of their unlocked trial, and the current block time."""
-    ledger_participant = await queries.participant(session, participant)
+    ledger_participant = await queries.participant(session, participant_id)
     if ledger_participant.site != session.identity:
         raise NOT_YOURS(f"their site is {ledger_participant.site.hex()}")
-    course = await queries.course(session, ledger_participant.trial)
-    if course.locked_ms is not None:
-        raise LOCKED(f"since {course.locked_ms} ms")
-    return ledger_participant, course, await session.tip_ms()
+    progress = await queries.course(session, ledger_participant.trial)
+    if progress.locked_ms is not None:
+        raise LOCKED(f"since {progress.locked_ms} ms")
+    return ledger_participant, progress, await session.tip_ms()
 
 
-def _require_new(site_log: SiteLog, participant: bytes, item_name: str) -> None:
+def _require_new(site_log: SiteLog, participant_id: bytes, item_name: str) -> None:
     """Reject a second entry for the same item, which would count twice and change the value without a reason."""
     if item_name == OWN_CONSENT:
         raise BAD_TEXT(f"`{item_name}` is written by `consilium trials grown`: give the value another name")
-    existing_entry = site_log.current_entries.get((participant, item_name))
+    existing_entry = site_log.current_entries.get((participant_id, item_name))
     if existing_entry is not None:
         raise ENTERED_ALREADY(f"{item_name}, by entry {existing_entry.number}")
 
@@ -260,16 +270,16 @@ async def read(session: Session, trial: bytes, site: bytes, clients: Sequence[Rp
             `trials.unreadable`.
     """
     verified_entries: list[Entry] = []
-    for number, batch in enumerate(await queries.batches(session, trial, site), start=1):
-        data_key = trial + site + number_key(number)
+    for batch_number, batch in enumerate(await queries.batches(session, trial, site), start=1):
+        data_key = trial + site + number_key(batch_number)
         ciphertext = await private_data.fetch(session, clients, DATA_LETTER, data_key, digest=batch.sealed)
         entries = unseal(session.wallet, ciphertext, DataText).entries
         with reading():
             if audit_trail.root(entries) != batch.root or len(entries) != batch.entries:
-                raise BROKEN_TRAIL(f"batch {number} does not match its record on the ledger")
+                raise BROKEN_TRAIL(f"batch {batch_number} does not match its record on the ledger")
             if sum(entry.of is not None for entry in entries) != batch.corrections:
                 raise BROKEN_TRAIL(
-                    f"batch {number} has a different number of corrections than the ledger records"
+                    f"batch {batch_number} has a different number of corrections than the ledger records"
                 )
             for entry in entries:
                 audit_trail.require_next(verified_entries, entry)
@@ -279,7 +289,7 @@ async def read(session: Session, trial: bytes, site: bytes, clients: Sequence[Rp
     return verified_entries
 
 
-async def _require_staff(session: Session, site: bytes, entries: Sequence[Entry]) -> None:
+async def _require_staff(session: Session, site_id: bytes, entries: Sequence[Entry]) -> None:
     """Raise `trials.broken_trail` unless each signature is by the site's staff, with a key that was valid then."""
     keys = list(dict.fromkeys(entry.key for entry in entries if entry.key is not None))
     key_entries = dict(zip(keys, await session.states(identity.KEYS, keys) if keys else (), strict=True))
@@ -290,7 +300,7 @@ async def _require_staff(session: Session, site: bytes, entries: Sequence[Entry]
     staff_ids = {
         signer_id
         for signer_id, signer in zip(signer_ids, signers, strict=True)
-        if signer and site in (signer_id, signer.sponsor)
+        if signer and site_id in (signer_id, signer.sponsor)
     }
     for entry in entries:
         key_entry = key_entries.get(entry.key) if entry.key is not None else None

@@ -98,7 +98,8 @@ async def _import_item(
         ):
             return None
         raise OLDER_RECORD(
-            f"it is dated {item.at}, but entry {current_entry.number} is dated {dates.format_instant(current_ms)}"
+            f"the record is dated {item.at}, "
+            f"but entry {current_entry.number} is dated {dates.format_instant(current_ms)}"
         )
     return await data_entry.correct(
         session, site_log, current_entry.number, value, by=_author(item), reason=item.reason, recent=cache
@@ -110,8 +111,8 @@ def _changed_ms(entry: Entry) -> int | None:
 
     A first entry without an audit record may have been copied long after it was made, so its time is unknown.
     """
-    _, separator, stamp = entry.by.rpartition(", ")
-    stated_ms = odm.time_ms(stamp) if separator and "-" in stamp else None
+    _, separator, timestamp_text = entry.by.rpartition(", ")
+    stated_ms = odm.time_ms(timestamp_text) if separator and "-" in timestamp_text else None
     return entry.at_ms if stated_ms is None and entry.of is not None else stated_ms
 
 
@@ -160,9 +161,9 @@ def _value(item: Item) -> str:
     return "" if item.change == "Remove" else item.text
 
 
-def _is_stored_as(item: Item, stored: str) -> bool:
+def _is_stored_as(item: Item, stored_value: str) -> bool:
     """Return whether a stored value is the item's. Earlier releases stored values without their units."""
-    return stored == _value(item) or (item.change != "Remove" and stored == item.value)
+    return stored_value == _value(item) or (item.change != "Remove" and stored_value == item.value)
 
 
 def _author(item: Item) -> str:

@@ -51,26 +51,26 @@ class Opening(msgspec.Struct, frozen=True):
     sealed: bytes
 
 
-async def stock(session: Session, trial: bytes, folder: Path, clients: Sequence[RpcClient] = ()) -> int:
+async def stock(session: Session, trial_id: bytes, folder: Path, clients: Sequence[RpcClient] = ()) -> int:
     """Copy all new allocations to the emergency folder and return their number. Raises `letters.*` errors."""
-    overview = await queries.look(session, trial)
+    overview = await queries.look(session, trial_id)
     committee = await session.identity_of(overview.trial.committee)
     await asyncio.to_thread(folder.mkdir, parents=True, exist_ok=True)
-    count = 0
-    for participant_id, participant in (await queries.people(session, trial)).items():
+    copied_count = 0
+    for participant_id, participant in (await queries.people(session, trial_id)).items():
         path = folder / f"{participant_id.hex()}.arm"
         if participant.sealed is None or await asyncio.to_thread(path.exists):
             continue
         ciphertext = await private_data.fetch(
             session, clients, ASSIGNMENT, participant_id, digest=participant.sealed
         )
-        copy = Copy(overview.trial, overview.course.root or b"", committee.encryption_key, ciphertext)
-        await asyncio.to_thread(write_atomically, path, codec.encode(copy), SECRET_MODE)
-        count += 1
-    return count
+        offline_copy = Copy(overview.trial, overview.course.root or b"", committee.encryption_key, ciphertext)
+        await asyncio.to_thread(write_atomically, path, codec.encode(offline_copy), SECRET_MODE)
+        copied_count += 1
+    return copied_count
 
 
-def open_now(folder: Path, wallet: Wallet, participant: bytes, reason: str, now_ms: int) -> ArmText:
+def open_now(folder: Path, wallet: Wallet, participant_id: bytes, reason: str, now_ms: int) -> ArmText:
     """Log an unblinding and return the participant's allocation, without using the network.
 
     Raises:
@@ -78,17 +78,19 @@ def open_now(folder: Path, wallet: Wallet, participant: bytes, reason: str, now_
     """
     if not reason.strip():
         raise NO_REASON("say in a few words what the emergency is")
-    path = folder / f"{participant.hex()}.arm"
+    path = folder / f"{participant_id.hex()}.arm"
     if not path.is_file():
         raise UNKNOWN(
-            f"{folder} has no allocation for {participant.hex()}: `consilium trials stock` copies new ones"
+            f"{folder} has no allocation for {participant_id.hex()}: `consilium trials stock` copies new ones"
         )
-    copy = codec.decode(read_bounded(path, COPY_BYTES_MAX), Copy, COPY_BYTES_MAX)
-    allocation = unblinded.read_arm(wallet, copy.sealed, participant, copy.trial, copy.root)
+    offline_copy = codec.decode(read_bounded(path, COPY_BYTES_MAX), Copy, COPY_BYTES_MAX)
+    allocation = unblinded.read_arm(
+        wallet, offline_copy.sealed, participant_id, offline_copy.trial, offline_copy.root
+    )
     # In an emergency, a reason that is too long is truncated instead of rejected.
     reason_text = reason.strip()[:REASON_CHARS_MAX].encode(errors="replace").decode()
-    ciphertext = seal([copy.committee_key, wallet.encryption_public], ReasonText(reason_text))
-    unblinding = Opening(participant, now_ms // HOUR_MS * HOUR_MS, ciphertext)
+    ciphertext = seal([offline_copy.committee_key, wallet.encryption_public], ReasonText(reason_text))
+    unblinding = Opening(participant_id, now_ms // HOUR_MS * HOUR_MS, ciphertext)
     descriptor = os.open(folder / LOG, os.O_WRONLY | os.O_CREAT | os.O_APPEND, SECRET_MODE)
     with os.fdopen(descriptor, "ab") as log:
         # start a new line in case a crash left a partial one
@@ -107,9 +109,9 @@ def openings(folder: Path) -> list[Opening]:
         raise UNKNOWN(f"there is no folder {folder}: name the one that `consilium trials open` used")
     path = folder / LOG
     lines = read_bounded(path, LOG_BYTES_MAX).splitlines() if path.is_file() else []
-    by_participant: dict[bytes, Opening] = {}
+    unblindings_by_participant: dict[bytes, Opening] = {}
     for line in lines:
         with suppress(msgspec.DecodeError):
             unblinding = msgspec.json.decode(line, type=Opening)
-            by_participant.setdefault(unblinding.participant, unblinding)
-    return list(by_participant.values())
+            unblindings_by_participant.setdefault(unblinding.participant, unblinding)
+    return list(unblindings_by_participant.values())

@@ -30,24 +30,24 @@ def tagger(
     partial: bool = False,
     patient: bytes | None = None,
 ) -> Tagger:
-    """Return a function that obtains a person's tags. It raises the errors of `enrolment_tags.obtain`.
+    """Return a function that obtains a person's tags. That function raises the errors of `enrolment_tags.obtain`.
 
     `members` evaluate the OPRF. With `partial`, a site that does not respond is skipped. `patient` is the
     person's account, whose erasure then destroys the link.
     """
 
-    async def tag(trial: bytes) -> bytes:
+    async def tag(trial_id: bytes) -> bytes:
         async def is_enrolled(enrolment_tag: bytes) -> bool:
-            return await session.state(TAGS, trial, enrolment_tag) is not None
+            return await session.state(TAGS, trial_id, enrolment_tag) is not None
 
-        overview = await queries.look(session, trial)
-        entitling_trial = await _entitling_trial(session, overview)
+        overview = await queries.look(session, trial_id)
+        entitling_trial_id = await _entitling_trial(session, overview)
         return await enrolment_tags.obtain(
             session,
             _scope(overview),
             number,
             members,
-            via=entitling_trial,
+            via=entitling_trial_id,
             is_enrolled=is_enrolled,
             partial=partial,
             patient=patient,
@@ -72,9 +72,9 @@ async def unlink(session: Session, key: ParticipantKey, members: Sequence[Member
     return await enrolment_tags.unlink(session, scope, participant_id, key.signing, members)
 
 
-async def enrolled(session: Session, trial: bytes, tag: Tagger) -> Participant | None:
+async def enrolled(session: Session, trial_id: bytes, get_tag: Tagger) -> Participant | None:
     """Return the participant enrolled in a trial with this identifier, or None if there is no match."""
-    tag_entry = await session.state(TAGS, trial, await tag(trial))
+    tag_entry = await session.state(TAGS, trial_id, await get_tag(trial_id))
     return None if tag_entry is None else await session.state(PARTICIPANTS, tag_entry.participant)
 
 
@@ -94,14 +94,19 @@ async def excluding(session: Session, trial_id: bytes, trial: Trial) -> list[Apa
             and other_id not in excluded_ids
             and any(exclusion.trial == trial_id for exclusion in other_trial.apart)
         ):
-            course = await queries.course(session, other_id)
-            if course.locked_ms is None:
+            progress = await queries.course(session, other_id)
+            if progress.locked_ms is None:
                 exclusions.append(Apart(other_id, 0))
     return exclusions
 
 
 async def require_apart(
-    session: Session, exclusions: Sequence[Apart], tag: Tagger, time_ms: int, *, before_ms: int | None = None
+    session: Session,
+    exclusions: Sequence[Apart],
+    get_tag: Tagger,
+    time_ms: int,
+    *,
+    before_ms: int | None = None,
 ) -> None:
     """Raise `trials.elsewhere` if the person is known to be in one of these trials or in its washout period.
 
@@ -109,12 +114,12 @@ async def require_apart(
     trial.
     """
     for exclusion in exclusions:
-        course = await queries.course(session, exclusion.trial)
+        progress = await queries.course(session, exclusion.trial)
         # Tag requests are rate-limited, so skip a trial without participants.
-        participant = await enrolled(session, exclusion.trial, tag) if course.enrolled else None
+        participant = await enrolled(session, exclusion.trial, get_tag) if progress.enrolled else None
         if participant is None or (before_ms is not None and participant.since_ms > before_ms):
             continue
-        ended_ms = participant.since_ms if participant.state == "left" else course.locked_ms
+        ended_ms = participant.since_ms if participant.state == "left" else progress.locked_ms
         if ended_ms is None:
             raise ELSEWHERE(f"they take part in {exclusion.trial.hex()}")
         days = time_ms // DAY_MS - ended_ms // DAY_MS
@@ -140,10 +145,10 @@ async def _entitling_trial(session: Session, overview: queries.TrialOverview) ->
     if site is not None and site.ended_ms is None and overview.course.locked_ms is None:
         return overview.id
     for exclusion in await excluding(session, overview.id, overview.trial):
-        site, course = (
+        site, progress = (
             await session.state(SITES, exclusion.trial, institution),
             await queries.course(session, exclusion.trial),
         )
-        if site is not None and site.ended_ms is None and course.locked_ms is None and course.protocol:
+        if site is not None and site.ended_ms is None and progress.locked_ms is None and progress.protocol:
             return exclusion.trial
     return overview.id

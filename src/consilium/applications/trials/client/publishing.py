@@ -14,29 +14,34 @@ Kind = Literal["call", "form", "registration", "report"]
 PROTOCOL: Final = "trials.protocol"
 
 
-async def publish(session: Session, kind: Kind, content: bytes, media_type: MediaType) -> bytes:
+async def publish(session: Session, document_kind: Kind, content: bytes, media_type: MediaType) -> bytes:
     """Publish a file, unless it equals the latest version, and return its digest. Raises `documents.*` errors."""
-    attempt = partial(_publish, session, f"trials.{kind}", content, media_type)
+    attempt = partial(_publish, session, f"trials.{document_kind}", content, media_type)
     return await CONFLICT.call(attempt, "documents.not_newer")
 
 
-async def _publish(session: Session, name: str, content: bytes, media_type: MediaType) -> bytes:
+async def _publish(session: Session, document_name: str, content: bytes, media_type: MediaType) -> bytes:
     publisher = session.identity
     digest, version = await CertifiedState(session.rpc).judge(
-        partial(_newest, publisher=publisher, name=name)
+        partial(_newest, publisher=publisher, document_name=document_name)
     )
-    if version and documents.document_digest(publisher, name, version, media_type, content) == digest:
+    if (
+        version
+        and documents.document_digest(publisher, document_name, version, media_type, content) == digest
+    ):
         return digest
-    new_digest, transaction = await acts.publish(session, content, name, version + 1, media_type)
+    new_digest, transaction = await acts.publish(session, content, document_name, version + 1, media_type)
     await session.rpc.wait(transaction.id, certified=True)
     return new_digest
 
 
-def protocol_digest(sponsor: bytes, version: int, media_type: MediaType, content: bytes) -> bytes:
+def protocol_digest(sponsor_id: bytes, version: int, media_type: MediaType, content: bytes) -> bytes:
     """Return the 32-byte digest that an unpublished protocol will have if it is published."""
-    return documents.document_digest(sponsor, PROTOCOL, version, media_type, content)
+    return documents.document_digest(sponsor_id, PROTOCOL, version, media_type, content)
 
 
-def _newest(state: StateReader, publisher: bytes, name: str) -> tuple[bytes, int]:
-    digests = [latest.document for latest in documents.newest_of(state, publisher) if latest.name == name]
+def _newest(state: StateReader, publisher: bytes, document_name: str) -> tuple[bytes, int]:
+    digests = [
+        latest.document for latest in documents.newest_of(state, publisher) if latest.name == document_name
+    ]
     return (digests[0], documents.about(state, digests[0]).version) if digests else (b"", 0)

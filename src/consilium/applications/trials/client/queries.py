@@ -55,12 +55,12 @@ async def course(session: Session, trial_id: bytes) -> Course:
     return await session.state(trial.COURSES, trial_id) or Course()
 
 
-def form_to_sign(trial_course: Course, requested_form: int | None, time_ms: int) -> int:
+def form_to_sign(progress: Course, requested_form: int | None, time_ms: int) -> int:
     """Return the requested consent form version, or else the current one. Raises as `documents.require_form`."""
-    current_form = documents.in_force(trial_course, time_ms)
-    form = requested_form or (current_form.form if current_form else 1)
-    documents.require_form(trial_course, form, time_ms)
-    return form
+    current_form = documents.in_force(progress, time_ms)
+    form_version = requested_form or (current_form.form if current_form else 1)
+    documents.require_form(progress, form_version, time_ms)
+    return form_version
 
 
 async def people(session: Session, which: bytes) -> dict[bytes, Participant]:
@@ -101,12 +101,14 @@ async def participant_for_key(session: Session, key: ParticipantKey) -> tuple[by
     return participant_id, await participant(session, participant_id)
 
 
-async def batches(session: Session, trial_id: bytes, site: bytes) -> list[TrialBatch]:
+async def batches(session: Session, trial_id: bytes, site_id: bytes) -> list[TrialBatch]:
     """Return the ledger's records of a site's data batches. Raises `trials.unknown` or `rpc.behind`."""
-    ledger_site = await session.state(trial.SITES, trial_id, site)
+    ledger_site = await session.state(trial.SITES, trial_id, site_id)
     if ledger_site is None:
-        raise trial.UNKNOWN(f"{site.hex()} is not a site of this trial")
-    keys = [data.BATCHES.key(trial_id, site, number_key(number + 1)) for number in range(ledger_site.batches)]
+        raise trial.UNKNOWN(f"{site_id.hex()} is not a site of this trial")
+    keys = [
+        data.BATCHES.key(trial_id, site_id, number_key(number + 1)) for number in range(ledger_site.batches)
+    ]
     raw_batches = await session.rpc.states(keys) if keys else []
     if None in raw_batches:
         raise Refused("rpc.behind", "the node answered from two different heights")
@@ -146,22 +148,28 @@ async def reactions(session: Session, trial_id: bytes) -> dict[bytes, Reaction]:
 
 async def seeds(session: Session, ledger_trial: Trial, trial_id: bytes) -> list[randomisation.TrialSeed]:
     """Return the seed commitments in provider order. Raises `trials.unknown` if one is missing."""
-    seeders = trial.drawing_of(ledger_trial).seeders
-    commitments = [await session.state(randomisation.SEEDS, trial_id, seeder) for seeder in seeders]
-    missing_seeders = [
-        seeder for seeder, commitment in zip(seeders, commitments, strict=True) if commitment is None
+    provider_ids = trial.drawing_of(ledger_trial).seeders
+    commitments = [
+        await session.state(randomisation.SEEDS, trial_id, provider_id) for provider_id in provider_ids
     ]
-    if missing_seeders:
-        raise trial.UNKNOWN(f"{missing_seeders[0].hex()} has not committed a seed yet")
+    missing_provider_ids = [
+        provider_id
+        for provider_id, commitment in zip(provider_ids, commitments, strict=True)
+        if commitment is None
+    ]
+    if missing_provider_ids:
+        raise trial.UNKNOWN(f"{missing_provider_ids[0].hex()} has not committed a seed yet")
     return [commitment for commitment in commitments if commitment is not None]
 
 
-async def subjects(session: Session, trial_id: bytes | None, kind: str, subject_index: int) -> list[bytes]:
-    """Return the distinct subjects at `subject_index` in all events of this `kind` about a trial, or about any trial if
-    `trial_id` is None.
+async def subjects(
+    session: Session, trial_id: bytes | None, event_name: str, subject_index: int
+) -> list[bytes]:
+    """Return the distinct subjects at `subject_index` in all events named `event_name` about a trial, or about any
+    trial if `trial_id` is None.
     """
     start_position = await first_position(session.rpc)
     distinct_subjects: dict[bytes, None] = {}
-    async for notification in events_of(session.rpc, (kind,), trial_id, start_position):
+    async for notification in events_of(session.rpc, (event_name,), trial_id, start_position):
         distinct_subjects[notification.event.subjects[subject_index]] = None
     return list(distinct_subjects)

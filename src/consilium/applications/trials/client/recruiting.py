@@ -118,18 +118,18 @@ async def publish(session: Session, trial: bytes, raw: bytes) -> bytes:
     return await publishing.publish(session, "call", msgspec.json.encode(criteria), "application/json")
 
 
-async def call_of(session: Session, document: bytes) -> PublishedCriteria:
+async def call_of(session: Session, document_digest: bytes) -> PublishedCriteria:
     """Fetch and parse published eligibility criteria. Raises `trials.no_call` or `documents.*`."""
-    metadata, raw = await documents.fetch(session.rpc, document)
+    metadata, raw = await documents.fetch(session.rpc, document_digest)
     if metadata.name != recruitment.CALL:
-        raise recruitment.NO_CALL(document.hex())
+        raise recruitment.NO_CALL(document_digest.hex())
     try:
         criteria = eligibility.read(raw)
     except Refused as refusal:
         raise recruitment.NO_CALL(refusal.detail) from None
     if not criteria.trial:
-        raise recruitment.NO_CALL("it names no trial")
-    return PublishedCriteria(document, bytes.fromhex(criteria.trial), criteria)
+        raise recruitment.NO_CALL("the criteria name no trial")
+    return PublishedCriteria(document_digest, bytes.fromhex(criteria.trial), criteria)
 
 
 async def counts(session: Session, call: PublishedCriteria) -> dict[bytes, Fitting]:
@@ -174,8 +174,8 @@ async def _contact_details(session: Session, volunteer_id: bytes) -> str | None:
         if refusal.code in UNAVAILABLE_CODES:
             return None
         raise
-    text = unseal(session.wallet, ciphertext, ReachText).reach
-    return await deposits.resolve(session, session.identity, text) or deposits.DELETED
+    details_or_pointer = unseal(session.wallet, ciphertext, ReachText).reach
+    return await deposits.resolve(session, session.identity, details_or_pointer) or deposits.DELETED
 
 
 # --- institutions with patients ---------------------------------------------------------------------------------------
@@ -183,20 +183,20 @@ async def _contact_details(session: Session, volunteer_id: bytes) -> str | None:
 
 async def screen(
     session: Session,
-    call: PublishedCriteria,
+    published_criteria: PublishedCriteria,
     patients: Sequence[bytes],
     tables: terminology.Tables | None = None,
 ) -> Screening:
     """Screen the charts of the patients who permit this institution to do so. An error in reading a chart is raised."""
     today = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
     matcher = terminology.Matcher(tables)
-    await asyncio.to_thread(screening.report_gaps, call.criteria, matcher)
+    await asyncio.to_thread(screening.report_gaps, published_criteria.criteria, matcher)
 
     async def result_of(patient: bytes) -> tuple[terminology.Truth, list[str]]:
         chart = await chart_for(session, SCREENING_PURPOSE, patient)
         if chart is None:
             return terminology.Truth.NO, []
-        return await asyncio.to_thread(screening.screen, call.criteria, chart, today, matcher)
+        return await asyncio.to_thread(screening.screen, published_criteria.criteria, chart, today, matcher)
 
     unique_patients = list(dict.fromkeys(patients))
     SystemRandom().shuffle(unique_patients)  # the order of access requests must not reveal the list's order
@@ -217,7 +217,7 @@ def already_invited(site_log: SiteLog) -> set[bytes]:
     return {patient for invitees in invitees_by_id.values() for patient in invitees}
 
 
-async def send_last(session: Session, trial: bytes, site_log: SiteLog) -> None:
+async def send_last(session: Session, trial_id: bytes, site_log: SiteLog) -> None:
     """Send the last invitation in the site's log, unless it is already sent.
 
     If its criteria were withdrawn first, its patients count as not invited. Raises the ledger's errors or
@@ -231,7 +231,7 @@ async def send_last(session: Session, trial: bytes, site_log: SiteLog) -> None:
         key = opening_key(last_invitation.invitation).public
         body = recruitment.Invite(
             last_invitation.invitation,
-            trial,
+            trial_id,
             last_invitation.call,
             key,
             letter_digest(last_invitation.sealed),
@@ -263,9 +263,9 @@ def _encrypt_slots(keys: Sequence[bytes]) -> bytes:
     return b"".join(boxes.seal_to(key, random(secret_codes.SECRET_BYTES)) for key in slot_keys)
 
 
-def opening_key(invitation: bytes) -> SigningKey:
+def opening_key(invitation_id: bytes) -> SigningKey:
     """Derive the key with which anyone can fetch an invitation's encrypted slots."""
-    return SigningKey(_OPEN.digest(invitation))
+    return SigningKey(_OPEN.digest(invitation_id))
 
 
 # --- patients ---------------------------------------------------------------------------------------------------------
@@ -311,18 +311,18 @@ async def invitations(session: Session) -> list[PatientInvitation]:
     return list(invitations_by_trial.values())
 
 
-async def invitation_to(session: Session, trial: bytes) -> PatientInvitation:
+async def invitation_to(session: Session, trial_id: bytes) -> PatientInvitation:
     """Return the patient's invitation to a trial. Raises `trials.not_invited` if there is none."""
     invitation = next(
         (
             candidate_invitation
             for candidate_invitation in await invitations(session)
-            if candidate_invitation.about.trial == trial
+            if candidate_invitation.about.trial == trial_id
         ),
         None,
     )
     if invitation is None:
-        raise NOT_INVITED(trial.hex())
+        raise NOT_INVITED(trial_id.hex())
     return invitation
 
 
@@ -332,14 +332,21 @@ async def site_for(session: Session, invitation: Invitation, preferred_site: byt
     The order of preference is `preferred_site`, the inviting institution, the criteria's publisher, then the first
     site.
     """
-    sites = sites_of(await queries.look(session, invitation.trial))
+    site_ids = sites_of(await queries.look(session, invitation.trial))
     publisher = (await documents.fetch(session.rpc, invitation.call))[0].publisher
-    chosen_site = next(
-        (site for site in (preferred_site or invitation.owner, publisher, *sites) if site in sites), None
+    chosen_site_id = next(
+        (
+            site_id
+            for site_id in (preferred_site or invitation.owner, publisher, *site_ids)
+            if site_id in site_ids
+        ),
+        None,
     )
-    if chosen_site is None or (preferred_site is not None and chosen_site != preferred_site):
-        raise UNKNOWN(f"the trial's sites are {', '.join(site.hex() for site in sites) or 'not named yet'}")
-    return chosen_site
+    if chosen_site_id is None or (preferred_site is not None and chosen_site_id != preferred_site):
+        raise UNKNOWN(
+            f"the trial's sites are {', '.join(site_id.hex() for site_id in site_ids) or 'not named yet'}"
+        )
+    return chosen_site_id
 
 
 def sites_of(overview: queries.TrialOverview) -> list[bytes]:
@@ -359,14 +366,14 @@ async def _open_invitation(
         secret = await asyncio.to_thread(_decrypt_own_slot, session.wallet, encrypted_slots)
         if secret is None:
             return None
-        call = await call_of(session, invitation.call)
+        published_criteria = await call_of(session, invitation.call)
     except Refused as refusal:
         if refusal.code in (*UNAVAILABLE_CODES, "documents.withdrawn", recruitment.NO_CALL.code):
             return None
         raise
     patient_key = ParticipantKey(secret)
     answer = await session.state(recruitment.WILLINGNESS, patient_key.participant)
-    return PatientInvitation(invitation_id, invitation, call.criteria, patient_key, answer)
+    return PatientInvitation(invitation_id, invitation, published_criteria.criteria, patient_key, answer)
 
 
 def _decrypt_own_slot(wallet: Wallet, encrypted_slots: bytes) -> bytes | None:

@@ -90,8 +90,8 @@ async def look(session: Session, trial: bytes) -> list[Row]:
     else:
         arms = await _interim_arms(session, trial)
     values: list[tuple[str, int, str]] = []
-    for site in overview.sites:
-        entries = audit_trail.current(await data_entry.read(session, trial, site))
+    for site_id in overview.sites:
+        entries = audit_trail.current(await data_entry.read(session, trial, site_id))
         values += [
             (entry.what, arms[entry.participant], entry.value)
             for entry in entries
@@ -100,22 +100,22 @@ async def look(session: Session, trial: bytes) -> list[Row]:
     return summaries(values)
 
 
-async def _interim_arms(session: Session, trial: bytes) -> dict[bytes, int]:
-    overview = await queries.look(session, trial)
-    number = overview.course.interims
-    if not number or drawing_of(overview.trial).monitors != session.identity:
+async def _interim_arms(session: Session, trial_id: bytes) -> dict[bytes, int]:
+    overview = await queries.look(session, trial_id)
+    interim_number = overview.course.interims
+    if not interim_number or drawing_of(overview.trial).monitors != session.identity:
         raise UNKNOWN("the unblinded statistician has not sent this institution any allocations")
-    ciphertext = await private_data.fetch(session, (), INTERIM_LETTER, trial + number_key(number))
+    ciphertext = await private_data.fetch(session, (), INTERIM_LETTER, trial_id + number_key(interim_number))
     strata = unseal(session.wallet, ciphertext, ArmsText).strata
     return {
         participant_id: strata[participant.stratum or 0][participant.place]
-        for participant_id, participant in (await queries.people(session, trial)).items()
+        for participant_id, participant in (await queries.people(session, trial_id)).items()
         if participant.place is not None and participant.place < len(strata[participant.stratum or 0])
     }
 
 
 def _summary(values: Sequence[str]) -> Summary:
-    numbers = [number for number in map(_number, values) if number is not None]
+    numbers = [number for number in map(_parse_number, values) if number is not None]
     comma_values = [value.strip() for value in values if "," in value]
     is_ambiguous = bool(comma_values) and all(map(_THOUSANDS.fullmatch, comma_values))
     if len(numbers) < len(values) or is_ambiguous:
@@ -124,7 +124,7 @@ def _summary(values: Sequence[str]) -> Summary:
     return Summary(len(values), mean, min(numbers), max(numbers))
 
 
-def _number(text: str) -> Decimal | None:
+def _parse_number(text: str) -> Decimal | None:
     """Parse a number with a decimal point or comma, or return None."""
     try:
         number = Decimal(text.strip().replace(",", "."))

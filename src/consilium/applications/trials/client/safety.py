@@ -49,12 +49,14 @@ async def look(session: Session, trial: bytes) -> Safety:
 
 
 async def _read(
-    session: Session, kind: LetterKind, data_key: bytes, digest: bytes, text_type: type[_W]
+    session: Session, data_kind: LetterKind, data_key: bytes, digest: bytes, plaintext_type: type[_W]
 ) -> _W | None:
     """Fetch and decrypt private data, or return None if it has not arrived, so that the rest can still be read."""
     try:
         return unseal(
-            session.wallet, await private_data.fetch(session, (), kind, data_key, digest=digest), text_type
+            session.wallet,
+            await private_data.fetch(session, (), data_kind, data_key, digest=digest),
+            plaintext_type,
         )
     except Refused as refusal:
         if refusal.code != "letters.not_here":

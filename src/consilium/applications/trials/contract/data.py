@@ -164,10 +164,12 @@ ALERTED: Final = EventKind("trials.alerted", Told)
 NOTIFIED: Final = EventKind("trials.notified", Told)
 
 
-def require_ready(trial: Trial, course: Course) -> None:
+def require_ready(trial: Trial, progress: Course) -> None:
     """Raise `trials.not_ready` unless the data is locked and any randomisation is revealed."""
-    if course.locked_ms is None or (trial.drawing is not None and course.revealed_ms is None):
-        raise NOT_READY("the data is not locked" if course.locked_ms is None else "the arms are not revealed")
+    if progress.locked_ms is None or (trial.drawing is not None and progress.revealed_ms is None):
+        raise NOT_READY(
+            "the data is not locked" if progress.locked_ms is None else "the arms are not revealed"
+        )
 
 
 def record(body: Record, context: OperationContext) -> None:
@@ -202,34 +204,34 @@ def record(body: Record, context: OperationContext) -> None:
 
 def plan(body: Plan, context: OperationContext) -> None:
     """Execute `trials.plan`: store the digest of the analysis plan. `Plan` describes the rules."""
-    trial, course = own_trial(context, body.trial), progress_of(context.state, body.trial)
-    seeders = trial.drawing.seeders if trial.drawing else []
-    seeds = [SEEDS.get(context.state, body.trial, seeder) for seeder in seeders]
+    trial, progress = own_trial(context, body.trial), progress_of(context.state, body.trial)
+    provider_ids = trial.drawing.seeders if trial.drawing else []
+    seeds = [SEEDS.get(context.state, body.trial, provider_id) for provider_id in provider_ids]
     if any(commitment is not None and commitment.seed is not None for commitment in seeds):
         raise LOCKED("a seed is already revealed, so the other seed's provider knows all allocations")
-    COURSES.put(context.state, msgspec.structs.replace(course, plan=body.document), body.trial)
+    COURSES.put(context.state, msgspec.structs.replace(progress, plan=body.document), body.trial)
     PLANNED.emit(context, [body.trial, trial.owner], Told(body.trial))
 
 
 def lock(body: Lock, context: OperationContext) -> None:
     """Execute `trials.lock`: lock the trial's data. `Lock` describes the rules."""
-    trial, course = own_trial(context, body.trial), require_open(context, body.trial)
-    COURSES.put(context.state, msgspec.structs.replace(course, locked_ms=context.time_ms), body.trial)
+    trial, progress = own_trial(context, body.trial), require_open(context, body.trial)
+    COURSES.put(context.state, msgspec.structs.replace(progress, locked_ms=context.time_ms), body.trial)
     LOCKED_DATA.emit(context, [body.trial, trial.owner], Told(body.trial))
 
 
 def report(body: Report, context: OperationContext) -> None:
     """Execute `trials.report`: record the published results. `Report` describes the rules."""
     state, trial = context.state, own_trial(context, body.trial)
-    course = progress_of(state, body.trial)
-    require_ready(trial, course)
+    progress = progress_of(state, body.trial)
+    require_ready(trial, progress)
     if documents.served(state, body.document).publisher != trial.owner:
         raise NOT_YOURS("the report must be published by the sponsor")
-    if body.outcomes != course.outcomes:
+    if body.outcomes != progress.outcomes:
         raise OTHER_OUTCOMES()
     documents.keep(context, body.document)
-    COURSES.put(state, msgspec.structs.replace(course, reports=course.reports + 1), body.trial)
-    REPORTED.emit(context, [body.trial, trial.owner], Told(body.trial, course.reports + 1))
+    COURSES.put(state, msgspec.structs.replace(progress, reports=progress.reports + 1), body.trial)
+    REPORTED.emit(context, [body.trial, trial.owner], Told(body.trial, progress.reports + 1))
 
 
 def alert(body: Alert, context: OperationContext) -> None:

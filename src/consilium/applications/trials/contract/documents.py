@@ -154,42 +154,43 @@ def outcomes_of(texts: list[str]) -> Digest:
     return _OUTCOMES.digest(codec.encode(sorted(texts)))
 
 
-def paper_key(trial: bytes, paper: str, version: int) -> tuple[bytes, bytes, bytes]:
+def paper_key(trial_id: bytes, document_kind: str, version: int) -> tuple[bytes, bytes, bytes]:
     """Return the parts of a document version's state key."""
-    return trial, _KINDS[paper], number_key(version)
+    return trial_id, _KINDS[document_kind], number_key(version)
 
 
-def paper_of(state: StateReader, trial: bytes, paper: str, version: int) -> TrialPaper:
+def paper_of(state: StateReader, trial_id: bytes, document_kind: str, version: int) -> TrialPaper:
     """Return a protocol or form version. Raises `trials.unknown` if it does not exist."""
-    stored_paper = PAPERS.get(state, *paper_key(trial, paper, version))
-    if stored_paper is None:
-        raise UNKNOWN(f"{paper} {version} of {trial.hex()}")
-    return stored_paper
+    stored_version = PAPERS.get(state, *paper_key(trial_id, document_kind, version))
+    if stored_version is None:
+        raise UNKNOWN(f"{document_kind} {version} of {trial_id.hex()}")
+    return stored_version
 
 
-def in_force(course: Course, time_ms: int) -> InForce | None:
+def in_force(progress: Course, time_ms: int) -> InForce | None:
     """Return the consent form that is current at this block time, or None."""
-    effective_forms = [form for form in course.forms if form.from_ms <= time_ms]
+    effective_forms = [form for form in progress.forms if form.from_ms <= time_ms]
     return effective_forms[-1] if effective_forms else None
 
 
-def require_form(course: Course, form: int, time_ms: int) -> None:
+def require_form(progress: Course, form_version: int, time_ms: int) -> None:
     """Raise `trials.not_approved` or `trials.form_over` unless this consent form is the current one."""
-    current_form = in_force(course, time_ms)
-    if current_form is None or form > current_form.form:
+    current_form = in_force(progress, time_ms)
+    if current_form is None or form_version > current_form.form:
         raise NOT_APPROVED(
-            f"form {form}" + ("" if current_form is None else f"; form {current_form.form} is in force")
+            f"form {form_version}"
+            + ("" if current_form is None else f"; form {current_form.form} is in force")
         )
-    if form != current_form.form:
+    if form_version != current_form.form:
         raise FORM_OVER(f"form {current_form.form} replaced it at {current_form.from_ms} ms")
 
 
-def lapsed(course: Course, form: int, time_ms: int) -> InForce | None:
-    """Return a newer form whose re-consent deadline has passed, which invalidates consent to `form`, or None."""
+def lapsed(progress: Course, form_version: int, time_ms: int) -> InForce | None:
+    """Return a newer form whose re-consent deadline has passed, which invalidates consent to `form_version`, or None."""
     newer_forms = [
         newer_form
-        for newer_form in course.forms
-        if newer_form.form > form and newer_form.again_by_ms is not None
+        for newer_form in progress.forms
+        if newer_form.form > form_version and newer_form.again_by_ms is not None
     ]
     return next((newer_form for newer_form in newer_forms if time_ms >= (newer_form.again_by_ms or 0)), None)
 
@@ -201,8 +202,8 @@ def submit(body: Submit, context: OperationContext) -> None:
     """Execute `trials.submit`: store a protocol or consent form version for approval. `Submit` describes the rules."""
     state = context.state
     trial = own_trial(context, body.trial)
-    course = progress_of(state, body.trial)
-    version_count = course.protocols if body.paper == "protocol" else course.drafts
+    progress = progress_of(state, body.trial)
+    version_count = progress.protocols if body.paper == "protocol" else progress.drafts
     if body.version != version_count + 1:
         raise NOT_NEXT(f"it has {version_count} versions")
     if body.paper == "form":
@@ -215,81 +216,85 @@ def submit(body: Submit, context: OperationContext) -> None:
         *paper_key(body.trial, body.paper, body.version),
     )
     updated_fields = {"protocols" if body.paper == "protocol" else "drafts": body.version}
-    COURSES.put(state, msgspec.structs.replace(course, **updated_fields), body.trial)
+    COURSES.put(state, msgspec.structs.replace(progress, **updated_fields), body.trial)
     SUBMITTED.emit(context, [body.trial, trial.owner, trial.committee], Told(body.trial, body.version))
 
 
 def approve(body: Approve, context: OperationContext) -> None:
     """Execute `trials.approve`: approve a protocol or consent form version. `Approve` describes the rules."""
-    paper = _paper_for_committee(body, context)
-    if paper.approved_ms is not None:
+    document_version = _paper_for_committee(body, context)
+    if document_version.approved_ms is not None:
         raise APPROVED_ALREADY(f"{body.paper} {body.version}")
-    course = progress_of(context.state, body.trial)
+    progress = progress_of(context.state, body.trial)
     if body.paper == "protocol":
-        course = msgspec.structs.replace(course, protocol=max(body.version, course.protocol or 0))
-    elif not course.forms:
+        progress = msgspec.structs.replace(progress, protocol=max(body.version, progress.protocol or 0))
+    elif not progress.forms:
         first_form = InForce(body.version, context.time_ms, None)
-        course = msgspec.structs.replace(course, forms=[first_form])
-    _put(body, msgspec.structs.replace(paper, approved_ms=context.time_ms), course, context)
+        progress = msgspec.structs.replace(progress, forms=[first_form])
+    _store_review(
+        body, msgspec.structs.replace(document_version, approved_ms=context.time_ms), progress, context
+    )
     _emit_review_event(body, APPROVED, context)
 
 
 def revoke(body: Revoke, context: OperationContext) -> None:
     """Execute `trials.revoke`: revoke the approval of a version. `Revoke` describes the rules."""
-    paper = _paper_for_committee(body, context)
-    if paper.approved_ms is None or paper.revoked_ms is not None:
+    document_version = _paper_for_committee(body, context)
+    if document_version.approved_ms is None or document_version.revoked_ms is not None:
         raise NOT_APPROVED(f"{body.paper} {body.version}")
-    course = progress_of(context.state, body.trial)
+    progress = progress_of(context.state, body.trial)
     if body.paper == "form":
-        remaining_forms = [form for form in course.forms if form.form != body.version]
-        course = msgspec.structs.replace(course, forms=remaining_forms)
-    elif course.protocol == body.version:
-        course = msgspec.structs.replace(course, protocol=None)
-    _put(body, msgspec.structs.replace(paper, revoked_ms=context.time_ms), course, context)
+        remaining_forms = [form for form in progress.forms if form.form != body.version]
+        progress = msgspec.structs.replace(progress, forms=remaining_forms)
+    elif progress.protocol == body.version:
+        progress = msgspec.structs.replace(progress, protocol=None)
+    _store_review(
+        body, msgspec.structs.replace(document_version, revoked_ms=context.time_ms), progress, context
+    )
     _emit_review_event(body, REVOKED, context)
 
 
 def enforce(body: Enforce, context: OperationContext) -> None:
     """Execute `trials.enforce`: make an approved consent form the current one. `Enforce` describes the rules."""
     trial = own_trial(context, body.trial)
-    paper = paper_of(context.state, body.trial, "form", body.version)
-    if paper.approved_ms is None or paper.revoked_ms is not None:
+    document_version = paper_of(context.state, body.trial, "form", body.version)
+    if document_version.approved_ms is None or document_version.revoked_ms is not None:
         raise NOT_APPROVED(f"form {body.version}")
-    course = progress_of(context.state, body.trial)
-    latest_form = course.forms[-1] if course.forms else None
+    progress = progress_of(context.state, body.trial)
+    latest_form = progress.forms[-1] if progress.forms else None
     if latest_form is not None and body.version <= latest_form.form:
         raise FORM_OVER(f"form {latest_form.form} is the newest")
     from_ms = max(body.from_ms, context.time_ms, latest_form.from_ms if latest_form else 0)
     if body.again_by_ms is not None and body.again_by_ms <= from_ms:
         raise TOO_SOON(f"it is in force from {from_ms} ms on")
-    if len(course.forms) >= FORMS_MAX:
+    if len(progress.forms) >= FORMS_MAX:
         raise NOT_NEXT(f"at most {FORMS_MAX} forms")
     new_form = InForce(body.version, from_ms, body.again_by_ms)
-    course = msgspec.structs.replace(course, forms=[*course.forms, new_form])
-    COURSES.put(context.state, course, body.trial)
+    progress = msgspec.structs.replace(progress, forms=[*progress.forms, new_form])
+    COURSES.put(context.state, progress, body.trial)
     ENFORCED.emit(context, [body.trial, trial.owner, trial.committee], Told(body.trial, body.version))
 
 
 def register(body: Register, context: OperationContext) -> None:
     """Execute `trials.register`: store the trial's registration. `Register` describes the rules."""
     state, trial = context.state, own_trial(context, body.trial)
-    course = progress_of(state, body.trial)
+    progress = progress_of(state, body.trial)
     if documents.served(state, body.document).publisher != trial.owner:
         raise NOT_YOURS("the registration must be published by the sponsor")
-    if course.locked_ms is not None and course.outcomes is not None:
+    if progress.locked_ms is not None and progress.outcomes is not None:
         raise LOCKED("outcomes cannot be changed after the data lock")
     documents.keep(context, body.document)
-    number = course.registrations + 1
-    registration = TrialRegistration(body.document, body.outcomes, context.time_ms, course.enrolled)
-    REGISTRATIONS.put(state, registration, body.trial, number_key(number))
-    course = msgspec.structs.replace(
-        course,
-        registrations=number,
-        registered_ms=course.registered_ms or context.time_ms,
+    registration_number = progress.registrations + 1
+    registration = TrialRegistration(body.document, body.outcomes, context.time_ms, progress.enrolled)
+    REGISTRATIONS.put(state, registration, body.trial, number_key(registration_number))
+    progress = msgspec.structs.replace(
+        progress,
+        registrations=registration_number,
+        registered_ms=progress.registered_ms or context.time_ms,
         outcomes=body.outcomes,
     )
-    COURSES.put(state, course, body.trial)
-    REGISTERED.emit(context, [body.trial, trial.owner], Told(body.trial, number))
+    COURSES.put(state, progress, body.trial)
+    REGISTERED.emit(context, [body.trial, trial.owner], Told(body.trial, registration_number))
 
 
 def _paper_for_committee(body: Approve | Revoke, context: OperationContext) -> TrialPaper:
@@ -297,11 +302,13 @@ def _paper_for_committee(body: Approve | Revoke, context: OperationContext) -> T
     return paper_of(context.state, body.trial, body.paper, body.version)
 
 
-def _put(body: Approve | Revoke, paper: TrialPaper, course: Course, context: OperationContext) -> None:
-    PAPERS.put(context.state, paper, *paper_key(body.trial, body.paper, body.version))
-    COURSES.put(context.state, course, body.trial)
+def _store_review(
+    body: Approve | Revoke, document_version: TrialPaper, progress: Course, context: OperationContext
+) -> None:
+    PAPERS.put(context.state, document_version, *paper_key(body.trial, body.paper, body.version))
+    COURSES.put(context.state, progress, body.trial)
 
 
-def _emit_review_event(body: Approve | Revoke, kind: EventKind, context: OperationContext) -> None:
-    owner = trial_of(context.state, body.trial).owner
-    kind.emit(context, [body.trial, owner, context.sender], Told(body.trial, body.version))
+def _emit_review_event(body: Approve | Revoke, event_kind: EventKind, context: OperationContext) -> None:
+    sponsor_id = trial_of(context.state, body.trial).owner
+    event_kind.emit(context, [body.trial, sponsor_id, context.sender], Told(body.trial, body.version))

@@ -167,21 +167,21 @@ def participant_of(key: bytes) -> bytes:
     return bytes(_PARTICIPANT.digest(key)[:ID_BYTES])
 
 
-def require_participant(state: StateReader, participant: bytes) -> Participant:
+def require_participant(state: StateReader, participant_id: bytes) -> Participant:
     """Return a participant. Raises `trials.no_consent` if they never consented."""
-    stored_participant = PARTICIPANTS.get(state, participant)
+    stored_participant = PARTICIPANTS.get(state, participant_id)
     if stored_participant is None:
-        raise NO_CONSENT(f"{participant.hex()} has signed nothing")
+        raise NO_CONSENT(f"{participant_id.hex()} has signed nothing")
     return stored_participant
 
 
-def require_taking_part(participant: Participant, course: Course, time_ms: int) -> None:
+def require_taking_part(participant: Participant, progress: Course, time_ms: int) -> None:
     """Raise `trials.left` or `trials.no_consent` unless the participant is enrolled with valid consent at `time_ms`."""
     if participant.state == "left":
         raise LEFT(f"at {participant.since_ms} ms")
     if participant.state != "enrolled":
         raise NO_CONSENT("the participant is not enrolled")
-    unsigned_form = lapsed(course, participant.form, time_ms)
+    unsigned_form = lapsed(progress, participant.form, time_ms)
     if unsigned_form is not None:
         raise NO_CONSENT(f"form {unsigned_form.form} was to be signed by {unsigned_form.again_by_ms} ms")
 
@@ -198,8 +198,8 @@ def require_active_site(site: Site) -> None:
 def consent(body: Consent, context: OperationContext) -> None:
     """Execute `trials.consent`: record a participant's consent to a form. `Consent` describes the rules."""
     state = context.state
-    course = require_open(context, body.trial)
-    require_form(course, body.form, context.time_ms)
+    progress = require_open(context, body.trial)
+    require_form(progress, body.form, context.time_ms)
     participant = PARTICIPANTS.get(state, body.participant)
     if participant is None:
         require_sender(context, body.site, "site")
@@ -225,15 +225,15 @@ def enrol(body: Enrol, context: OperationContext) -> None:
     """Execute `trials.enrol`: enrol a participant who has consented. `Enrol` describes the rules."""
     state, participant = context.state, require_participant(context.state, body.participant)
     require_sender(context, participant.site, "site")
-    trial, course = trial_of(state, participant.trial), require_open(context, participant.trial)
+    trial, progress = trial_of(state, participant.trial), require_open(context, participant.trial)
     require_active_site(site_of(state, participant.trial, participant.site))
     if participant.state != "consented":
         raise LEFT() if participant.state == "left" else ENROLLED_ALREADY(body.participant.hex())
-    if trial.drawing is not None and course.root is None:
+    if trial.drawing is not None and progress.root is None:
         raise LIST_MISSING()
-    if body.protocol != course.protocol:
-        raise NOT_APPROVED(f"protocol {body.protocol}; approved is {course.protocol or 'none'}")
-    current_form = in_force(course, context.time_ms)
+    if body.protocol != progress.protocol:
+        raise NOT_APPROVED(f"protocol {body.protocol}; approved is {progress.protocol or 'none'}")
+    current_form = in_force(progress, context.time_ms)
     if current_form is None or current_form.form != participant.form:
         raise NO_CONSENT(f"form {current_form.form} is in force" if current_form else "no form is in force")
     if body.tag is not None:
@@ -244,13 +244,13 @@ def enrol(body: Enrol, context: OperationContext) -> None:
         raise NO_NUMBER()
     enrolled_participant = msgspec.structs.replace(participant, state="enrolled", since_ms=context.time_ms)
     PARTICIPANTS.put(state, enrolled_participant, body.participant)
-    first_ms = course.first_enrolled_ms or context.time_ms
-    course = msgspec.structs.replace(course, enrolled=course.enrolled + 1, first_enrolled_ms=first_ms)
-    COURSES.put(state, course, participant.trial)
+    first_ms = progress.first_enrolled_ms or context.time_ms
+    progress = msgspec.structs.replace(progress, enrolled=progress.enrolled + 1, first_enrolled_ms=first_ms)
+    COURSES.put(state, progress, participant.trial)
     ENROLLED.emit(
         context,
         [body.participant, participant.trial, participant.site],
-        Told(participant.trial, course.enrolled),
+        Told(participant.trial, progress.enrolled),
     )
 
 
@@ -273,9 +273,11 @@ def _withdraw(participant_id: bytes, participant: Participant, context: Operatio
     """Withdraw a participant, so that no further data or allocation is added for them."""
     if participant.state == "left":
         raise LEFT(f"at {participant.since_ms} ms")
-    course = progress_of(context.state, participant.trial)
+    progress = progress_of(context.state, participant.trial)
     if participant.state == "enrolled":
-        COURSES.put(context.state, msgspec.structs.replace(course, left=course.left + 1), participant.trial)
+        COURSES.put(
+            context.state, msgspec.structs.replace(progress, left=progress.left + 1), participant.trial
+        )
     withdrawn_participant = msgspec.structs.replace(participant, state="left", since_ms=context.time_ms)
     PARTICIPANTS.put(context.state, withdrawn_participant, participant_id)
     LEFT_TRIAL.emit(context, [participant_id, participant.trial, participant.site], Told(participant.trial))

@@ -197,48 +197,50 @@ REVEALED: Final = EventKind("trials.revealed", Told)
 
 def commit(body: Commit, context: OperationContext) -> None:
     """Execute `trials.commit`: store a provider's seed commitment. `Commit` describes the rules."""
-    trial, drawing = _sponsor_and_drawing(body.trial, context)
-    if context.sender not in drawing.seeders:
+    sponsor_id, setup = _sponsor_and_randomisation(body.trial, context)
+    if context.sender not in setup.seeders:
         raise NOT_YOURS("this institution is not one of the two seed providers")
     earlier_seed = SEEDS.get(context.state, body.trial, context.sender)
     if earlier_seed is not None and (
         earlier_seed.commitment != body.commitment or earlier_seed.seed is not None
     ):
         raise TAKEN("this institution has committed a seed")
-    seed = TrialSeed(body.commitment, drawing.keeper, body.sealed)
+    seed = TrialSeed(body.commitment, setup.keeper, body.sealed)
     SEEDS.put(context.state, seed, body.trial, context.sender)
-    COMMITTED_SEED.emit(context, [body.trial, trial, drawing.keeper, context.sender], Told(body.trial))
+    COMMITTED_SEED.emit(context, [body.trial, sponsor_id, setup.keeper, context.sender], Told(body.trial))
 
 
 def draw(body: Draw, context: OperationContext) -> None:
     """Execute `trials.draw`: store the Merkle root of the allocation list. `Draw` describes the rules."""
-    owner, drawing = _sponsor_and_drawing(body.trial, context)
-    require_sender(context, drawing.keeper, "unblinded statistician")
-    course = progress_of(context.state, body.trial)
-    if course.root is not None:
+    sponsor_id, setup = _sponsor_and_randomisation(body.trial, context)
+    require_sender(context, setup.keeper, "unblinded statistician")
+    progress = progress_of(context.state, body.trial)
+    if progress.root is not None:
         raise TAKEN("the allocation list is already committed")
-    missing_seeders = [
-        seeder for seeder in drawing.seeders if SEEDS.get(context.state, body.trial, seeder) is None
+    missing_provider_ids = [
+        provider_id
+        for provider_id in setup.seeders
+        if SEEDS.get(context.state, body.trial, provider_id) is None
     ]
-    if missing_seeders:
-        raise UNKNOWN(f"{missing_seeders[0].hex()} has not committed a seed yet")
-    COURSES.put(context.state, msgspec.structs.replace(course, root=body.root), body.trial)
-    DRAWN.emit(context, [body.trial, owner, drawing.keeper], Told(body.trial))
+    if missing_provider_ids:
+        raise UNKNOWN(f"{missing_provider_ids[0].hex()} has not committed a seed yet")
+    COURSES.put(context.state, msgspec.structs.replace(progress, root=body.root), body.trial)
+    DRAWN.emit(context, [body.trial, sponsor_id, setup.keeper], Told(body.trial))
 
 
 def randomise(body: Randomise, context: OperationContext) -> None:
     """Execute `trials.randomise`: give a participant the next list position. `Randomise` describes the rules."""
     state, participant = context.state, require_participant(context.state, body.participant)
     require_sender(context, participant.site, "site")
-    _, drawing = _sponsor_and_drawing(participant.trial, context)
-    course = require_open(context, participant.trial)
-    require_taking_part(participant, course, context.time_ms)
+    _, setup = _sponsor_and_randomisation(participant.trial, context)
+    progress = require_open(context, participant.trial)
+    require_taking_part(participant, progress, context.time_ms)
     if participant.place is not None:
         raise ASSIGNED_ALREADY(f"stratum {participant.stratum}, place {participant.place}")
-    if body.stratum >= drawing.design.strata:
-        raise FULL(f"strata are numbered from 0 to {drawing.design.strata - 1}")
+    if body.stratum >= setup.design.strata:
+        raise FULL(f"strata are numbered from 0 to {setup.design.strata - 1}")
     position = (TAKEN_PLACES.get(state, participant.trial, number_key(body.stratum)) or NextPlace(0)).taken
-    if position >= drawing.design.places:
+    if position >= setup.design.places:
         raise FULL(f"all {position} are taken")
     TAKEN_PLACES.put(state, NextPlace(position + 1), participant.trial, number_key(body.stratum))
     randomised_participant = msgspec.structs.replace(
@@ -246,24 +248,24 @@ def randomise(body: Randomise, context: OperationContext) -> None:
         stratum=body.stratum,
         place=position,
         dispenser=site_of(state, participant.trial, participant.site).dispenser,
-        desk=drawing.desk,
+        desk=setup.desk,
     )
     PARTICIPANTS.put(state, randomised_participant, body.participant)
-    course = msgspec.structs.replace(course, randomised=course.randomised + 1)
-    COURSES.put(state, course, participant.trial)
-    subjects = [body.participant, participant.trial, participant.site, drawing.keeper]
+    progress = msgspec.structs.replace(progress, randomised=progress.randomised + 1)
+    COURSES.put(state, progress, participant.trial)
+    subjects = [body.participant, participant.trial, participant.site, setup.keeper]
     RANDOMISED.emit(context, subjects, Told(participant.trial, position))
 
 
 def assign(body: Assign, context: OperationContext) -> None:
     """Execute `trials.assign`: store the digest of a participant's allocation. `Assign` describes the rules."""
     participant = _require_randomised(body.participant, context)
-    _, drawing = _sponsor_and_drawing(participant.trial, context)
-    require_sender(context, drawing.keeper, "unblinded statistician")
+    _, setup = _sponsor_and_randomisation(participant.trial, context)
+    require_sender(context, setup.keeper, "unblinded statistician")
     PARTICIPANTS.put(
         context.state, msgspec.structs.replace(participant, sealed=body.sealed), body.participant
     )
-    recipients = [participant.dispenser or participant.site, drawing.desk]
+    recipients = [participant.dispenser or participant.site, setup.desk]
     ASSIGNED.emit(
         context,
         list(dict.fromkeys([body.participant, participant.trial, *recipients])),
@@ -274,64 +276,68 @@ def assign(body: Assign, context: OperationContext) -> None:
 def unblind(body: Unblind, context: OperationContext) -> None:
     """Execute `trials.unblind`: record an emergency unblinding. `Unblind` describes the rules."""
     participant = _require_randomised(body.participant, context)
-    _, drawing = _sponsor_and_drawing(participant.trial, context)
-    require_sender(context, drawing.desk, "emergency service")
+    _, setup = _sponsor_and_randomisation(participant.trial, context)
+    require_sender(context, setup.desk, "emergency service")
     if body.hour_ms % HOUR_MS or body.hour_ms > context.time_ms:
         raise BAD_HOUR(f"{body.hour_ms} ms")
     if OPENINGS.get(context.state, body.participant) is not None:
         raise OPENED_ALREADY()
-    committee = trial_of(context.state, participant.trial).committee
-    unblinding = TrialOpening(body.hour_ms, context.time_ms, drawing.desk, committee, body.sealed)
+    committee_id = trial_of(context.state, participant.trial).committee
+    unblinding = TrialOpening(body.hour_ms, context.time_ms, setup.desk, committee_id, body.sealed)
     OPENINGS.put(context.state, unblinding, body.participant)
-    course = progress_of(context.state, participant.trial)
-    COURSES.put(context.state, msgspec.structs.replace(course, opened=course.opened + 1), participant.trial)
+    progress = progress_of(context.state, participant.trial)
+    COURSES.put(
+        context.state, msgspec.structs.replace(progress, opened=progress.opened + 1), participant.trial
+    )
     UNBLINDED.emit(
-        context, [body.participant, participant.trial, participant.site, committee], Told(participant.trial)
+        context,
+        [body.participant, participant.trial, participant.site, committee_id],
+        Told(participant.trial),
     )
 
 
 def interim(body: Interim, context: OperationContext) -> None:
     """Execute `trials.interim`: record an interim allocation list for the monitors. `Interim` describes the rules."""
-    _, drawing = _sponsor_and_drawing(body.trial, context)
-    require_sender(context, drawing.keeper, "unblinded statistician")
-    course = progress_of(context.state, body.trial)
-    if body.number != course.interims + 1:
-        raise NOT_NEXT(f"there are {course.interims}")
-    interim_list = InterimList(context.time_ms, drawing.monitors, body.sealed)
+    _, setup = _sponsor_and_randomisation(body.trial, context)
+    require_sender(context, setup.keeper, "unblinded statistician")
+    progress = progress_of(context.state, body.trial)
+    if body.number != progress.interims + 1:
+        raise NOT_NEXT(f"there are {progress.interims}")
+    interim_list = InterimList(context.time_ms, setup.monitors, body.sealed)
     INTERIMS.put(context.state, interim_list, body.trial, number_key(body.number))
-    COURSES.put(context.state, msgspec.structs.replace(course, interims=body.number), body.trial)
-    INTERIM.emit(context, [body.trial, drawing.monitors], Told(body.trial, body.number))
+    COURSES.put(context.state, msgspec.structs.replace(progress, interims=body.number), body.trial)
+    INTERIM.emit(context, [body.trial, setup.monitors], Told(body.trial, body.number))
 
 
 def reveal(body: Reveal, context: OperationContext) -> None:
     """Execute `trials.reveal`: publish a committed seed. `Reveal` describes the rules."""
     state = context.state
-    owner, drawing = _sponsor_and_drawing(body.trial, context)
-    if context.sender not in (body.seeder, drawing.keeper):
+    sponsor_id, setup = _sponsor_and_randomisation(body.trial, context)
+    if context.sender not in (body.seeder, setup.keeper):
         raise NOT_YOURS("only the seed's provider or the unblinded statistician can reveal it")
-    course = progress_of(state, body.trial)
-    _require_ready(course)
+    progress = progress_of(state, body.trial)
+    _require_ready(progress)
     stored_seed = SEEDS.get(state, body.trial, body.seeder)
     if stored_seed is None or sha256(body.seed).digest() != stored_seed.commitment:
         raise OTHER_SEED(body.seeder.hex())
     if stored_seed.seed is not None:
         raise TAKEN("the seed is already revealed")
     SEEDS.put(state, msgspec.structs.replace(stored_seed, seed=body.seed), body.trial, body.seeder)
-    all_seeds = [SEEDS.get(state, body.trial, seeder) for seeder in drawing.seeders]
+    all_seeds = [SEEDS.get(state, body.trial, provider_id) for provider_id in setup.seeders]
     if all(commitment is not None and commitment.seed is not None for commitment in all_seeds):
-        revealed_course = msgspec.structs.replace(course, revealed_ms=context.time_ms)
-        COURSES.put(state, revealed_course, body.trial)
-    REVEALED.emit(context, [body.trial, owner, context.sender], Told(body.trial))
+        updated_progress = msgspec.structs.replace(progress, revealed_ms=context.time_ms)
+        COURSES.put(state, updated_progress, body.trial)
+    REVEALED.emit(context, [body.trial, sponsor_id, context.sender], Told(body.trial))
 
 
-def _require_ready(course: Course) -> None:
-    missing = [] if course.locked_ms else ["the data is not locked"]
-    missing += [] if course.plan else ["there is no final plan"]
-    if missing:
-        raise NO_PLAN("; ".join(missing))
+def _require_ready(progress: Course) -> None:
+    unmet_conditions = [] if progress.locked_ms else ["the data is not locked"]
+    unmet_conditions += [] if progress.plan else ["there is no final plan"]
+    if unmet_conditions:
+        raise NO_PLAN("; ".join(unmet_conditions))
 
 
-def _sponsor_and_drawing(trial_id: bytes, context: OperationContext) -> tuple[bytes, Drawing]:
+def _sponsor_and_randomisation(trial_id: bytes, context: OperationContext) -> tuple[bytes, Drawing]:
     """Return a trial's sponsor and its randomisation settings."""
     trial = trial_of(context.state, trial_id)
     return trial.owner, drawing_of(trial)

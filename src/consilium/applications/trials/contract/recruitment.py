@@ -157,18 +157,18 @@ def at_least(count: int) -> int:
     return 0 if count < SMALLEST else max(SMALLEST, count - count % STEP)
 
 
-def require_call(state: StateReader, trial: bytes, call: bytes) -> None:
-    """Check that `call` is a set of eligibility criteria published by the sponsor or an active site.
+def require_call(state: StateReader, trial_id: bytes, criteria_digest: bytes) -> None:
+    """Check that `criteria_digest` is a set of eligibility criteria published by the sponsor or an active site.
 
     Raises:
         Refused: `trials.no_call`, `trials.unknown` or `documents.*`.
     """
-    ledger_trial, document = trial_of(state, trial), documents.served(state, call)
-    site = SITES.get(state, trial, document.publisher)
+    ledger_trial, document = trial_of(state, trial_id), documents.served(state, criteria_digest)
+    site = SITES.get(state, trial_id, document.publisher)
     if document.name != CALL or (
         document.publisher != ledger_trial.owner and (site is None or site.ended_ms is not None)
     ):
-        raise NO_CALL(call.hex())
+        raise NO_CALL(criteria_digest.hex())
 
 
 # --- handlers ---------------------------------------------------------------------------------------------------------
@@ -190,10 +190,10 @@ def count(body: Count, context: OperationContext) -> None:
 
 def invite(body: Invite, context: OperationContext) -> None:
     """Execute `trials.invite`: store an invitation to patients. `Invite` describes the rules."""
-    state, course = context.state, require_open(context, body.trial)
+    state, progress = context.state, require_open(context, body.trial)
     require_call(state, body.trial, body.call)
     _require_institution(context)
-    if course.protocol is None or in_force(course, context.time_ms) is None:
+    if progress.protocol is None or in_force(progress, context.time_ms) is None:
         raise NOT_APPROVED("patients cannot be invited before the protocol and form are approved")
     if INVITATIONS.get(state, body.invitation) is not None:
         raise TAKEN(body.invitation.hex())

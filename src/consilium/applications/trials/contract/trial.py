@@ -247,9 +247,9 @@ def trial_of(state: StateReader, trial_id: bytes) -> Trial:
     return trial
 
 
-def progress_of(state: StateReader, trial: bytes) -> Course:
+def progress_of(state: StateReader, trial_id: bytes) -> Course:
     """Return a trial's progress."""
-    return COURSES.get(state, trial) or Course()
+    return COURSES.get(state, trial_id) or Course()
 
 
 def own_trial(context: OperationContext, trial_id: bytes) -> Trial:
@@ -272,19 +272,19 @@ def require_sender(context: OperationContext, expected_sender: bytes, role: str)
         raise NOT_YOURS(f"the {role} is {expected_sender.hex()}")
 
 
-def require_open(context: OperationContext, trial: bytes) -> Course:
+def require_open(context: OperationContext, trial_id: bytes) -> Course:
     """Return a trial's progress. Raises `trials.locked` if its data is locked."""
-    course = progress_of(context.state, trial)
-    if course.locked_ms is not None:
-        raise LOCKED(f"since {course.locked_ms} ms")
-    return course
+    progress = progress_of(context.state, trial_id)
+    if progress.locked_ms is not None:
+        raise LOCKED(f"since {progress.locked_ms} ms")
+    return progress
 
 
-def site_of(state: StateReader, trial: bytes, institution: bytes) -> Site:
+def site_of(state: StateReader, trial_id: bytes, institution: bytes) -> Site:
     """Return a trial's site. Raises `trials.unknown` if the institution is not one."""
-    site = SITES.get(state, trial, institution)
+    site = SITES.get(state, trial_id, institution)
     if site is None:
-        raise UNKNOWN(f"{institution.hex()} is not a site of {trial.hex()}")
+        raise UNKNOWN(f"{institution.hex()} is not a site of {trial_id.hex()}")
     return site
 
 
@@ -298,22 +298,22 @@ def number_key(number: int) -> bytes:
 
 def begin(body: Begin, context: OperationContext) -> None:
     """Execute `trials.begin`: create a trial with its roles and design. `Begin` describes the rules."""
-    state, owner = context.state, context.sender
-    _require_institution(context, owner)
+    state, sponsor_id = context.state, context.sender
+    _require_institution(context, sponsor_id)
     if TRIALS.get(state, body.trial) is not None:
         raise TAKEN(body.trial.hex())
     role_holders = [body.committee]
     if body.drawing is not None:
-        _require_valid_design(body.drawing, owner)
+        _require_valid_design(body.drawing, sponsor_id)
         role_holders += [body.drawing.keeper, body.drawing.desk, body.drawing.monitors, *body.drawing.seeders]
     for institution in role_holders:
         _require_institution(context, institution)
-    if body.committee == owner:
+    if body.committee == sponsor_id:
         raise NOT_APART("the sponsor cannot be the ethics committee")
-    trial = Trial(owner, body.committee, body.numbered, body.apart, body.drawing, context.time_ms)
+    trial = Trial(sponsor_id, body.committee, body.numbered, body.apart, body.drawing, context.time_ms)
     TRIALS.put(state, trial, body.trial)
     COURSES.put(state, Course(), body.trial)
-    BEGUN.emit(context, list(dict.fromkeys([body.trial, owner, *role_holders]))[:8], Told(body.trial))
+    BEGUN.emit(context, list(dict.fromkeys([body.trial, sponsor_id, *role_holders]))[:8], Told(body.trial))
 
 
 def admit(body: Admit, context: OperationContext) -> None:
@@ -322,11 +322,11 @@ def admit(body: Admit, context: OperationContext) -> None:
     require_open(context, body.trial)
     _require_institution(context, body.site)
     _require_institution(context, body.dispenser)
-    drawing = trial.drawing
-    if drawing is not None:
-        if body.site in (drawing.keeper, drawing.desk, drawing.monitors):
+    randomisation_setup = trial.drawing
+    if randomisation_setup is not None:
+        if body.site in (randomisation_setup.keeper, randomisation_setup.desk, randomisation_setup.monitors):
             raise NOT_APART("an institution that knows the allocations cannot be a site")
-        if drawing.blind:
+        if randomisation_setup.blind:
             _require_blind(body, trial.owner, context)
     existing_site = SITES.get(context.state, body.trial, body.site)
     site = existing_site or Site(body.dispenser, context.time_ms)
@@ -351,25 +351,28 @@ def _require_institution(context: OperationContext, institution: bytes) -> None:
         raise Refused("identity.not_an_institution", institution.hex())
 
 
-def _require_blind(body: Admit, owner: bytes, context: OperationContext) -> None:
+def _require_blind(body: Admit, sponsor_id: bytes, context: OperationContext) -> None:
     """Keep sites and dispensers separate, because one site's allocations would help to predict those at another."""
     state = context.state
-    if body.dispenser in (body.site, owner) or SITES.get(state, body.trial, body.dispenser) is not None:
+    if body.dispenser in (body.site, sponsor_id) or SITES.get(state, body.trial, body.dispenser) is not None:
         raise NOT_APART("in a blinded trial, neither a site nor the sponsor may receive allocations")
     if DISPENSERS.get(state, body.trial, body.site) is not None:
         raise NOT_APART(f"{body.site.hex()} receives the allocations of another site")
     DISPENSERS.put(state, Dispenser(context.time_ms), body.trial, body.dispenser)
 
 
-def _require_valid_design(drawing: Drawing, owner: bytes) -> None:
-    design = drawing.design
+def _require_valid_design(randomisation_setup: Drawing, sponsor_id: bytes) -> None:
+    design = randomisation_setup.design
     if any(block_size % sum(design.shares) for block_size in design.blocks):
         raise BAD_DESIGN(f"each block size must be a multiple of {sum(design.shares)}")
     if design.strata * design.places > PLACES_MAX:
         raise BAD_DESIGN(f"{design.strata * design.places} places; the limit is {PLACES_MAX}")
-    if owner in (drawing.keeper, drawing.desk, drawing.monitors):
+    if sponsor_id in (randomisation_setup.keeper, randomisation_setup.desk, randomisation_setup.monitors):
         raise NOT_APART("the sponsor cannot hold a role that receives allocations")
-    if drawing.keeper in drawing.seeders or drawing.seeders[0] == drawing.seeders[1]:
+    if (
+        randomisation_setup.keeper in randomisation_setup.seeders
+        or randomisation_setup.seeders[0] == randomisation_setup.seeders[1]
+    ):
         raise NOT_APART(
             "the seeds must come from two different institutions, neither of them the unblinded statistician"
         )

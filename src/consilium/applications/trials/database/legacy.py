@@ -37,22 +37,22 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)  # An earlier release holds this lock while it runs.
         content = file.read(FILE_BYTES_MAX + 1)
     if len(content) > FILE_BYTES_MAX:
-        raise ValueError(f"it has more than {FILE_BYTES_MAX} bytes")
+        raise ValueError(f"the file has more than {FILE_BYTES_MAX} bytes")
     *lines, partial_line = content.split(b"\n")
     line_prefixes = [f'{{"{field}":'.encode() for field in _Line.__struct_fields__]
     if not lines and not any(
         partial_line.startswith(prefix) or prefix.startswith(partial_line) for prefix in line_prefixes
     ):
-        raise ValueError("it is not a site's log")
+        raise ValueError("the file is not a site's log")
     tables = LogTables(transaction, log_key(transaction.database, path))
     if lines and not tables.is_empty():
         raise ValueError("the database already has a log with this name, so move the file away")
-    for number, text in enumerate(lines, start=1):
+    for line_number, raw_line in enumerate(lines, start=1):
         try:
-            line = msgspec.json.decode(text, type=_Line)
+            line = msgspec.json.decode(raw_line, type=_Line)
             entry = None if line.entry is None else codec.decode(line.entry, Entry, FILE_BYTES_MAX)
         except (msgspec.DecodeError, Refused, ValueError):
-            raise ValueError(f"line {number} is damaged") from None
+            raise ValueError(f"line {line_number} is damaged") from None
         if line.person is not None:
             tables.add_person(line.person)
         if entry is not None:

@@ -64,14 +64,14 @@ class SiteLog:
         self._write_lock: Final = asyncio.Lock()
 
     @classmethod
-    def of_trial(cls, database: Database, trial: bytes) -> SiteLog:
+    def of_trial(cls, database: Database, trial_id: bytes) -> SiteLog:
         """Return a trial's default log in the institution's open database. The commands use the same log."""
-        return cls(Path(FOLDER, f"{trial.hex()}{SUFFIX}"), database)
+        return cls(Path(FOLDER, f"{trial_id.hex()}{SUFFIX}"), database)
 
     @classmethod
-    async def snapshot(cls, database: Database, trial: bytes) -> SiteLog:
-        """Return the current contents of a trial's default log, without waiting for its lock. It cannot be changed."""
-        log = cls.of_trial(database, trial)
+    async def snapshot(cls, database: Database, trial_id: bytes) -> SiteLog:
+        """Return the current contents of a trial's default log, without waiting for its lock. The copy is read-only."""
+        log = cls.of_trial(database, trial_id)
         await asyncio.to_thread(lambda: log._load(log._open()))
         return log
 
@@ -101,9 +101,9 @@ class SiteLog:
         """Return the participant with this name, or the latest one if an interrupted consent was restarted."""
         return self._people_by_name.get(name.strip().casefold())
 
-    def accounts_of(self, participants: Iterable[bytes]) -> list[bytes]:
+    def accounts_of(self, participant_ids: Iterable[bytes]) -> list[bytes]:
         """Return the distinct accounts that these participants are linked to."""
-        people = filter(None, map(self.people.get, participants))
+        people = filter(None, map(self.people.get, participant_ids))
         return sorted({person.patient for person in people if person.patient is not None})
 
     async def save_person(self, person: Person) -> None:

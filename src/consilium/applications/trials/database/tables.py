@@ -42,15 +42,15 @@ def account_key(database: Database, patient: bytes) -> bytes:
 class LogTables:
     """Reads and writes the rows of one site log within one transaction."""
 
-    def __init__(self, transaction: DatabaseTransaction, log: bytes) -> None:
+    def __init__(self, transaction: DatabaseTransaction, log_id: bytes) -> None:
         self._transaction = transaction
         self._database = transaction.database
-        self._log = log
+        self._log_id = log_id
 
     def is_empty(self) -> bool:
         """Return whether the log has no rows."""
         queries = (
-            sa.select(table.c.number).where(table.c.log == self._log).limit(1) for table in SCHEMA.tables
+            sa.select(table.c.number).where(table.c.log == self._log_id).limit(1) for table in SCHEMA.tables
         )
         return all(self._transaction.execute(query).first() is None for query in queries)
 
@@ -117,11 +117,11 @@ class LogTables:
         ]
 
     def _row(self, number: int, value: object, patient: PatientRef | None = None) -> dict[str, object]:
-        row = {"log": self._log, "number": number, "value": self._transaction.pack(patient, value)}
+        row = {"log": self._log_id, "number": number, "value": self._transaction.pack(patient, value)}
         return row if patient is None else {**row, "patient": patient}
 
     def _values(self, table: sa.Table, value_type: type[_T]) -> Iterator[tuple[int, _T]]:
-        for page in self._transaction.pages(table, table.c.log == self._log):
+        for page in self._transaction.pages(table, table.c.log == self._log_id):
             if "patient" in table.c:
                 self._transaction.load_keys([row.patient for row in page])
             yield from ((row.number, self._transaction.unpack(row.value, value_type)) for row in page)

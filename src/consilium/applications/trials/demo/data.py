@@ -65,22 +65,26 @@ PARTICIPANTS: Final = (
 async def seed(demo: DemoNetwork) -> None:
     """Start a trial, recruit for it, and amend its consent form."""
     sponsor, statistician = demo.session(DemoSite.UNIVERSITY), demo.session(DemoSite.PHARMACY)
-    trial = await _begin(demo)
-    await demo.configure(DemoSite.HOSPITAL, {"studies": {trial.hex(): STUDY}})
-    await _recruit(demo, trial)
-    people = await _enrol_all(demo, trial)
-    await _post(demo, f"trials/{trial.hex()}/submissions")
-    await _approve(demo, trial, "form", SECOND_FORM)
-    await client.enforce(sponsor, trial, 2, again_by_ms=await sponsor.tip_ms() + RECONSENT_DAYS * DAY_MS)
-    for (name, steps, _), person in zip(PARTICIPANTS, people, strict=True):
+    trial_id = await _begin(demo)
+    await demo.configure(DemoSite.HOSPITAL, {"studies": {trial_id.hex(): STUDY}})
+    await _recruit(demo, trial_id)
+    consent_responses = await _enrol_all(demo, trial_id)
+    await _post(demo, f"trials/{trial_id.hex()}/submissions")
+    await _approve(demo, trial_id, "form", SECOND_FORM)
+    await client.enforce(sponsor, trial_id, 2, again_by_ms=await sponsor.tip_ms() + RECONSENT_DAYS * DAY_MS)
+    for (name, steps, _), consent_response in zip(PARTICIPANTS, consent_responses, strict=True):
         if "consent" in steps:
-            await _post(demo, f"participants/{person['id']}/consent", {"form": 2, "code": person["code"]})
+            await _post(
+                demo,
+                f"participants/{consent_response['id']}/consent",
+                {"form": 2, "code": consent_response["code"]},
+            )
         elif "withdrawal" in steps:
-            await _post(demo, f"participants/{person['id']}/withdrawal")
+            await _post(demo, f"participants/{consent_response['id']}/withdrawal")
         else:
             label = {"en": f"The participant code of {name}", "de": f"Der Teilnahmecode von {name}"}
-            demo.show_code(ROLE, label, person["code"])
-    await client.assign(statistician, trial)
+            demo.show_code(ROLE, label, consent_response["code"])
+    await client.assign(statistician, trial_id)
 
 
 async def _post(demo: DemoNetwork, path: str, body: Any = None) -> Any:
@@ -91,7 +95,7 @@ async def _begin(demo: DemoNetwork) -> bytes:
     sponsor, site, statistician, committee = map(demo.session, DemoSite)
     statistician_id = statistician.identity
     design = Design([1, 1], [4, 6], 2, 60)
-    drawing = Drawing(
+    randomisation_setup = Drawing(
         design,
         [sponsor.identity, committee.identity],
         statistician_id,
@@ -99,41 +103,45 @@ async def _begin(demo: DemoNetwork) -> bytes:
         statistician_id,
         True,
     )
-    trial, _ = await client.begin(sponsor, committee.identity, drawing, numbered=False)
+    trial_id, _ = await client.begin(sponsor, committee.identity, randomisation_setup, numbered=False)
     await asyncio.gather(
-        client.admit(sponsor, trial, site.identity, statistician.identity),
-        _approve(demo, trial, "protocol", TITLE.encode()),
-        _approve(demo, trial, "form", FIRST_FORM),
-        client.commit(sponsor, trial),
-        client.commit(committee, trial),
+        client.admit(sponsor, trial_id, site.identity, statistician.identity),
+        _approve(demo, trial_id, "protocol", TITLE.encode()),
+        _approve(demo, trial_id, "form", FIRST_FORM),
+        client.commit(sponsor, trial_id),
+        client.commit(committee, trial_id),
     )
-    await client.draw(statistician, trial)
-    return trial
+    await client.draw(statistician, trial_id)
+    return trial_id
 
 
-async def _approve(demo: DemoNetwork, trial: bytes, kind: Kind, content: bytes) -> None:
-    version, _ = await client.submit(demo.session(DemoSite.UNIVERSITY), trial, kind, content)
-    await client.approve(demo.session(DemoSite.INSURER), trial, kind, version)
+async def _approve(demo: DemoNetwork, trial_id: bytes, document_kind: Kind, content: bytes) -> None:
+    version, _ = await client.submit(demo.session(DemoSite.UNIVERSITY), trial_id, document_kind, content)
+    await client.approve(demo.session(DemoSite.INSURER), trial_id, document_kind, version)
 
 
-async def _enrol_all(demo: DemoNetwork, trial: bytes) -> list[dict[str, str]]:
+async def _enrol_all(demo: DemoNetwork, trial_id: bytes) -> list[dict[str, str]]:
     """Enrol the participants one after the other, because each request locks the trial's log."""
-    people = []
+    consent_responses = []
     for name, steps, baseline in PARTICIPANTS:
-        person = await _post(demo, f"trials/{trial.hex()}/participants", {"name": name, "form": 1})
+        consent_response = await _post(
+            demo, f"trials/{trial_id.hex()}/participants", {"name": name, "form": 1}
+        )
         for step in ("enrolment", "randomisation"):
             if step in steps:
-                await _post(demo, f"participants/{person['id']}/{step}", {})
+                await _post(demo, f"participants/{consent_response['id']}/{step}", {})
         if values := {f"Baseline/{item}": value for item, value in zip(ITEMS, baseline, strict=False)}:
-            await _post(demo, f"participants/{person['id']}/entries", {"values": values})
-        people.append(person)
-    return people
+            await _post(demo, f"participants/{consent_response['id']}/entries", {"values": values})
+        consent_responses.append(consent_response)
+    return consent_responses
 
 
-async def _recruit(demo: DemoNetwork, trial: bytes) -> None:
+async def _recruit(demo: DemoNetwork, trial_id: bytes) -> None:
     """Invite some patients who allow recruitment, and let one of them volunteer."""
     site, invited_patients = demo.session(DemoSite.HOSPITAL), demo.patients[-3:]
-    call = await recruiting.publish(demo.session(DemoSite.UNIVERSITY), trial, msgspec.json.encode(CRITERIA))
+    criteria_digest = await recruiting.publish(
+        demo.session(DemoSite.UNIVERSITY), trial_id, msgspec.json.encode(CRITERIA)
+    )
     await asyncio.gather(
         *(
             consent.grant(
@@ -142,10 +150,10 @@ async def _recruit(demo: DemoNetwork, trial: bytes) -> None:
             for patient in invited_patients
         )
     )
-    async with SiteLog.of_trial(demo.database(DemoSite.HOSPITAL), trial) as log:
-        await client.invite(site, call, [patient.account for patient in invited_patients], log)
+    async with SiteLog.of_trial(demo.database(DemoSite.HOSPITAL), trial_id) as log:
+        await client.invite(site, criteria_digest, [patient.account for patient in invited_patients], log)
         volunteer = next(
             patient for patient in invited_patients if patient.account in recruiting.already_invited(log)
         )
-    invitation = await recruiting.invitation_to(volunteer.session, trial)
+    invitation = await recruiting.invitation_to(volunteer.session, trial_id)
     await client.answer(volunteer.session, invitation, f"{volunteer.name}, 555-0142, after 5 pm")

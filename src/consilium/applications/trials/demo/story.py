@@ -31,54 +31,54 @@ PAIN: Final = {"Ada": "4", "Ben": "6", "Cleo": "3", "Dan": "5"}
 
 async def tell(stage: Stage) -> None:
     """Run the demo, printing each step after it has happened."""
-    sessions, teller = stage.sessions, stage.teller
+    sessions, narrator = stage.sessions, stage.teller
     sponsor, site, committee, _ = sessions
 
-    teller.heading("The trial's roles and its randomisation")
-    trial = await _begin(sessions)
-    teller.tell(
+    narrator.heading("The trial's roles and its randomisation")
+    trial_id = await _begin(sessions)
+    narrator.tell(
         f"{INSTITUTIONS[SPONSOR]} starts a trial of two medicines. It and the {INSTITUTIONS[COMMITTEE]} each "
         f"commit a random seed. The {INSTITUTIONS[KEEPER]} receives both, generates the allocation list and "
         "commits to it. The list can no longer be changed, and neither the sponsor nor the hospital can "
         "predict an arm."
     )
     key = participant_key.new()
-    await stage.refused(client.consent(site, await _consent(site, key, trial, form=2)), *EXPECTED_ERRORS)
-    teller.tell("That consent was rejected because the ethics committee has not approved its form.")
+    await stage.refused(client.consent(site, await _consent(site, key, trial_id, form=2)), *EXPECTED_ERRORS)
+    narrator.tell("That consent was rejected because the ethics committee has not approved its form.")
 
     with tempfile.TemporaryDirectory() as folder:
         async with SiteLog(Path(folder) / "north.book") as site_log:
-            keys_by_name = await _enrol(stage, trial, site_log)
-            await _unblind_in_emergency(stage, trial, keys_by_name, Path(folder) / "desk")
+            keys_by_name = await _enrol(stage, trial_id, site_log)
+            await _unblind_in_emergency(stage, trial_id, keys_by_name, Path(folder) / "desk")
             await _leave(stage, site_log, keys_by_name)
-            await client.record(site, trial, site_log)
+            await client.record(site, trial_id, site_log)
 
-    teller.heading("Data lock, unblinding and the report")
-    await client.register(sponsor, trial, b"{}", [OUTCOME])
-    await client.lock(sponsor, trial)
-    await stage.refused(client.reveal(sponsor, trial), *EXPECTED_ERRORS)
-    await client.plan(sponsor, trial, b"We compare the means.")
+    narrator.heading("Data lock, unblinding and the report")
+    await client.register(sponsor, trial_id, b"{}", [OUTCOME])
+    await client.lock(sponsor, trial_id)
+    await stage.refused(client.reveal(sponsor, trial_id), *EXPECTED_ERRORS)
+    await client.plan(sponsor, trial_id, b"We compare the means.")
     for session in (sponsor, committee):
-        await client.reveal(session, trial)
-    verification = await unblinded.check(site, trial)
-    teller.tell("With both seeds, anyone can verify the randomisation:")
-    teller.answer(f"All {len(verification.arms)} arms are those that follow from the seeds.", True)
-    for row in await results.look(sponsor, trial):
+        await client.reveal(session, trial_id)
+    verification = await unblinded.check(site, trial_id)
+    narrator.tell("With both seeds, anyone can verify the randomisation:")
+    narrator.answer(f"All {len(verification.arms)} arms are those that follow from the seeds.", True)
+    for row in await results.look(sponsor, trial_id):
         for arm, summary in row.arms.items():
-            teller.row(
+            narrator.row(
                 f"{row.what}, arm {letters([arm])}: {summary.values} participants, mean {summary.mean}"
             )
     await stage.refused(
-        client.report(sponsor, trial, b"They sleep better.", ["Hours of sleep"]), *EXPECTED_ERRORS
+        client.report(sponsor, trial_id, b"They sleep better.", ["Hours of sleep"]), *EXPECTED_ERRORS
     )
-    await client.report(sponsor, trial, b"One of them helps more.", [OUTCOME])
-    teller.answer("The report matches the registered primary outcome.", True)
+    await client.report(sponsor, trial_id, b"One of them helps more.", [OUTCOME])
+    narrator.answer("The report matches the registered primary outcome.", True)
 
 
 async def _begin(sessions: Sequence[Session]) -> bytes:
     sponsor, site, committee, statistician = sessions
     statistician_id = statistician.identity
-    drawing = Drawing(
+    randomisation_setup = Drawing(
         Design([1, 1], [4], 1, 40),
         [sponsor.identity, committee.identity],
         statistician_id,
@@ -86,28 +86,28 @@ async def _begin(sessions: Sequence[Session]) -> bytes:
         statistician_id,
         True,
     )
-    trial, _ = await client.begin(sponsor, committee.identity, drawing, numbered=False)
-    await client.admit(sponsor, trial, site.identity, statistician_id)
-    for paper, content in (("protocol", b"Two medicines, 12 weeks."), ("form", FORM)):
-        version, _ = await client.submit(sponsor, trial, paper, content)  # type: ignore[arg-type]
-        await client.approve(committee, trial, paper, version)  # type: ignore[arg-type]
+    trial_id, _ = await client.begin(sponsor, committee.identity, randomisation_setup, numbered=False)
+    await client.admit(sponsor, trial_id, site.identity, statistician_id)
+    for document_kind, content in (("protocol", b"Two medicines, 12 weeks."), ("form", FORM)):
+        version, _ = await client.submit(sponsor, trial_id, document_kind, content)  # type: ignore[arg-type]
+        await client.approve(committee, trial_id, document_kind, version)  # type: ignore[arg-type]
     for session in (sponsor, committee):
-        await client.commit(session, trial)
-    await client.draw(statistician, trial)
-    return trial
+        await client.commit(session, trial_id)
+    await client.draw(statistician, trial_id)
+    return trial_id
 
 
-async def _enrol(stage: Stage, trial: bytes, site_log: SiteLog) -> dict[str, ParticipantKey]:
+async def _enrol(stage: Stage, trial_id: bytes, site_log: SiteLog) -> dict[str, ParticipantKey]:
     site, statistician = stage.sessions[SITE], stage.sessions[KEEPER]
     stage.teller.heading("Four people take part")
     keys_by_name = {name: participant_key.new() for name in PAIN}
     for name, key in keys_by_name.items():
-        await client.consent(site, await _consent(site, key, trial))
+        await client.consent(site, await _consent(site, key, trial_id))
         await client.enrol(site, key.participant)
         await client.randomise(site, key.participant)
         await site_log.save_person(Person(participant=key.participant, name=name))
         await data_entry.enter(site, site_log, key.participant, "pain", PAIN[name], by="Dr Lee")
-    await client.assign(statistician, trial)
+    await client.assign(statistician, trial_id)
     stage.teller.tell(
         "Each signs with a key for this trial only, so no name, identifier or date of birth is on the "
         f"ledger. Each gets the next position in the list. The {INSTITUTIONS[KEEPER]} dispenses the packs, "
@@ -118,11 +118,11 @@ async def _enrol(stage: Stage, trial: bytes, site_log: SiteLog) -> dict[str, Par
 
 
 async def _unblind_in_emergency(
-    stage: Stage, trial: bytes, keys_by_name: dict[str, ParticipantKey], folder: Path
+    stage: Stage, trial_id: bytes, keys_by_name: dict[str, ParticipantKey], folder: Path
 ) -> None:
     statistician = stage.sessions[KEEPER]
     stage.teller.heading("An emergency at night")
-    await emergency.stock(statistician, trial, folder)
+    await emergency.stock(statistician, trial_id, folder)
     allocation = await asyncio.to_thread(
         emergency.open_now,
         folder,
@@ -160,6 +160,6 @@ async def _leave(stage: Stage, site_log: SiteLog, keys_by_name: dict[str, Partic
     stage.teller.tell("A correction needs a reason, and the earlier value stays in the audit trail.")
 
 
-async def _consent(site: Session, key: ParticipantKey, trial: bytes, form: int = 1) -> Carried[Consent]:
+async def _consent(site: Session, key: ParticipantKey, trial_id: bytes, form: int = 1) -> Carried[Consent]:
     until_ms = await site.tip_ms() + DAY_MS
-    return key.consent(site.chain_id, trial, site.identity, form, until_ms=until_ms)
+    return key.consent(site.chain_id, trial_id, site.identity, form, until_ms=until_ms)

@@ -120,7 +120,8 @@ class Export:
 
 
 def read(raw: bytes) -> Export:
-    """Parse the clinical data of an ODM file. It takes about a second per 10 MiB, so call it in a thread.
+    """Parse the clinical data of an ODM file. Parsing takes about a second per 10 MiB, so call this function in a
+    thread.
 
     Raises:
         Refused: `trials.bad_file` or `bundle.not_xml`.
@@ -140,10 +141,10 @@ def read(raw: bytes) -> Export:
     return export
 
 
-def time_ms(stamp: str) -> int | None:
+def time_ms(timestamp_text: str) -> int | None:
     """Return the time of an audit record's DateTimeStamp, or None if the text is not a date."""
     try:
-        moment = dates.parse(stamp).start
+        moment = dates.parse(timestamp_text).start
         return dates.to_ms(moment, moment.tzinfo or strict.zone())
     except (ValueError, OverflowError):
         return None
@@ -249,83 +250,87 @@ class _Reader:
                 yield replace(item, what=value_name, value=item.value.strip(), former_name=item.what)
 
     def begin(self, name: str, attributes: dict[str, str]) -> None:
-        kind = name.rpartition("|")[2]
-        if not self._path and kind != "ODM":
-            raise BAD_FILE(f"its first element is {kind:.40}, not ODM")
+        element_name = name.rpartition("|")[2]
+        if not self._path and element_name != "ODM":
+            raise BAD_FILE(f"the file's first element is {element_name:.40}, not ODM")
         if not self._path and attributes.get("ODMVersion", "1")[:1] != "1":
-            raise BAD_FILE(f"it is ODM {attributes['ODMVersion']:.10}: export it as ODM 1.3")
+            raise BAD_FILE(f"the file is ODM {attributes['ODMVersion']:.10}: export it as ODM 1.3")
         if len(self._path) >= DEPTH_MAX:
-            raise BAD_FILE(f"it nests more than {DEPTH_MAX} levels deep")
-        self._path.append(kind)
+            raise BAD_FILE(f"the file nests more than {DEPTH_MAX} levels deep")
+        self._path.append(element_name)
         if not self._skipped_depth and len(self._path) > 1:
-            if self._is_read(kind, attributes):
-                self._begin_data(kind, attributes)
+            if self._is_read(element_name, attributes):
+                self._begin_data(element_name, attributes)
             else:
                 self._skipped_depth = len(self._path)
 
-    def _is_read(self, kind: str, attributes: dict[str, str]) -> bool:
+    def _is_read(self, element_name: str, attributes: dict[str, str]) -> bool:
         """Return whether an element is read, and report it or its attributes if they are not."""
         known_attributes = (
-            _ITEM_ATTRIBUTES if kind.startswith("ItemData") else _ATTRIBUTES_BY_ELEMENT.get(kind)
+            _ITEM_ATTRIBUTES
+            if element_name.startswith("ItemData")
+            else _ATTRIBUTES_BY_ELEMENT.get(element_name)
         )
-        needs_subject = kind in _LEVELS or kind.startswith("ItemData")
+        needs_subject = element_name in _LEVELS or element_name.startswith("ItemData")
         if known_attributes is None or (needs_subject and self._open is None):
-            if kind not in _DEFINITIONS:
-                strict.skipped(f"{self._path[-2]}/{kind}")
+            if element_name not in _DEFINITIONS:
+                strict.skipped(f"{self._path[-2]}/{element_name}")
             return False
         for name in attributes:
             if name not in known_attributes:
-                strict.skipped(f"{kind}/{name.rpartition('|')[2]}")
+                strict.skipped(f"{element_name}/{name.rpartition('|')[2]}")
         return True
 
-    def _begin_data(self, kind: str, attributes: dict[str, str]) -> None:
-        if kind == "ClinicalData":
+    def _begin_data(self, element_name: str, attributes: dict[str, str]) -> None:
+        if element_name == "ClinicalData":
             self._study = attributes.get("StudyOID", ""), attributes.get("MetaDataVersionOID", "")
-        elif kind == "SubjectData":
+        elif element_name == "SubjectData":
             self._enter(Item(*self._study, attributes.get("SubjectKey", ""), "", ""), attributes)
-        elif self._open is not None and kind == "MeasurementUnitRef":
+        elif self._open is not None and element_name == "MeasurementUnitRef":
             self._open.unit = attributes.get("MeasurementUnitOID", "")[:NAME_CHARS_MAX]
-        elif kind == "AuditRecord":
+        elif element_name == "AuditRecord":
             self._begin_audit(attributes.get("ID", ""))
-        elif self._audit is not None and kind == "UserRef":
+        elif self._audit is not None and element_name == "UserRef":
             self._audit.author = attributes.get("UserOID", "")
-        elif self._audit is not None and kind in _TEXTS:
+        elif self._audit is not None and element_name in _TEXTS:
             self._texts[len(self._path)] = []
-        elif self._open is not None and kind in _LEVELS:
-            self.forms += kind == "FormData"
-            oid, repeat_key = (attributes.get(attribute_name, "") for attribute_name in _LEVELS[kind])
+        elif self._open is not None and element_name in _LEVELS:
+            self.forms += element_name == "FormData"
+            oid, repeat_key = (attributes.get(attribute_name, "") for attribute_name in _LEVELS[element_name])
             path_part = oid if repeat_key in ("", "1") else f"{oid}[{repeat_key}]"
             if len(path_part) > NAME_CHARS_MAX:
                 raise BAD_FILE(f"{path_part:.40}… has more than {NAME_CHARS_MAX} characters")
             self._enter(_child_item(self._open.item, path_part), attributes)
-        elif self._open is not None and kind.startswith("ItemData"):
-            self._begin_item(self._open.item, kind, attributes)
+        elif self._open is not None and element_name.startswith("ItemData"):
+            self._begin_item(self._open.item, element_name, attributes)
 
-    def _begin_item(self, parent_item: Item, kind: str, attributes: dict[str, str]) -> None:
-        name, value = attributes.get("ItemOID", ""), attributes.get("Value", "")
-        if not name:
+    def _begin_item(self, parent_item: Item, element_name: str, attributes: dict[str, str]) -> None:
+        item_oid, value = attributes.get("ItemOID", ""), attributes.get("Value", "")
+        if not item_oid:
             raise BAD_FILE(
                 f"subject {parent_item.subject:.40}, {parent_item.what:.80}: an item has no ItemOID"
             )
         if value and attributes.get("IsNull") == "Yes":
             raise BAD_FILE(
-                f"subject {parent_item.subject:.40}, {name:.80}: the item has both a Value and IsNull"
+                f"subject {parent_item.subject:.40}, {item_oid:.80}: the item has both a Value and IsNull"
             )
-        if (upload := attributes.get(f"{redcap.NAMESPACE}|DocName")) is not None:
-            strict.note(f"{name} holds uploaded files. Only their names are stored.")
-            value = upload
-        elif kind != "ItemData":  # a typed item, whose value is its text
+        if (file_name := attributes.get(f"{redcap.NAMESPACE}|DocName")) is not None:
+            strict.note(f"{item_oid} holds uploaded files. Only their names are stored.")
+            value = file_name
+        elif element_name != "ItemData":  # a typed item, whose value is its text
             self._texts[len(self._path)] = []
-        self._enter(replace(_child_item(parent_item, name), value=value, is_whole=False), attributes)
+        self._enter(replace(_child_item(parent_item, item_oid), value=value, is_whole=False), attributes)
 
     def _enter(self, item: Item, attributes: dict[str, str]) -> None:
         """Open an element, which inherits its parent's transaction type."""
-        change, kind = attributes.get("TransactionType", item.change), self._path[-1]
-        if change not in _CHANGES:
-            raise BAD_FILE(f"subject {item.subject:.40}, {kind}: {change[:40]!r} is not a TransactionType")
-        item = replace(item, change=change, is_whole=not kind.startswith("ItemData"))
+        transaction_type, element_name = attributes.get("TransactionType", item.change), self._path[-1]
+        if transaction_type not in _CHANGES:
+            raise BAD_FILE(
+                f"subject {item.subject:.40}, {element_name}: {transaction_type[:40]!r} is not a TransactionType"
+            )
+        item = replace(item, change=transaction_type, is_whole=not element_name.startswith("ItemData"))
         parent = self._open or _OpenElement(item, None, 0)
-        repeat_key = attributes.get(_LEVELS[kind][1], "") if kind in _LEVELS else ""
+        repeat_key = attributes.get(_LEVELS[element_name][1], "") if element_name in _LEVELS else ""
         event = attributes.get("StudyEventOID", "").removeprefix("Event.")
         self._open = _OpenElement(
             item,
@@ -339,8 +344,10 @@ class _Reader:
             record_field=attributes.get(f"{redcap.NAMESPACE}|RecordIdField", parent.record_field),
         )
         # An item that only carries an annotation or a signature does not empty its value.
-        has_value = kind != "ItemData" or "Value" in attributes or "IsNull" in attributes
-        if change == "Remove" or (not item.is_whole and has_value and change != "Context"):
+        has_value = element_name != "ItemData" or "Value" in attributes or "IsNull" in attributes
+        if transaction_type == "Remove" or (
+            not item.is_whole and has_value and transaction_type != "Context"
+        ):
             if len(self._value_elements) >= ITEMS_MAX:
                 raise BAD_FILE(f"more than {ITEMS_MAX} values: send it in parts")
             self._value_elements.append(self._open)
@@ -353,7 +360,7 @@ class _Reader:
             self._open.audit = self._audit
 
     def end(self, name: str) -> None:
-        depth, kind = len(self._path), self._path.pop()
+        depth, element_name = len(self._path), self._path.pop()
         if self._skipped_depth:
             self._skipped_depth = 0 if depth == self._skipped_depth else self._skipped_depth
             return
@@ -363,11 +370,11 @@ class _Reader:
             if text_parts is not None:
                 self._open.item = replace(self._open.item, value=element_text)
             self._open = self._open.parent
-        elif kind == "AuditRecord":
+        elif element_name == "AuditRecord":
             self._audit = None
-        elif self._audit is not None and kind == "DateTimeStamp":
+        elif self._audit is not None and element_name == "DateTimeStamp":
             self._audit.at = element_text
-        elif self._audit is not None and kind == "ReasonForChange":
+        elif self._audit is not None and element_name == "ReasonForChange":
             self._audit.reason = element_text
 
     def add_text(self, text: str) -> None:
@@ -415,7 +422,7 @@ def write(study: str, protocol: str, location: str, entries: Sequence[Entry], no
         data_entries, lambda entry: (entry.participant, *_path_parts(entry.what)[:3])
     ):
         lines.append(f'<SubjectData SubjectKey="{participant.hex()}">')
-        for (kind, (oid_attribute, repeat_attribute)), path_part in zip(
+        for (element_name, (oid_attribute, repeat_attribute)), path_part in zip(
             _LEVELS.items(), path_parts, strict=True
         ):
             repeat_match = _REPEATED.fullmatch(path_part)
@@ -424,7 +431,7 @@ def write(study: str, protocol: str, location: str, entries: Sequence[Entry], no
                 if repeat_match
                 else (path_part, "")
             )
-            lines.append(f"<{kind} {oid_attribute}={quoteattr(oid)}{repeat_xml}>")
+            lines.append(f"<{element_name} {oid_attribute}={quoteattr(oid)}{repeat_xml}>")
         for entry in group_entries:
             lines += _item(entry, location)
         lines += ["</ItemGroupData></FormData></StudyEventData>", "</SubjectData>"]

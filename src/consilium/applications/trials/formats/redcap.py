@@ -30,8 +30,8 @@ FORM_STATUS_SUFFIX: Final = "_complete"
 
 def name_of(event: str, field: str, instance: str) -> str:
     """Return a value's name. `event` and `instance` are empty if the project has none."""
-    repeated = "" if instance in ("", "1") else f"[{instance}]"
-    return f"{event}/{field}{repeated}" if event else f"{field}{repeated}"
+    instance_suffix = "" if instance in ("", "1") else f"[{instance}]"
+    return f"{event}/{field}{instance_suffix}" if event else f"{field}{instance_suffix}"
 
 
 def report(field: str, text: str) -> None:

@@ -59,36 +59,36 @@ def read(raw: bytes) -> list[Item]:
     layout = _layout(table.names, table.column)
     items: list[Item] = []
     values_seen: dict[tuple[str, str], tuple[int, str]] = {}
-    for line, cells in table.rows:
-        for item in _items(table.names, layout, cells, line):
+    for line_number, cells in table.rows:
+        for item in _items(table.names, layout, cells, line_number):
             key = item.subject, item.what.casefold()
-            earlier_line, value = values_seen.get(key, (line, item.value))
+            earlier_line, value = values_seen.get(key, (line_number, item.value))
             if value != item.value and not item.reason:
                 raise BAD_FILE(
-                    f"lines {earlier_line} and {line} give {item.subject[:40]} different values for {item.what[:80]}: "
+                    f"lines {earlier_line} and {line_number} give {item.subject[:40]} different values for {item.what[:80]}: "
                     "add a column `visit` that tells the rows apart, or a `reason` for the correction"
                 )
-            values_seen[key] = line, item.value
+            values_seen[key] = line_number, item.value
             items.append(item)
         if len(items) > ITEMS_MAX:
             raise BAD_FILE(f"more than {ITEMS_MAX} values: send it in parts")
     return items
 
 
-def _layout(names: list[str], column: Callable[..., int | None]) -> _Layout:
-    keys = [name.casefold() for name in names]
-    for index, label in enumerate(takewhile(redcap.LABELS.__contains__, names[1:]), start=1):
+def _layout(headings: list[str], find_column: Callable[..., int | None]) -> _Layout:
+    keys = [name.casefold() for name in headings]
+    for index, label in enumerate(takewhile(redcap.LABELS.__contains__, headings[1:]), start=1):
         keys[index] = redcap.LABELS[label]
     special_columns = {key: index for index, key in enumerate(keys) if key in redcap.LABELS.values()}
     last_form_index = max(
         (index for index, key in enumerate(keys) if key.endswith(redcap.FORM_STATUS_SUFFIX)), default=0
     )
-    participant = column(*PARTICIPANT)
-    is_first_an_id = keys[0].endswith("id") and column(*PARTICIPANT[:-1]) is None
+    participant_index = find_column(*PARTICIPANT)
+    is_first_an_id = keys[0].endswith("id") and find_column(*PARTICIPANT[:-1]) is None
     if (special_columns and 0 not in special_columns.values()) or (last_form_index and is_first_an_id):
-        participant = 0
-    if participant is None or len(keys) < 2:
-        raise BAD_FILE(f"{EXPECTED}; it begins with {', '.join(names)[:200]}")
+        participant_index = 0
+    if participant_index is None or len(keys) < 2:
+        raise BAD_FILE(f"{EXPECTED}; it begins with {', '.join(headings)[:200]}")
     # A REDCap form may have fields with these names. A column that a person added comes after the last form.
     first_added_index = last_form_index if special_columns else 0
     special_columns |= {
@@ -99,25 +99,29 @@ def _layout(names: list[str], column: Callable[..., int | None]) -> _Layout:
     if redcap.EVENT in special_columns or redcap.INSTANCE in special_columns:
         special_columns.pop(VISIT, None)
     value_indexes = [
-        index for index in range(len(keys)) if index != participant and index not in special_columns.values()
+        index
+        for index in range(len(keys))
+        if index != participant_index and index not in special_columns.values()
     ]
-    return _Layout(participant, value_indexes, special_columns)
+    return _Layout(participant_index, value_indexes, special_columns)
 
 
-def _items(names: list[str], layout: _Layout, row: list[str], line: int) -> list[Item]:
+def _items(headings: list[str], layout: _Layout, row: list[str], line_number: int) -> list[Item]:
     special_cells = {key: row[index] for key, index in layout.special_columns.items()}
     if not row[layout.participant]:
-        raise BAD_FILE(f"line {line} names no participant")
+        raise BAD_FILE(f"line {line_number} names no participant")
     event, instance = (
         special_cells.get(redcap.EVENT, special_cells.get(VISIT, "")),
         special_cells.get(redcap.INSTANCE, ""),
     )
     if redcap.EVENT in special_cells and not event:
-        raise BAD_FILE(f"line {line} names no event")
+        raise BAD_FILE(f"line {line_number} names no event")
     if (instance or special_cells.get(redcap.INSTRUMENT)) and not (
         instance.isdecimal() and instance.lstrip("0") == instance
     ):
-        raise BAD_FILE(f"line {line}: {redcap.INSTANCE} is {instance[:40]!r}, and must be a number from 1")
+        raise BAD_FILE(
+            f"line {line_number}: {redcap.INSTANCE} is {instance[:40]!r}, and must be a number from 1"
+        )
     for key, text in special_cells.items():
         redcap.report(key, text)
     author, reason = special_cells.get(BY, ""), special_cells.get(REASON, "")
@@ -128,7 +132,7 @@ def _items(names: list[str], layout: _Layout, row: list[str], line: int) -> list
             "",
             "",
             row[layout.participant],
-            redcap.name_of(event, names[index], instance),
+            redcap.name_of(event, headings[index], instance),
             row[index],
             by=author,
             reason=reason,
@@ -143,4 +147,4 @@ def text_of(raw: bytes) -> str:
     try:
         return text_files.decode_lines(raw)
     except ValueError:
-        raise BAD_FILE("it is not text: save it as CSV, or as plain text") from None
+        raise BAD_FILE("the file is not text: save it as CSV, or as plain text") from None

@@ -33,12 +33,14 @@ def secret_of(seeds: Sequence[bytes]) -> bytes:
     return sha256(b"|".join(seeds)).digest()
 
 
-def block(secret: bytes, stratum: str, number: int, length: int, shares: Sequence[int]) -> list[int]:
+def block(
+    secret: bytes, stratum: str, block_number: int, block_size: int, shares: Sequence[int]
+) -> list[int]:
     """Return the arm of each slot in one permuted block."""
-    order = sorted(range(length), key=lambda slot: _hash(secret, stratum, number, slot))
-    repetitions = length // sum(shares)
+    order = sorted(range(block_size), key=lambda slot: _hash(secret, stratum, block_number, slot))
+    repetitions = block_size // sum(shares)
     ordered_arms = [arm for arm, share in enumerate(shares) for _ in range(share * repetitions)]
-    arms = [0] * length
+    arms = [0] * block_size
     for slot, arm in zip(order, ordered_arms, strict=True):
         arms[slot] = arm
     return arms

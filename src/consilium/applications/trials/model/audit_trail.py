@@ -87,7 +87,7 @@ def current(entries: Sequence[Entry]) -> list[Entry]:
     return [entry for _, entry in sorted(latest_by_original.items())]
 
 
-def history(entries: Sequence[Entry], number: int) -> list[Entry]:
+def history(entries: Sequence[Entry], entry_number: int) -> list[Entry]:
     """Return all versions of the value that an entry belongs to, oldest first."""
-    original = first_of(entries, entries[number - 1])
+    original = first_of(entries, entries[entry_number - 1])
     return [entry for entry in entries if first_of(entries, entry) == original]

@@ -117,33 +117,33 @@ KINDS: Final[dict[type[codec.Wire], Tag]] = {
 
 
 def require_text(
-    name: str, text: str, chars_max: int = REASON_CHARS_MAX, *, may_be_empty: bool = False
+    field_label: str, text: str, chars_max: int = REASON_CHARS_MAX, *, may_be_empty: bool = False
 ) -> None:
     """Raise `trials.bad_text` if a text is empty, too long or has forbidden characters.
 
     Limits are enforced on decoding, so an unchecked text could be written and never read again.
     """
     if not may_be_empty and not text.strip():
-        raise BAD_TEXT(f"{name} is empty")
+        raise BAD_TEXT(f"{field_label} is empty")
     if len(text) > chars_max:
-        raise BAD_TEXT(f"{name} has {len(text)} characters; the limit is {chars_max}")
+        raise BAD_TEXT(f"{field_label} has {len(text)} characters; the limit is {chars_max}")
     if forbidden_char := _FORBIDDEN_CHARS.search(text):
-        raise BAD_TEXT(f"{name} has the character U+{ord(forbidden_char[0]):04X}, which is not text")
+        raise BAD_TEXT(f"{field_label} has the character U+{ord(forbidden_char[0]):04X}, which is not text")
 
 
-def seal(readers: Sequence[bytes], plaintext: codec.Wire) -> bytes:
+def seal(reader_keys: Sequence[bytes], plaintext: codec.Wire) -> bytes:
     """Encrypt a value for the holders of these X25519 keys. Raises ValueError if it is too large."""
-    unique_readers = list(dict.fromkeys(readers))
+    unique_keys = list(dict.fromkeys(reader_keys))
     content_key = random(boxes.CIPHER_KEY_BYTES)
-    encrypted_keys = b"".join(boxes.seal_to(reader, content_key) for reader in unique_readers)
+    encrypted_keys = b"".join(boxes.seal_to(reader_key, content_key) for reader_key in unique_keys)
     return (
-        bytes([len(unique_readers)])
+        bytes([len(unique_keys)])
         + encrypted_keys
         + texts.seal(content_key, plaintext, KINDS[type(plaintext)], LENGTHS)
     )
 
 
-def unseal(wallet: Wallet, encrypted_data: bytes, kind: type[_W]) -> _W:
+def unseal(wallet: Wallet, encrypted_data: bytes, plaintext_type: type[_W]) -> _W:
     """Decrypt a value as one of its readers. Raises `trials.unreadable` or `codec.newer_version`."""
     reader_count = encrypted_data[0] if encrypted_data else 0
     ciphertext = encrypted_data[1 + reader_count * KEY_BOX_BYTES :]
@@ -153,8 +153,8 @@ def unseal(wallet: Wallet, encrypted_data: bytes, kind: type[_W]) -> _W:
             content_key = boxes.open_sealed(wallet.encryption, encrypted_data[start : start + KEY_BOX_BYTES])
             break
     else:
-        raise UNREADABLE("it was not encrypted for this wallet")
+        raise UNREADABLE("the data was not encrypted for this wallet")
     try:
-        return texts.unseal(content_key, ciphertext, kind, KINDS[kind])
+        return texts.unseal(content_key, ciphertext, plaintext_type, KINDS[plaintext_type])
     except ValueError as error:
         raise UNREADABLE(str(error)) from None

@@ -30,14 +30,18 @@ def screen(
     ):
         return Truth.NO, []
     criterion_results = [
-        (f"who.{name}", truth) for name, truth in _results(criteria.who, chart, today, matcher)
+        (f"who.{criterion_name}", truth)
+        for criterion_name, truth in _results(criteria.who, chart, today, matcher)
     ]
     criterion_results += [
-        (f"not.{name}", ~truth) for name, truth in _results(criteria.without, chart, today, matcher)
+        (f"not.{criterion_name}", ~truth)
+        for criterion_name, truth in _results(criteria.without, chart, today, matcher)
     ]
-    result = Truth.all(truth for _, truth in criterion_results)
-    return result, [
-        name for name, truth in criterion_results if truth is Truth.UNKNOWN and result is Truth.UNKNOWN
+    eligibility = Truth.all(truth for _, truth in criterion_results)
+    return eligibility, [
+        criterion_name
+        for criterion_name, truth in criterion_results
+        if truth is Truth.UNKNOWN and eligibility is Truth.UNKNOWN
     ]
 
 
@@ -49,8 +53,8 @@ def report_gaps(criteria: Criteria, matcher: terminology.Matcher) -> None:
 
 def report_sensitive_terms(criteria: Criteria, tables: terminology.Tables) -> None:
     """Tell the user about the terms that ask about records that screening never reads."""
-    for _, terms, kinds in (*_searches(criteria.who), *_searches(criteria.without)):
-        sensitive_terms.report(terms, kinds, tables)
+    for _, terms, resource_types in (*_searches(criteria.who), *_searches(criteria.without)):
+        sensitive_terms.report(terms, resource_types, tables)
 
 
 def _searches(group: Group) -> list[tuple[str, Sequence[str], tuple[str, ...]]]:
@@ -59,9 +63,13 @@ def _searches(group: Group) -> list[tuple[str, Sequence[str], tuple[str, ...]]]:
         ("diagnoses", group.diagnoses, _DIAGNOSES),
         ("medicines", group.medicines, terminology.MEDICATIONS),
     ]
-    for kinds in (_DIAGNOSES, terminology.MEDICATIONS):
+    for resource_types in (_DIAGNOSES, terminology.MEDICATIONS):
         searches.append(
-            ("history", [term for term in group.history if terminology.applies_to(term, kinds)], kinds)
+            (
+                "history",
+                [term for term in group.history if terminology.applies_to(term, resource_types)],
+                resource_types,
+            )
         )
     return [search for search in searches if search[1]]
 
@@ -70,11 +78,15 @@ def _results(
     group: Group, chart: Sequence[Resource], today: date, matcher: terminology.Matcher
 ) -> Iterator[tuple[str, Truth]]:
     results_by_name: dict[str, Truth] = {}
-    for name, terms, kinds in _searches(group):
-        facts = terminology.facts_of(chart, kinds, matcher.tables, None if name == "history" else today)
-        result = matcher.has(facts, terms) | results_by_name.get(name, Truth.NO)
-        is_withheld = any(sensitive_terms.is_sensitive(term, kinds, matcher.tables) for term in terms)
-        results_by_name[name] = result | Truth.UNKNOWN if is_withheld else result
+    for criterion_name, terms, resource_types in _searches(group):
+        facts = terminology.facts_of(
+            chart, resource_types, matcher.tables, None if criterion_name == "history" else today
+        )
+        result = matcher.has(facts, terms) | results_by_name.get(criterion_name, Truth.NO)
+        is_withheld = any(
+            sensitive_terms.is_sensitive(term, resource_types, matcher.tables) for term in terms
+        )
+        results_by_name[criterion_name] = result | Truth.UNKNOWN if is_withheld else result
     yield from results_by_name.items()
     patient_resources = [resource for resource in chart if resource.get("resourceType") == "Patient"]
     if group.sex is not None:

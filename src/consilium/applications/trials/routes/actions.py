@@ -122,8 +122,8 @@ async def _lock_participant(
     context: Context, participant_id: bytes
 ) -> AsyncIterator[tuple[SiteLog, Participant]]:
     """Yield the open log of a participant whom the caller may see, and their state while the log is locked."""
-    trial = (await own_participant(context, participant_id)).trial
-    async with SiteLog.of_trial(context.database, trial) as log:
+    trial_id = (await own_participant(context, participant_id)).trial
+    async with SiteLog.of_trial(context.database, trial_id) as log:
         await require_visible(context, log, participant_id)
         yield log, await own_participant(context, participant_id)
 
@@ -150,8 +150,8 @@ async def _account(context: Context, reference: str) -> bytes | None:
 
 async def consent(context: Context, request: Request) -> Response:
     """Record a new participant's consent, and return their code."""
-    session, trial, body, key = context.session, id_in(request), request.value, _new_key(context)
-    await require_site(context, trial)
+    session, trial_id, body, key = context.session, id_in(request), request.value, _new_key(context)
+    await require_site(context, trial_id)
     patient, now_ms, name = await _account(context, body.patient), await session.tip_ms(), body.name.strip()
     of_age_ms = body.of_age and int(
         datetime.combine(body.of_age, time(), zone_of(context)).timestamp() * 1000
@@ -160,15 +160,15 @@ async def consent(context: Context, request: Request) -> Response:
         raise RouteError(
             BAD_TEXT("the day on which a child comes of age must be in the future"), 422, field="of_age"
         )
-    async with SiteLog.of_trial(context.database, trial) as log:
+    async with SiteLog.of_trial(context.database, trial_id) as log:
         if await session.state(PARTICIPANTS, key.participant) is None:
-            form = queries.form_to_sign(await queries.course(session, trial), body.form, now_ms)
+            form_version = queries.form_to_sign(await queries.course(session, trial_id), body.form, now_ms)
             await _require_new(context, log, name, patient)
             await log.save_person(
                 Person(participant=key.participant, name=name, of_age_ms=of_age_ms, patient=patient)
             )
             signed_consent = key.consent(
-                session.chain_id, trial, session.identity, form, until_ms=now_ms + DAY_MS
+                session.chain_id, trial_id, session.identity, form_version, until_ms=now_ms + DAY_MS
             )
             await client.consent(session, signed_consent)
     await accounts.declare_retention(session)
@@ -196,20 +196,24 @@ async def renew_consent(context: Context, request: Request) -> Response:
         raise RouteError(BAD_CODE("give either the participant's code or new_code"), 422, field="code")
     async with _lock_participant(context, participant_id) as (log, participant):
         now_ms = await session.tip_ms()
-        form = queries.form_to_sign(await queries.course(session, participant.trial), body.form, now_ms)
+        form_version = queries.form_to_sign(
+            await queries.course(session, participant.trial), body.form, now_ms
+        )
         if body.new_code and await _awaits_hand_over(context, log, participant_id, now_ms):
             # This consent stays off the ledger for now, because its date would reveal a birthday.
-            key = await data_entry.grown(session, log, participant_id, by=context.caller.name, form=form)
+            key = await data_entry.grown(
+                session, log, participant_id, by=context.caller.name, form=form_version
+            )
         else:
             data_entry.require_own_consent(log, participant_id, now_ms)
             key = _new_key(context) if body.new_code else _scanned_key(body.code, participant)
-            if (participant.key, participant.form) != (key.signing.public, form):
+            if (participant.key, participant.form) != (key.signing.public, form_version):
                 until_ms = now_ms + DAY_MS
                 signed_consent = key.consent(
                     session.chain_id,
                     participant.trial,
                     participant.site,
-                    form,
+                    form_version,
                     until_ms=until_ms,
                     participant=participant_id,
                 )
@@ -239,13 +243,13 @@ def _scanned_key(code: str, participant: Participant) -> ParticipantKey:
     with _at_field("code"):
         key = participant_key.read(code)
         if key.signing.public != participant.key:
-            raise BAD_CODE("it is not this participant's current code")
+            raise BAD_CODE("this is not the participant's current code")
     return key
 
 
 async def enrol(context: Context, request: Request) -> Response:
     """Enrol a participant who has consented."""
-    session, participant_id, tag = context.session, id_in(request), None
+    session, participant_id, get_tag = context.session, id_in(request), None
     async with _lock_participant(context, participant_id) as (log, participant):
         if participant.state == "enrolled":
             return _done_response(log, participant_id)
@@ -254,11 +258,11 @@ async def enrol(context: Context, request: Request) -> Response:
     if identifier := request.value.identifier.strip():
         with _at_field("identifier"):
             scheme, _, number_text = identifier.partition(":")
-            number = official_number(scheme, number_text)
-        tag = national_identifiers.tagger(
-            session, number, await patients.all_members(session), patient=patient
+            national_identifier = official_number(scheme, number_text)
+        get_tag = national_identifiers.tagger(
+            session, national_identifier, await patients.all_members(session), patient=patient
         )
-    await client.enrol(session, participant_id, tag)
+    await client.enrol(session, participant_id, get_tag)
     return _done_response(log, participant_id)
 
 
@@ -336,8 +340,8 @@ async def correct(context: Context, request: Request) -> Response:
 
 async def submit(context: Context, request: Request) -> Done:
     """Submit a trial's new entries, encrypted for the sponsor and the monitors."""
-    trial = id_in(request)
-    await require_site(context, trial)
-    async with SiteLog.of_trial(context.database, trial) as log:
-        await client.record(context.session, trial, log)
-    return Done(trial.hex())
+    trial_id = id_in(request)
+    await require_site(context, trial_id)
+    async with SiteLog.of_trial(context.database, trial_id) as log:
+        await client.record(context.session, trial_id, log)
+    return Done(trial_id.hex())

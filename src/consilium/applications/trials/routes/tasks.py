@@ -37,19 +37,19 @@ class Task(Struct, frozen=True):
 
 
 def consent_status(
-    participant: Participant, course: Course, now_ms: int, *, of_age_ms: int | None
+    participant: Participant, progress: Course, now_ms: int, *, of_age_ms: int | None
 ) -> tuple[ConsentStatus, int | None]:
     """Return the status and its deadline. `of_age_ms` is None unless only a parent has consented."""
     if participant.state == "left":
         return "withdrawn", None
     if of_age_ms is not None and of_age_ms <= now_ms:
         return "of_age", of_age_ms
-    if unsigned_form := lapsed(course, participant.form, now_ms):
+    if unsigned_form := lapsed(progress, participant.form, now_ms):
         return "lapsed", unsigned_form.again_by_ms
-    current_form = in_force(course, now_ms)
+    current_form = in_force(progress, now_ms)
     if current_form is None or current_form.form == participant.form:
         return "current", None
-    newer_forms = (form for form in course.forms if participant.form < form.form <= current_form.form)
+    newer_forms = (form for form in progress.forms if participant.form < form.form <= current_form.form)
     deadline_ms = min((form.again_by_ms for form in newer_forms if form.again_by_ms), default=None)
     # Enrolment needs the current form, even if the sponsor has set no deadline.
     return ("due" if deadline_ms or participant.state == "consented" else "older"), deadline_ms

@@ -136,10 +136,10 @@ def zone_of(context: Context) -> tzinfo:
     return ZoneInfo(config.node.time_zone) if config and config.node.time_zone else local_zone()
 
 
-async def require_site(context: Context, trial: bytes) -> None:
+async def require_site(context: Context, trial_id: bytes) -> None:
     """Raise `trials.unknown` unless the institution is a site of the trial."""
-    if await context.session.state(SITES, trial, context.session.identity) is None:
-        raise UNKNOWN(f"this institution is not a site of the trial {trial.hex()}")
+    if await context.session.state(SITES, trial_id, context.session.identity) is None:
+        raise UNKNOWN(f"this institution is not a site of the trial {trial_id.hex()}")
 
 
 async def own_participant(context: Context, participant_id: bytes) -> Participant:
@@ -230,11 +230,11 @@ async def recruitment_lists(context: Context, request: Request) -> Response:
         for volunteer in await recruiting.volunteers(context.session, trial.overview.id):
             inviter = context.institution_name(volunteer.asked_by)
             volunteers.append(VolunteerRow(volunteer.id.hex(), trial.row.id, volunteer.reach, inviter))
-        for invitation, invitees in {
+        for invitation_id, invitees in {
             logged_invitation.invitation: logged_invitation.people
             for logged_invitation in trial.log.invitations
         }.items():
-            if ledger_invitation := await context.session.state(recruitment.INVITATIONS, invitation):
+            if ledger_invitation := await context.session.state(recruitment.INVITATIONS, invitation_id):
                 last_day = day_of(ledger_invitation.until_ms, trial.zone)
                 invited_rows += [
                     InvitedRow(trial.row.id, names[patient], last_day)
@@ -257,28 +257,31 @@ async def _site_trials(context: Context) -> list[SiteTrial]:
     ]
 
 
-async def _site_trial(context: Context, trial: bytes) -> SiteTrial:
+async def _site_trial(context: Context, trial_id: bytes) -> SiteTrial:
     session, zone = context.session, zone_of(context)
-    overview, log = await queries.look(session, trial), await SiteLog.snapshot(context.database, trial)
-    study, now_ms = context.settings.studies.get(trial.hex(), Study()), await session.tip_ms()
-    site, drawing, form = (
+    overview, log = await queries.look(session, trial_id), await SiteLog.snapshot(context.database, trial_id)
+    study_settings, now_ms = context.settings.studies.get(trial_id.hex(), Study()), await session.tip_ms()
+    site, randomisation_setup, form = (
         overview.sites[session.identity],
         overview.trial.drawing,
         in_force(overview.course, now_ms),
     )
-    strata = range(drawing.design.strata if drawing else 0)
+    strata = range(randomisation_setup.design.strata if randomisation_setup else 0)
     row = TrialRow(
-        id=trial.hex(),
-        title=study.title or await _recruitment_title(context, log),
+        id=trial_id.hex(),
+        title=study_settings.title or await _recruitment_title(context, log),
         sponsor=context.institution_name(overview.trial.owner),
         begun=day_of(overview.trial.begun_ms, zone),
         form=form.form if form else None,
         status="locked" if overview.course.locked_ms else "closed" if site.ended_ms else "enrolling",
         needs_identifier=overview.trial.numbered,
-        strata=[study.strata[number] if number < len(study.strata) else str(number) for number in strata],
+        strata=[
+            study_settings.strata[number] if number < len(study_settings.strata) else str(number)
+            for number in strata
+        ],
         unsubmitted_entries=max(0, len(log.entries) - site.entries),
     )
-    return SiteTrial(row, overview, log, study, now_ms, zone)
+    return SiteTrial(row, overview, log, study_settings, now_ms, zone)
 
 
 async def _recruitment_title(context: Context, log: SiteLog) -> str:
@@ -302,14 +305,14 @@ def _participant_row(
     entered_items: set[str],
     names: dict[bytes, str],
 ) -> tuple[ParticipantRow, list[tasks.VisitStatus]]:
-    person, since = trial.log.people[participant_id], day_of(participant.since_ms, trial.zone)
+    person, since_day = trial.log.people[participant_id], day_of(participant.since_ms, trial.zone)
     of_age_ms = None if OWN_CONSENT in entered_items else person.of_age_ms
     consent, deadline_ms = tasks.consent_status(
         participant, trial.overview.course, trial.now_ms, of_age_ms=of_age_ms
     )
     deadline = None if deadline_ms is None else day_of(deadline_ms, trial.zone)
     schedule = trial.study.visits if participant.state == "enrolled" else ()
-    visits = tasks.visits_of(schedule, since, entered_items, day_of(trial.now_ms, trial.zone))
+    visits = tasks.visits_of(schedule, since_day, entered_items, day_of(trial.now_ms, trial.zone))
     task = tasks.next_task(
         participant,
         consent,
@@ -328,7 +331,7 @@ def _participant_row(
         else participant.state
         if participant.place is None
         else "randomised",
-        since=since,
+        since=since_day,
         form=participant.form,
         consent=consent,
         consent_by=deadline,

@@ -112,7 +112,7 @@ async def test_concurrent_enrolments_derive_the_same_tag(study, monkeypatch):
     assert await study.tagger(SOUTH)(trial) != first
 
 
-async def test_an_excluding_trial_may_ask_only_after_its_approval(study):
+async def test_an_excluding_trial_may_look_up_tags_only_after_its_approval(study):
     trial = await study.trial(NORTH)
     own = await study.enrol(NORTH, trial)
     unrelated, unapproved = await study.trial(SOUTH), await study.trial(SOUTH, apart=[trial], approved=False)
@@ -131,7 +131,7 @@ async def test_an_excluding_trial_may_ask_only_after_its_approval(study):
     assert await study.askers(own) == [study.care.south.identity]
 
 
-async def test_a_former_participant_destroys_the_link(study):
+async def test_a_former_participant_can_unlink_their_national_identifier(study):
     trial = await study.trial(NORTH, SOUTH)
     own = await study.enrol(NORTH, trial)
     assert await code_of(study.unlink(own)) == "patients.still_enrolled"
@@ -201,13 +201,13 @@ async def test_an_enrolment_and_the_sites_log_name_the_same_account(study, tmp_p
         assert await account(linked) is None
 
 
-async def test_a_link_can_name_only_a_patients_account(study):
+async def test_an_identifier_link_can_name_only_a_patients_account(study):
     trial = await study.trial(NORTH)
     tagger = study.tagger(NORTH, patient=study.care.south.identity)
     assert await code_of(tagger(trial)) == "records.not_a_patient"
 
 
-async def test_only_unused_links_expire(study):
+async def test_only_unused_identifier_links_expire(study):
     trial = await study.trial(NORTH)
     await study.enrol(NORTH, trial)
     unused, desk = await study.tagger(NORTH, BEN)(trial), study.three.desks[NORTH]

@@ -151,7 +151,7 @@ async def test_audit_records_are_imported_in_timestamp_order(site):
     assert await take(site, exported(*RECORDS)) == ["known"] * 3
 
 
-async def test_an_older_file_replaces_nothing(site):
+async def test_importing_an_older_file_replaces_no_value(site):
     assert await take(site, exported(RECORDS[2])) == ["new"]
     assert await take(site, exported(*RECORDS[:2])) == ["trials.older_record"] * 2
     assert [(one.value, one.reason) for one in site[1].entries] == [("66", "checked")]
@@ -192,7 +192,7 @@ def test_an_item_has_means_only_if_all_its_values_have_one_unit(other, means):
     assert ([one.mean for one in row.arms.values()], row.unit) == (means, "kg" if means[0] else "")
 
 
-def test_no_meaningful_field_is_ignored():
+def test_the_export_reader_ignores_no_meaningful_field():
     header, _, row, *_ = TABLE.decode().replace('"81,5"', "81").splitlines()
     cells = dict(zip(header.split(","), row.split(","), strict=True))
 

@@ -72,7 +72,7 @@ def test_utf16_and_typed_items_parse_to_the_same_value() -> None:
     assert odm.read(typed.encode()).items[0].value == odm.read(wide).items[0].value == "62"
 
 
-async def test_a_trail_that_is_imported_again_changes_nothing(tmp_path: Path) -> None:
+async def test_importing_an_audit_trail_again_changes_nothing(tmp_path: Path) -> None:
     """Nor does an older export, nor the site's own."""
     later = WHO.replace("02-01", "02-02") + WHY
     steps = [

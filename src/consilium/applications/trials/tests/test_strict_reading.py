@@ -40,7 +40,7 @@ def test_a_subject_whose_state_is_unclear_is_refused(change, reason):
         fhir.subject(SUBJECT | change)
 
 
-def test_the_latest_state_counts_in_any_order():
+def test_a_subjects_latest_state_is_used_whatever_the_order_of_entries():
     steps = [step("withdrawn", "2023-03-01"), step("on-study", "2023-01-05")]
     for progress in (steps, steps[::-1]):
         assert fhir.subject(SUBJECT | {"status": "active", "progress": progress}).has_left

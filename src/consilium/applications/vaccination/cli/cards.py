@@ -96,7 +96,7 @@ def _content_lines(content: dict[str, Any]) -> list[str]:
         vaccine = f"{', '.join(dose['against']) or dose['system']} ({dose['code']})"
         remark = " (subpotent)" if dose["subpotent"] else ""
         lines.append(f"{dose['date']}: {vaccine}, lot {dose['lot'] or 'unknown'}, {dose['status']}{remark}")
-    counts = ", ".join(f"{count} {kind}" for kind, count in content["resources"].items())
+    counts = ", ".join(f"{count} {resource_type}" for resource_type, count in content["resources"].items())
     return [*lines, f"Resources: {counts}"]
 
 

@@ -165,7 +165,9 @@ async def certify(
     written_certificates = [written_by_index[entry_index] for entry_index in sorted(written_by_index)]
     if print_to is not None and written_certificates:
         handout.page(
-            print_to, session.genesis, [written.issued.certificate for written in written_certificates]
+            print_to,
+            session.genesis,
+            [written_certificate.issued.certificate for written_certificate in written_certificates],
         )
     return handout.answer(
         written_certificates,
@@ -198,9 +200,9 @@ async def correct(
 ) -> Answer:
     """Replace an incorrect certificate, which becomes invalid. Give only the fields that change."""
     old_certificate = parsers.scanned(wrong)
-    verified = verification.check(old_certificate, session.genesis)
+    verified_certificate = verification.check(old_certificate, session.genesis)
     vaccination = given.to_vaccination(certificate.vaccination_of(old_certificate), await _today(session))
-    issued = await client.correct(session, verified.key, vaccination)
+    issued = await client.correct(session, verified_certificate.key, vaccination)
     path = handout.OutputPaths(out, 1).write(issued.certificate, vaccination)
     if print_to is not None:
         handout.page(print_to, session.genesis, [issued.certificate])
@@ -212,10 +214,10 @@ async def correct(
 @signed(by=institution)
 async def withdraw(session: Session, wrong: CertificateArgument) -> Answer:
     """Withdraw a certificate that your institution issued. Online checks report this from now on."""
-    verified = verification.check(parsers.scanned(wrong), session.genesis)
-    transaction = await client.withdraw(session, verified.key, verified.root)
+    verified_certificate = verification.check(parsers.scanned(wrong), session.genesis)
+    transaction = await client.withdraw(session, verified_certificate.key, verified_certificate.root)
     message = "withdrawn. An offline check cannot detect this, so tell the certificate's holder"
-    return Answer({"key": verified.key.hex(), **committed(transaction)}, message)
+    return Answer({"key": verified_certificate.key.hex(), **committed(transaction)}, message)
 
 
 # --- holders and verifiers --------------------------------------------------------------------------------------------
@@ -232,7 +234,7 @@ async def withdraw(session: Session, wrong: CertificateArgument) -> Answer:
 def show(
     shown: CertificateArgument,
     names: Annotated[str, option("--fields NAMES", f"Any of {', '.join(fields.NAMES)}; or all.")] = ",".join(
-        fields.ENTRY
+        fields.ENTRY_CHECK_FIELDS
     ),
     out: Annotated[
         Path | None,
@@ -250,9 +252,9 @@ def show(
     partial_certificate = certificate.show(parsers.scanned(shown), parsers.shown_fields(names))
     json_output: dict[str, Any] = {"fields": partial_certificate.texts, "files": []}
     if out is None:
-        texts = qr_codes.write(partial_certificate)
-        renderables = [renderable for text in texts for renderable in (qr.shown(text), text)]
-        return Answer({**json_output, "pictures": texts}, Group(*renderables))
+        qr_texts = qr_codes.write(partial_certificate)
+        renderables = [renderable for text in qr_texts for renderable in (qr.shown(text), text)]
+        return Answer({**json_output, "pictures": qr_texts}, Group(*renderables))
     json_output["files"] = [str(path) for path in handout.write_part(out, partial_certificate)]
     return Answer(json_output, f"written: {', '.join(json_output['files'])}")
 

@@ -87,33 +87,33 @@ def _is_same(path: Path, new_certificate: Certificate) -> bool:
 def answer(certificates: Sequence[WrittenCertificate], refusals: Sequence[tuple[str, Refused]]) -> Answer:
     """Format the result of certifying each entry."""
     if not certificates and not refusals:
-        raise BAD_FILE("it has no vaccination")
+        raise BAD_FILE("the file has no vaccination")
     json_output = {
-        "certificates": [written.value() for written in certificates],
+        "certificates": [written_certificate.value() for written_certificate in certificates],
         "refused": [
             {"where": source, **error_value(refusal.code, refusal.detail)} for source, refusal in refusals
         ],
     }
     if len(certificates) == 1 and not refusals:
-        (written,) = certificates
-        repeat_note = "" if written.issued.done else ", which was certified before"
+        (written_certificate,) = certificates
+        repeat_note = "" if written_certificate.issued.done else ", which was certified before"
         message = (
-            f"{written.path}: give it to {written.vaccination.name}{repeat_note}. Anyone who has the file can show its "
+            f"{written_certificate.path}: give it to {written_certificate.vaccination.name}{repeat_note}. Anyone who has the file can show its "
             "contents."
         )
         return Answer(json_output, message)
     rows = [
         (
-            str(written.path),
-            written.vaccination.name,
-            written.vaccination.label,
-            "" if written.issued.done else "certified before",
+            str(written_certificate.path),
+            written_certificate.vaccination.name,
+            written_certificate.vaccination.label,
+            "" if written_certificate.issued.done else "certified before",
         )
-        for written in certificates
+        for written_certificate in certificates
     ]
     rows += [(source, "", "", f"refused: {refusal.words}") for source, refusal in refusals]
     status = ExitStatus.REFUSED if refusals else ExitStatus.OK
-    new_count = sum(written.issued.done is not None for written in certificates)
+    new_count = sum(written_certificate.issued.done is not None for written_certificate in certificates)
     title = f"Certified: {new_count}" + (
         f", and {len(certificates) - new_count} before" if new_count < len(certificates) else ""
     )
@@ -134,12 +134,12 @@ def write_part(path: Path, partial_certificate: Certificate) -> list[Path]:
     if path.suffix.lower() not in qr.PICTURES:
         write_new(path, certificate.write(partial_certificate), SECRET_MODE)
         return [path]
-    texts = qr_codes.write(partial_certificate)
+    qr_texts = qr_codes.write(partial_certificate)
     paths = (
         [path]
-        if len(texts) == 1
-        else [path.with_stem(f"{path.stem}-{number}") for number in range(1, len(texts) + 1)]
+        if len(qr_texts) == 1
+        else [path.with_stem(f"{path.stem}-{number}") for number in range(1, len(qr_texts) + 1)]
     )
-    for text, image_path in zip(texts, paths, strict=True):
+    for text, image_path in zip(qr_texts, paths, strict=True):
         qr.draw(text, image_path)
     return paths

@@ -122,12 +122,21 @@ def _store(session: Session, node: Node) -> LazyStore:
 
 def _dose(session: Session, file: str) -> Dose:
     full_certificate = parsers.scanned([file])
-    verified = verification.check(full_certificate, session.genesis)
-    if verified.institution != session.identity:
-        raise contract.UNKNOWN(f"{verified.called} issued {file}, so only it can issue the card")
-    reference = CertificateReference(verified.key, verified.root)
+    verified_certificate = verification.check(full_certificate, session.genesis)
+    if verified_certificate.institution != session.identity:
+        raise contract.UNKNOWN(
+            f"{verified_certificate.called} issued {file}, so only that institution can issue the card"
+        )
+    reference = CertificateReference(verified_certificate.key, verified_certificate.root)
     vaccination = certificate.vaccination_of(full_certificate)
-    return Dose(b"", vaccination, PersonName(), "certified", certificate=reference, performer=verified.called)
+    return Dose(
+        b"",
+        vaccination,
+        PersonName(),
+        "certified",
+        certificate=reference,
+        performer=verified_certificate.called,
+    )
 
 
 async def _key_table(store: LazyStore) -> Answer:

@@ -29,40 +29,40 @@ UNNAMED_PERSON: Final = "A person whose name is not shown"
 
 def sentences(verified: VerifiedCertificate, network: str) -> list[str]:
     """Return sentences that state the claim, who certified it, as of when it is proved, and what is not checked."""
-    texts = {name: one_line(text) for name, text in verified.texts.items()}
+    field_texts = {name: one_line(text) for name, text in verified.texts.items()}
     institution_name = one_line(verified.called) or verified.institution.hex()
     return [
-        _claim(texts),
+        _claim(field_texts),
         f"{institution_name} certified that on {when(verified.certified_ms)}. An issuer of the network {network} "
         "authorises it to vaccinate, and vouches for its name.",
         f"Proved by the network's genesis file, as of {when(verified.stood_ms)}.",
         "Not checked: whether the certificate has since been corrected or withdrawn, which needs a node; "
-        f"and {_person(texts)}",
+        f"and {_identity_caveat(field_texts)}",
     ]
 
 
-def _claim(texts: dict[str, str]) -> str:
-    person_name = texts.get("name") or UNNAMED_PERSON
-    complete = texts.get("complete")
-    illness_or_vaccine = texts.get("against") or texts.get("vaccine")
-    if complete == fields.INCOMPLETE:
+def _claim(field_texts: dict[str, str]) -> str:
+    person_name = field_texts.get("name") or UNNAMED_PERSON
+    completeness = field_texts.get("complete")
+    illness_or_vaccine = field_texts.get("against") or field_texts.get("vaccine")
+    if completeness == fields.INCOMPLETE:
         return (
             f"{person_name} was vaccinated{f' against {illness_or_vaccine}' if illness_or_vaccine else ''}, "
             "and doses are missing."
         )
-    if complete:
-        return f"{person_name} is completely vaccinated: {complete}."
+    if completeness:
+        return f"{person_name} is completely vaccinated: {completeness}."
     completeness_note = (
-        " The certificate does not say whether any doses are missing." if complete == "" else ""
+        " The certificate does not say whether any doses are missing." if completeness == "" else ""
     )
     return f"{person_name} was vaccinated{f': {illness_or_vaccine}' if illness_or_vaccine else ''}.{completeness_note}"
 
 
-def _person(texts: dict[str, str]) -> str:
-    name = texts.get("name")
+def _identity_caveat(field_texts: dict[str, str]) -> str:
+    name = field_texts.get("name")
     if not name:
         return "whose certificate it is, because anyone could show it. Ask for one with a name."
-    birth_clause = "" if not texts.get("born") else f", born {texts['born']},"
+    birth_clause = "" if not field_texts.get("born") else f", born {field_texts['born']},"
     return f"whether it is {name}{birth_clause} who shows it: look at an identity card."
 
 

@@ -131,7 +131,7 @@ def scanned(files_or_texts: Sequence[str]) -> Certificate:
     Raises:
         Refused: `vaccination.no_certificate` or `cli.*`.
     """
-    texts = []
+    qr_texts = []
     for file_or_text in files_or_texts:
         path = named_file(file_or_text)
         if path is None:
@@ -140,7 +140,7 @@ def scanned(files_or_texts: Sequence[str]) -> Certificate:
                 and len(file_or_text) < qr_codes.CHECKSUM_CHARS * 8
             ):
                 raise Refused("cli.unreadable", f"{file_or_text}: there is no such file")
-            texts.append(file_or_text)
+            qr_texts.append(file_or_text)
             continue
         raw = read_given(path, certificate.FILE_BYTES_MAX)
         text = (
@@ -150,8 +150,8 @@ def scanned(files_or_texts: Sequence[str]) -> Certificate:
         )
         if text is None:
             return certificate.read(raw)
-        texts.append(text)
-    return qr_codes.read(texts)
+        qr_texts.append(text)
+    return qr_codes.read(qr_texts)
 
 
 def shown_fields(text: str) -> tuple[str, ...]:

@@ -52,22 +52,22 @@ def write(path: Path, sheets: Sequence[Sheet], network: str) -> None:
 
 
 def _section(sheet: Sheet, network: str) -> str:
-    texts = sheet.certificate.texts
+    field_texts = sheet.certificate.texts
     rows = "".join(
         f"<tr><th>{FIELD_LABELS[name]}</th><td>{escape(text)}</td></tr>"
-        for name, text in texts.items()
+        for name, text in field_texts.items()
         if text
     )
     qr_views: list[tuple[str, Sequence[str]]] = []
-    if texts.keys() == set(fields.NAMES):
-        qr_views.append(("For entry checks: your name and vaccination status", fields.ENTRY))
-    qr_views.append(("All the details above", tuple(texts)))
+    if field_texts.keys() == set(fields.NAMES):
+        qr_views.append(("For entry checks: your name and vaccination status", fields.ENTRY_CHECK_FIELDS))
+    qr_views.append(("All the details above", tuple(field_texts)))
     figures = "".join(
         _figures(title, certificate.show(sheet.certificate, names)) for title, names in qr_views
     )
     return _CERTIFICATE.format(
         title=escape(
-            f"Vaccination: {texts.get('against') or texts.get('vaccine') or texts.get('name') or ''}"
+            f"Vaccination: {field_texts.get('against') or field_texts.get('vaccine') or field_texts.get('name') or ''}"
         ),
         rows=rows,
         called=escape(sheet.institution_name),
@@ -77,10 +77,10 @@ def _section(sheet: Sheet, network: str) -> str:
 
 
 def _figures(title: str, partial_certificate: Certificate) -> str:
-    texts = qr_codes.write(partial_certificate)
-    has_several = len(texts) > 1
+    qr_texts = qr_codes.write(partial_certificate)
+    has_several = len(qr_texts) > 1
     return "".join(
-        f"<figure>{qr.inline(text)}<figcaption>{escape(title)}{f' ({number} of {len(texts)})' if has_several else ''}"
+        f"<figure>{qr.inline(text)}<figcaption>{escape(title)}{f' ({number} of {len(qr_texts)})' if has_several else ''}"
         "</figcaption></figure>"
-        for number, text in enumerate(texts, 1)
+        for number, text in enumerate(qr_texts, 1)
     )

@@ -29,7 +29,7 @@ class IssuedCard(NamedTuple):
 
 def issue(
     transaction: DatabaseTransaction,
-    iss: str,
+    issuer_url: str,
     certified_doses: Sequence[Dose],
     identity: Collection[str],
     now_ms: int,
@@ -44,7 +44,7 @@ def issue(
         content_hash = transaction.database.lookup(
             "vaccination.card",
             series[0].account,
-            iss,
+            issuer_url,
             key.thumbprint(),
             references,
             msgspec.json.encode(content),
@@ -55,14 +55,17 @@ def issue(
         if stored_jws is not None:
             issued_cards.append(IssuedCard(transaction.unpack(stored_jws, str), series))
             continue
-        rid = secrets.token_urlsafe(RID_BYTES)
+        revocation_id = secrets.token_urlsafe(RID_BYTES)
         card = IssuedCard(
-            jws.sign({"iss": iss, "nbf": now_ms // 1000, "vc": {**content, "rid": rid}}, key), series
+            jws.sign(
+                {"iss": issuer_url, "nbf": now_ms // 1000, "vc": {**content, "rid": revocation_id}}, key
+            ),
+            series,
         )
         if len(card.jws) > qr_codes.SINGLE_CHARS_MAX and len(series) > 1:
             remaining_series[:0] = series[: len(series) // 2], series[len(series) // 2 :]
         else:
-            _insert(transaction, card, content_hash, rid, key)
+            _insert(transaction, card, content_hash, revocation_id, key)
             issued_cards.append(card)
     return issued_cards
 
@@ -70,34 +73,44 @@ def issue(
 def attested(
     transaction: DatabaseTransaction, certificate_hash: bytes
 ) -> list[tuple[str, CertificateReference]]:
-    """Return the `rid` of each card that attests the certificate with this keyed hash, and the attested version."""
+    """Return the revocation id of each card that attests the certificate with this keyed hash, and the attested
+    version.
+    """
     rows = transaction.execute(ATTESTED.select().where(ATTESTED.c.certificate == certificate_hash)).all()
     return [(row.rid, transaction.unpack(row.reference, CertificateReference)) for row in rows]
 
 
-def revoke(transaction: DatabaseTransaction, certificate_hash: bytes, rid: str) -> None:
+def revoke(transaction: DatabaseTransaction, certificate_hash: bytes, revocation_id: str) -> None:
     """Add a card to its key's revocation list. This is idempotent.
 
     `certificate_hash` is the keyed hash of the certificate that caused the revocation.
     """
     transaction.execute(
-        ATTESTED.delete().where(ATTESTED.c.certificate == certificate_hash, ATTESTED.c.rid == rid)
+        ATTESTED.delete().where(ATTESTED.c.certificate == certificate_hash, ATTESTED.c.rid == revocation_id)
     )
-    kid = transaction.execute(sa.select(RIDS.c.kid).where(RIDS.c.rid == rid, ~RIDS.c.is_revoked)).scalar()
-    if kid is not None:
-        transaction.execute(RIDS.update().where(RIDS.c.rid == rid).values(is_revoked=True))
-        transaction.execute(KEYS.update().where(KEYS.c.kid == kid).values(crl_version=KEYS.c.crl_version + 1))
-    transaction.execute(CARDS.delete().where(CARDS.c.rid == rid))
+    key_id = transaction.execute(
+        sa.select(RIDS.c.kid).where(RIDS.c.rid == revocation_id, ~RIDS.c.is_revoked)
+    ).scalar()
+    if key_id is not None:
+        transaction.execute(RIDS.update().where(RIDS.c.rid == revocation_id).values(is_revoked=True))
+        transaction.execute(
+            KEYS.update().where(KEYS.c.kid == key_id).values(crl_version=KEYS.c.crl_version + 1)
+        )
+    transaction.execute(CARDS.delete().where(CARDS.c.rid == revocation_id))
 
 
 def _insert(
-    transaction: DatabaseTransaction, card: IssuedCard, content_hash: bytes, rid: str, key: ECKey
+    transaction: DatabaseTransaction, card: IssuedCard, content_hash: bytes, revocation_id: str, key: ECKey
 ) -> None:
     database = transaction.database
-    transaction.insert(RIDS, {"rid": rid, "kid": key.thumbprint(), "is_revoked": False})
+    transaction.insert(RIDS, {"rid": revocation_id, "kid": key.thumbprint(), "is_revoked": False})
     for reference in filter(None, (dose.certificate for dose in card.doses)):
         certificate_hash = doses.certificate_lookup_key(database, about_key(reference.key))
-        row = {"certificate": certificate_hash, "rid": rid, "reference": transaction.pack(None, reference)}
+        row = {
+            "certificate": certificate_hash,
+            "rid": revocation_id,
+            "reference": transaction.pack(None, reference),
+        }
         transaction.insert_new(ATTESTED, row)
     # Without an account, no erasure could find the card, so it is not stored.
     if account := card.doses[0].account:
@@ -107,7 +120,7 @@ def _insert(
             {
                 "content": content_hash,
                 "patient": patient,
-                "rid": rid,
+                "rid": revocation_id,
                 "jws": transaction.pack(patient, card.jws),
             },
         )

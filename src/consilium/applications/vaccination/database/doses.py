@@ -72,11 +72,13 @@ def acknowledgment(transaction: DatabaseTransaction, message: str) -> str | None
     return None if stored_acknowledgment is None else transaction.unpack(stored_acknowledgment, str)
 
 
-def put_acknowledgment(transaction: DatabaseTransaction, account: bytes, message: str, text: str) -> None:
+def put_acknowledgment(
+    transaction: DatabaseTransaction, account: bytes, message: str, acknowledgment_text: str
+) -> None:
     """Store the acknowledgment of a processed message."""
     patient = transaction.database.patient_ref(account)
     row = {"digest": _digest(transaction, message), "patient": patient}
-    transaction.insert_new(MESSAGES, row | {"acknowledgment": transaction.pack(patient, text)})
+    transaction.insert_new(MESSAGES, row | {"acknowledgment": transaction.pack(patient, acknowledgment_text)})
 
 
 def _digest(transaction: DatabaseTransaction, message: str) -> bytes:

@@ -33,7 +33,7 @@ def published(transaction: DatabaseTransaction) -> list[PublishedKey]:
 
 
 def signing_key(transaction: DatabaseTransaction, now_ms: int) -> ECKey:
-    """Return the private key, and create it on first use. It needs a write transaction."""
+    """Return the private key, and create it on first use. The caller must pass a write transaction."""
     stored_key = transaction.execute(sa.select(KEYS.c.private).where(KEYS.c.private.is_not(None))).scalar()
     if stored_key is None:
         return rotate(transaction, now_ms)
@@ -58,16 +58,18 @@ def rotate(transaction: DatabaseTransaction, now_ms: int) -> ECKey:
     return key
 
 
-def remove(transaction: DatabaseTransaction, kid: str) -> None:
+def remove(transaction: DatabaseTransaction, key_id: str) -> None:
     """Remove a key from the key set, which invalidates all of its cards. Raises `vaccination.unknown_key`."""
-    if not transaction.execute(KEYS.delete().where(KEYS.c.kid == kid)).rowcount:
-        raise UNKNOWN_KEY(kid[:60])
+    if not transaction.execute(KEYS.delete().where(KEYS.c.kid == key_id)).rowcount:
+        raise UNKNOWN_KEY(key_id[:60])
 
 
-def revocation_list(transaction: DatabaseTransaction, kid: str) -> RevocationList:
+def revocation_list(transaction: DatabaseTransaction, key_id: str) -> RevocationList:
     """Return a key's revocation list. Raises `vaccination.unknown_key`."""
-    version = next((key.public.crl_version for key in published(transaction) if key.public.kid == kid), None)
+    version = next(
+        (key.public.crl_version for key in published(transaction) if key.public.kid == key_id), None
+    )
     if version is None:
-        raise UNKNOWN_KEY(kid[:60])
-    revoked_query = sa.select(RIDS.c.rid).where(RIDS.c.kid == kid, RIDS.c.is_revoked)
-    return RevocationList(kid, "rid", version, sorted(transaction.execute(revoked_query).scalars()))
+        raise UNKNOWN_KEY(key_id[:60])
+    revoked_query = sa.select(RIDS.c.rid).where(RIDS.c.kid == key_id, RIDS.c.is_revoked)
+    return RevocationList(key_id, "rid", version, sorted(transaction.execute(revoked_query).scalars()))

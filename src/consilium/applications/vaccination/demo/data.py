@@ -68,12 +68,12 @@ async def seed(demo: DemoNetwork) -> None:
     demo.show_code(ROLE, {"en": "A vial of influenza vaccine", "de": "Ein Grippeimpfstoff"}, vial)
 
 
-async def _enter(demo: DemoNetwork, index: int, today: date) -> None:
-    async def call(method: str, path: str, body: Any = None) -> Any:
+async def _enter(demo: DemoNetwork, patient_index: int, today: date) -> None:
+    async def send_request(method: str, path: str, body: Any = None) -> Any:
         return await demo.request(ROLE, method, f"/apps/vaccination/{path}", body)
 
-    account = demo.patients[index].account.hex()
-    for dose in (sample_dose for sample_dose in _DOSES if sample_dose.patient == index):
+    account = demo.patients[patient_index].account.hex()
+    for dose in (sample_dose for sample_dose in _DOSES if sample_dose.patient == patient_index):
         request_body = {
             "patient": account,
             "code": f"cvx|{dose.code}",
@@ -84,11 +84,11 @@ async def _enter(demo: DemoNetwork, index: int, today: date) -> None:
             "dose": dose.series[0],
             "doses": dose.series[1],
         }
-        path = f"doses/{(await call('POST', 'doses', request_body))['id']}"
+        path = f"doses/{(await send_request('POST', 'doses', request_body))['id']}"
         if dose.state != "awaiting":
-            await call("POST", f"{path}/certificate")
-        if index in _SHOWN_CARDS:
-            (card, *_) = await call("GET", f"patients/{account}/cards")
-            demo.show_code(ROLE, _SHOWN_CARDS[index], card["qr_codes"][0]["text"])
+            await send_request("POST", f"{path}/certificate")
+        if patient_index in _SHOWN_CARDS:
+            (card, *_) = await send_request("GET", f"patients/{account}/cards")
+            demo.show_code(ROLE, _SHOWN_CARDS[patient_index], card["qr_codes"][0]["text"])
         if dose.state == "revoked":
-            await call("POST", f"{path}/revocation")
+            await send_request("POST", f"{path}/revocation")

@@ -67,27 +67,32 @@ def write(message: str, code: Code, issues: Sequence[Issue]) -> str:
         else _DEFAULT_HEADER
     )
     delimiters = header[3:8]
-    separator, component = delimiters[0], delimiters[1]
+    separator, component_separator = delimiters[0], delimiters[1]
     fields = dict(enumerate(header.split(separator), start=1))
     addresses = (fields.get(number, "") for number in (5, 6, 3, 4))
-    message_type, now = component.join(("ACK", "V04", "ACK")), utc_now().strftime("%Y%m%d%H%M%S+0000")
+    message_type, now = (
+        component_separator.join(("ACK", "V04", "ACK")),
+        utc_now().strftime("%Y%m%d%H%M%S+0000"),
+    )
     routing = [*addresses, now, "", message_type, secrets.token_hex(8), fields.get(11) or "P", "2.5.1"]
     segments = [
         ["MSH", delimiters[1:], *routing, "", "", "NE", "NE", "", "UNICODE UTF-8"],
         ["MSA", code, fields.get(10, "")],
-        *(_error(issue, delimiters) for issue in issues),
+        *(_err_segment(issue, delimiters) for issue in issues),
     ]
     return "".join(separator.join(segment) + "\r" for segment in segments)
 
 
-def _error(issue: Issue, delimiters: str) -> list[str]:
-    component, escape = delimiters[1], delimiters[3]
+def _err_segment(issue: Issue, delimiters: str) -> list[str]:
+    component_separator, escape = delimiters[1], delimiters[3]
     escapes = {
         ord(delimiter): f"{escape}{name}{escape}" for delimiter, name in zip(delimiters, "FSRET", strict=True)
     }
     segment, _, field = issue.location.partition("-")
-    location = component.join(filter(None, (segment, str(issue.sequence), field))) if segment else ""
-    hl7_code = component.join((str(issue.number), _NAMES[issue.number], "HL70357"))
-    local_code = component.join((issue.code.translate(escapes), "", "L"))
+    location = (
+        component_separator.join(filter(None, (segment, str(issue.sequence), field))) if segment else ""
+    )
+    hl7_code = component_separator.join((str(issue.number), _NAMES[issue.number], "HL70357"))
+    local_code = component_separator.join((issue.code.translate(escapes), "", "L"))
     text = " ".join(issue.text.split())[:TEXT_CHARS_MAX].translate(escapes)
     return ["ERR", "", location, hl7_code, issue.severity, local_code, "", "", text]

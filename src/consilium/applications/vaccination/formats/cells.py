@@ -54,15 +54,15 @@ def day_of(text: str, today: date, *, day_first: bool | None = None, since: date
 
 def birth_of(text: str, today: date, *, day_first: bool | None = None) -> tuple[date, BirthPrecision]:
     """Parse a birth date, which may be only a year or a month, into its first day and its precision."""
-    if (partial := _year_or_month(text)) is not None:
-        return partial.first, partial.precision
+    if (year_or_month := _year_or_month(text)) is not None:
+        return year_or_month.first, year_or_month.precision
     return day_of(text, today, day_first=day_first), "day"
 
 
 def expiry_of(text: str, *, day_first: bool | None = None) -> date:
     """Parse a lot's last day. A lot that is marked with a month lasts until the end of that month."""
-    if (partial := _year_or_month(text)) is not None:
-        return partial.last
+    if (year_or_month := _year_or_month(text)) is not None:
+        return year_or_month.last
     since, until = typed_dates.THIS_CENTURY
     return day_of(text, until, day_first=day_first, since=since)
 

@@ -183,20 +183,20 @@ def _vaccination(
     codes, product_name = _codes(immunization["vaccineCode"], drugs)
     protocols = list(immunization["protocolApplied"])
     illnesses = [_display_text(disease) for protocol in protocols for disease in protocol["targetDisease"]]
-    dose, doses = cells.least_complete([_series(protocol) for protocol in protocols])
-    born = patient["birthDate"].day(years=YEARS)
-    if born is None:
+    dose_number, series_length = cells.least_complete([_series(protocol) for protocol in protocols])
+    birth_date = patient["birthDate"].day(years=YEARS)
+    if birth_date is None:
         raise patient["birthDate"].refuse("missing")
     return Vaccination(
         name=_full_name(_preferred_name(patient["name"])),
-        born=born,
+        born=birth_date,
         born_precision=cells.span_of(patient["birthDate"].text()[:DAY_CHARS]).precision,
         day=_day(immunization["occurrenceDateTime"]),
         vaccine=_display_text(immunization["vaccineCode"]),
         codes=codes,
         against=tuple(dict.fromkeys(_clean_illness(illness) for illness in illnesses if illness)),
-        dose=dose,
-        doses=doses,
+        dose=dose_number,
+        doses=series_length,
         product=product_name or _reference_name(document, resource, immunization["manufacturer"]),
         lot=immunization["lotNumber"].text(),
         place=_reference_name(document, resource, immunization["location"]),
@@ -264,8 +264,8 @@ def _day(element: Member) -> date:
 
 def _series(protocol: Member) -> tuple[int | None, int | None]:
     """Return the dose number and the series length. A dose number that is a string may give both, as in `2/3`."""
-    dose, doses = _dose(protocol, "doseNumber")
-    return dose, _dose(protocol, "seriesDoses")[0] or doses
+    dose_number, series_length = _dose(protocol, "doseNumber")
+    return dose_number, _dose(protocol, "seriesDoses")[0] or series_length
 
 
 def _dose(protocol: Member, name: str) -> tuple[int | None, int | None]:

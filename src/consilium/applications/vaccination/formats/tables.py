@@ -21,7 +21,7 @@ from consilium.ledger.api import Refused
 ROWS_MAX: Final = 10_000
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024
 HEAD_BYTES: Final = 8_192
-KNOWN_MIN: Final = 3
+KNOWN_HEADINGS_MIN: Final = 3
 """The number of recognised headings that identifies the header row."""
 HEADINGS: Final = {
     "name": "name|patient|patient name|full name|patientenname|nom complet|nombre completo|nom du patient",
@@ -63,7 +63,7 @@ CHECKS: Final[dict[Callable[[str], None], str]] = {
     validity.require_amount: "amount|administered amount|dose amount|dose volume|volume|dosage|menge",
 }
 """The columns that decide whether a dose counts. Every such column of a table is checked."""
-VAGUE: Final = frozenset(
+AMBIGUOUS_HEADINGS: Final = frozenset(
     {"date", "datum", "fecha", "day", "patient", "site", "dose", "vaccinated", "administered", "given"}
 )
 """Ambiguous headings, which are used only if the table has no more specific heading for the same field."""
@@ -123,13 +123,13 @@ def read(raw: bytes, today: date) -> list[ParsedEntry]:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     try:
         (_, header), *rows = csv_reader.read_sheet(
-            raw, _FIELDS_BY_HEADING, known_min=KNOWN_MIN, rows_max=ROWS_MAX
+            raw, _FIELDS_BY_HEADING, known_min=KNOWN_HEADINGS_MIN, rows_max=ROWS_MAX
         ).rows
     except ValueError as error:
         raise BAD_FILE(str(error)) from None
     rows = [(line_number, row) for line_number, row in rows if row != header]
     columns = _columns(header, [row for _, row in rows])
-    if len(columns) < KNOWN_MIN:
+    if len(columns) < KNOWN_HEADINGS_MIN:
         first_row = ", ".join(header)[:80]
         raise BAD_FILE(
             f"no row names the columns, such as name, born, cvx, dose, day; the first is: {first_row}"
@@ -248,7 +248,7 @@ def _columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> dict[str, 
     """
     indexes_by_field: dict[str, int] = {}
     keys = list(map(csv_reader.column_key, header))
-    for index, key in sorted(enumerate(keys), key=lambda indexed_key: indexed_key[1] in VAGUE):
+    for index, key in sorted(enumerate(keys), key=lambda indexed_key: indexed_key[1] in AMBIGUOUS_HEADINGS):
         filled_cells = [row[index] for row in rows if index < len(row) and row[index]]
         if (
             key in _YES_NO_HEADINGS

@@ -95,16 +95,16 @@ class _Segment:
             for occurrence in self.fields.get(f"{self.name}-{number}", "").split(repetition_sep)
         ]
 
-    def text(self, number: int, component: int = 1) -> str:
+    def text(self, field_number: int, component: int = 1) -> str:
         """Return a component of a field's first repetition."""
-        return _component(self.repetitions(number)[0], component)
+        return _component(self.repetitions(field_number)[0], component)
 
-    def parse(self, number: int, parser: Callable[[str], _T]) -> _T:
+    def parse(self, field_number: int, parser: Callable[[str], _T]) -> _T:
         """Apply `parser` to a field's first component. If it raises ValueError, add the field's name to the message."""
         try:
-            return parser(self.text(number))
+            return parser(self.text(field_number))
         except ValueError as error:
-            raise ValueError(f"{self.name}-{number}: {error}") from None
+            raise ValueError(f"{self.name}-{field_number}: {error}") from None
 
     def _text(self, source: str) -> str:
         # The library drops the text after an escape character that has no partner.

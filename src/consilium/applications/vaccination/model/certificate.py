@@ -53,7 +53,9 @@ class Certificate(codec.Wire, frozen=True):
 
 def make(secret: bytes, vaccination: Vaccination, proof: bytes) -> Certificate:
     """Build the holder's complete certificate."""
-    return Certificate(VERSION, secret, fields.salted(secret, fields.texts_of(vaccination)), [], proof, None)
+    return Certificate(
+        VERSION, secret, fields.salted_leaves(secret, fields.texts_of(vaccination)), [], proof, None
+    )
 
 
 def signing_key(certificate: Certificate) -> SigningKey:
@@ -119,7 +121,7 @@ def decode(body: bytes) -> Certificate:
 
 
 def _describe_other_file(raw: bytes) -> str:
-    """Describe a file that is not a certificate, for an error message."""
+    """Describe a file that is not a certificate, for use in an error message."""
     if not raw.strip():
         return "it is empty"
     if raw.startswith(_IMAGE_SIGNATURES):

@@ -54,7 +54,7 @@ def has_same_facts(report: Vaccination, other_report: Vaccination) -> bool:
         is_same_name(report.name, other_report.name)
         and (report.birth_date, report.day) == (other_report.birth_date, other_report.day)
         and not set(report.codes).isdisjoint(other_report.codes)
-        and all(first == second or not first or not second for first, second in optional_pairs)
+        and all(fact == other_fact or not fact or not other_fact for fact, other_fact in optional_pairs)
     )
 
 

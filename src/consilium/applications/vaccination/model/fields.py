@@ -23,8 +23,8 @@ NAMES: Final = (
     *("product", "lot", "place"),
 )
 """The fields in leaf order. Fields that are often disclosed together are adjacent, which needs fewer hashes."""
-ENTRY: Final = ("name", "complete")
-"""The fields that an entry check needs."""
+ENTRY_CHECK_FIELDS: Final = ("name", "complete")
+"""The fields that a venue needs to see before it admits the holder."""
 LEAVES: Final = 16
 SALT_BYTES: Final = 16
 FIELD_CHARS_MAX: Final = 600
@@ -86,7 +86,7 @@ def vaccination_of(texts: Mapping[str, str]) -> Vaccination:
     )
 
 
-def salted(secret: bytes, texts: Mapping[str, str]) -> list[Field]:
+def salted_leaves(secret: bytes, texts: Mapping[str, str]) -> list[Field]:
     """Build all salted leaves of a certificate from its 32-byte secret."""
     leaf_texts = [texts[name] for name in NAMES]
     leaf_texts += [""] * (LEAVES - len(leaf_texts))
@@ -104,12 +104,12 @@ def root_of(disclosed_fields: Sequence[Field], hashes: Sequence[bytes] = ()) -> 
 
 
 def hidden_hashes(
-    disclosed_fields: Sequence[Field], hashes: Sequence[bytes], kept_indexes: Collection[int]
+    disclosed_fields: Sequence[Field], undisclosed_hashes: Sequence[bytes], kept_indexes: Collection[int]
 ) -> list[bytes] | None:
     """Return the hidden hashes needed to disclose only the `kept_indexes` leaves, or None if the input is
     inconsistent.
     """
-    tree = _hash_tree(disclosed_fields, hashes, frozenset(kept_indexes))
+    tree = _hash_tree(disclosed_fields, undisclosed_hashes, frozenset(kept_indexes))
     return None if tree is None else tree.hidden_hashes
 
 
@@ -121,22 +121,25 @@ class _Subtree(NamedTuple):
 
 
 def _hash_tree(
-    disclosed_fields: Sequence[Field], hashes: Sequence[bytes], kept_indexes: frozenset[int]
+    disclosed_fields: Sequence[Field], undisclosed_hashes: Sequence[bytes], kept_indexes: frozenset[int]
 ) -> _Subtree | None:
     indexes = [field.place for field in disclosed_fields]
     if indexes != sorted(set(indexes)):
         return None
-    remaining_hashes = iter(hashes)
+    remaining_hashes = iter(undisclosed_hashes)
     tree = _hash_subtree(disclosed_fields, remaining_hashes, kept_indexes, range(LEAVES))
     return tree if next(remaining_hashes, None) is None else None
 
 
 def _hash_subtree(
-    disclosed_fields: Sequence[Field], hashes: Iterator[bytes], kept_indexes: frozenset[int], indexes: range
+    disclosed_fields: Sequence[Field],
+    undisclosed_hashes: Iterator[bytes],
+    kept_indexes: frozenset[int],
+    indexes: range,
 ) -> _Subtree | None:
     """Hash the subtree over these leaf indexes. If none is disclosed, use the next hidden hash."""
     if not disclosed_fields:
-        digest = next(hashes, None)
+        digest = next(undisclosed_hashes, None)
         return None if digest is None else _Subtree(Digest(digest), [digest])
     if len(indexes) == 1:
         leaf = _LEAF.digest(codec.encode(disclosed_fields[0]))
@@ -144,13 +147,13 @@ def _hash_subtree(
     middle = len(indexes) // 2
     left = _hash_subtree(
         [field for field in disclosed_fields if field.place < indexes[middle]],
-        hashes,
+        undisclosed_hashes,
         kept_indexes,
         indexes[:middle],
     )
     right = _hash_subtree(
         [field for field in disclosed_fields if field.place >= indexes[middle]],
-        hashes,
+        undisclosed_hashes,
         kept_indexes,
         indexes[middle:],
     )

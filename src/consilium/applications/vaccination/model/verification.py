@@ -38,7 +38,7 @@ BODIES: Final[dict[str, type[contract.Certify] | type[contract.Correct]]] = {
 class VerifiedCertificate:
     """A verified certificate. `texts` holds its disclosed fields, and `called` is the name of its institution.
 
-    It was certified at `certified_ms` and was still valid at `stood_ms` (block times).
+    The institution certified it at the block time `certified_ms`, and it was still valid at `stood_ms`.
     """
 
     texts: dict[str, str]
@@ -51,7 +51,7 @@ class VerifiedCertificate:
 
 
 def check(shown: Certificate, genesis: Genesis, trusted: bytes | None = None) -> VerifiedCertificate:
-    """Verify a certificate against the genesis document. `trusted` is as for `verify_receipt`.
+    """Verify a certificate against the genesis document. `trusted` is the trusted hash that `verify_receipt` takes.
 
     Raises:
         Refused: `vaccination.not_proved`, `vaccination.other_network` or `receipt.untrusted`;

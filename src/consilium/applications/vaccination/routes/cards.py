@@ -57,7 +57,7 @@ async def issue(context: Context, request: Request) -> Response:
             for dose in await _attestable_doses(registry, account)
             if selection.includes(dose.vaccination)
         ]
-        issued_cards = await registry.cards(selected_doses, selection.identity)
+        issued_cards = await registry.cards(selected_doses, selection.identity_claims)
     parameters = [{"name": "verifiableCredential", "valueString": card.jws} for card in issued_cards]
     response_fields = (
         {"parameter": [*parameters, *_resource_links(context, issued_cards)]} if issued_cards else {}
@@ -93,8 +93,10 @@ async def verify(context: Context, request: Request) -> dict[str, Any]:
     """Verify presented cards against the operator's trust list and this institution's own keys. Nothing is stored."""
     registry, now_s = DoseRegistry(context), context.session.clock_ms / 1000
     await registry.catch_up()
-    name = context.institution_name(context.session.identity)
-    own_issuer = await registry.store.run(lambda transaction: _own_issuer(transaction, registry.iss, name))
+    institution_name = context.institution_name(context.session.identity)
+    own_issuer = await registry.store.run(
+        lambda transaction: _own_issuer(transaction, registry.iss, institution_name)
+    )
 
     def verify_body() -> dict[str, Any]:
         presented = inputs.read(request.body)
@@ -175,10 +177,13 @@ def _resource_links(context: Context, issued_cards: Sequence[IssuedCard]) -> lis
     ]
 
 
-def _own_issuer(transaction: DatabaseTransaction, iss: str, name: str) -> trust.Issuer:
+def _own_issuer(transaction: DatabaseTransaction, iss: str, institution_name: str) -> trust.Issuer:
     public_keys = [key.public for key in keys.published(transaction)]
     return trust.Issuer(
-        iss, name, public_keys, [keys.revocation_list(transaction, key.kid) for key in public_keys]
+        iss,
+        institution_name,
+        public_keys,
+        [keys.revocation_list(transaction, key.kid) for key in public_keys],
     )
 
 

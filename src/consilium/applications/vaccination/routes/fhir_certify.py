@@ -122,11 +122,11 @@ def _submitted_dose(
     drugs: terminology.Tables,
     action: Action,
 ) -> submissions.SubmittedDose:
-    order = immunization.get("id")
+    order_number = immunization.get("id")
 
     def dose_of(resource: dict[str, Any]) -> Dose:
         vaccination, name = fhir.read_dose(resource, patient, drugs)
-        return Dose(account, vaccination, name, order=order if isinstance(order, str) else "")
+        return Dose(account, vaccination, name, order=order_number if isinstance(order_number, str) else "")
 
     try:
         return submissions.SubmittedDose(dose_of(immunization), action=action)

@@ -38,32 +38,36 @@ _UNSUPPORTED: Final = {"MSH-9": ack.UNSUPPORTED_TYPE, "MSH-11": ack.UNSUPPORTED_
 
 async def certify(context: Context, request: Request) -> Response:
     """Process one message. The status is 200 whenever the acknowledgment is final, as in HL7 over HTTP."""
-    text = ""
+    message_text = ""
     try:
-        text, *extra_messages = vxu.messages(request.body) or [""]
-        if not text or extra_messages:
+        message_text, *extra_messages = vxu.messages(request.body) or [""]
+        if not message_text or extra_messages:
             raise BAD_FILE("MSH: send exactly one message in each request")
         drugs = await terminology_of(context.database)
         with strict.collect() as notes:
-            message = await asyncio.to_thread(vxu.read_message, text, drugs)
-        return await _process(DoseRegistry(context), text, message, notes.lines)
+            message = await asyncio.to_thread(vxu.read_message, message_text, drugs)
+        return await _process(DoseRegistry(context), message_text, message, notes.lines)
     except Refused as error:
         if (issue := _message_issue(error)) is None:
             raise
         code: ack.Code = (
             "AE" if issue.number < ack.UNSUPPORTED_TYPE or issue.location.startswith("PID") else "AR"
         )
-        return Response(ack.write(text, code, [issue]).encode())
+        return Response(ack.write(message_text, code, [issue]).encode())
 
 
-async def _process(registry: DoseRegistry, text: str, message: vxu.Message, notes: list[str]) -> Response:
+async def _process(
+    registry: DoseRegistry, message_text: str, message: vxu.Message, notes: list[str]
+) -> Response:
     account = await _resolve_account(registry, message)
     submitted_doses = [_submitted_dose(account, message, dose) for dose in message.doses]
     if element := await submissions.find_mismatch(registry, account, submitted_doses):
         field = "PID-5" if element == "name" else "PID-7"
         raise UNKNOWN_PATIENT(f"{field}: it does not match the patient whom PID-3 identifies")
     async with registry.locked(account):
-        acknowledgment = await registry.store.run(lambda transaction: doses.acknowledgment(transaction, text))
+        acknowledgment = await registry.store.run(
+            lambda transaction: doses.acknowledgment(transaction, message_text)
+        )
         if acknowledgment is None:
             results = await submissions.process(registry, account, submitted_doses)
             all_accepted = all(dose_result.outcome in ("certified", "unchanged") for dose_result in results)
@@ -72,12 +76,12 @@ async def _process(registry: DoseRegistry, text: str, message: vxu.Message, note
                 *(Issue("I", 0, "", "note", note) for note in notes),
             ]
             new_acknowledgment = ack.write(
-                text, "AA" if all(issue.severity == "I" for issue in issues) else "AE", issues
+                message_text, "AA" if all(issue.severity == "I" for issue in issues) else "AE", issues
             )
             if not any(dose_result.outcome == "failed" for dose_result in results):
                 await registry.store.run(
                     lambda transaction: doses.put_acknowledgment(
-                        transaction, account, text, new_acknowledgment
+                        transaction, account, message_text, new_acknowledgment
                     ),
                     write=True,
                 )
@@ -110,10 +114,12 @@ def _submitted_dose(
     )
 
 
-def _error_location(text: str, default: str) -> str:
-    if match := _LOCATION.match(text):
+def _error_location(error_text: str, default_location: str) -> str:
+    if match := _LOCATION.match(error_text):
         return match[1]
-    return next((field for reason, field in _FIELDS_BY_REASON.items() if reason in text), default)
+    return next(
+        (field for reason, field in _FIELDS_BY_REASON.items() if reason in error_text), default_location
+    )
 
 
 def _dose_issue(dose_result: submissions.DoseResult) -> Issue:

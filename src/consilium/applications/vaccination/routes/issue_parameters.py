@@ -48,7 +48,7 @@ class Selection:
     is_empty: bool
     conditions: Sequence[tuple[str, str]]
     since: date
-    identity: Sequence[str]
+    identity_claims: Sequence[str]
 
     def includes(self, vaccination: Vaccination) -> bool:
         """Return whether a dose belongs in the response."""
@@ -77,8 +77,8 @@ def read(request: Request) -> Selection:
                 "not-supported",
             )
     conditions = [_value_set(url) for url in values_by_name["credentialValueSet"]]
-    identity = values_by_name["includeIdentityClaim"] or claims.IDENTITY_CLAIMS
-    if unknown_claims := [claim for claim in identity if claim not in claims.IDENTITY_CLAIMS]:
+    identity_claims = values_by_name["includeIdentityClaim"] or claims.IDENTITY_CLAIMS
+    if unknown_claims := [claim for claim in identity_claims if claim not in claims.IDENTITY_CLAIMS]:
         reason = f"{unknown_claims[0][:100]!r} is not one of {', '.join(claims.IDENTITY_CLAIMS)}"
         raise _invalid("includeIdentityClaim", reason, "not-supported")
     return Selection(
@@ -87,7 +87,7 @@ def read(request: Request) -> Selection:
         ),
         conditions=[*conditions, *([("COVID-19", "")] if claims.COVID_19 in credential_types else [])],
         since=_since(values_by_name["_since"]),
-        identity=identity,
+        identity_claims=identity_claims,
     )
 
 
@@ -137,7 +137,9 @@ def _since(texts: Sequence[str]) -> date:
         raise _invalid("_since", "is not a dateTime such as 2024-03", "value") from None
 
 
-def _invalid(name: str, reason: str, issue: str) -> RouteError:
+def _invalid(parameter_name: str, reason: str, issue_type: str) -> RouteError:
     return RouteError(
-        BAD_REQUEST(f"{name} {reason}"), field=f"Parameters.parameter.where(name='{name}')", issue=issue
+        BAD_REQUEST(f"{parameter_name} {reason}"),
+        field=f"Parameters.parameter.where(name='{parameter_name}')",
+        issue=issue_type,
     )

@@ -117,7 +117,7 @@ async def of_patient(context: Context, request: Request) -> Response:
 
 
 async def record(context: Context, request: Request) -> Response:
-    """File a dose in the patient's chart, and put it on the worklist. This certifies nothing."""
+    """File a dose in the patient's chart, and add the dose to the worklist without certifying it."""
     registry, new_dose = DoseRegistry(context), request.value
     if (account := await context.account(new_dose.patient)) is None:
         raise RouteError(UNKNOWN_PATIENT("there is no such patient"), 422, field="patient")
@@ -240,7 +240,9 @@ def _immunization(new_dose: NewDose, account: bytes, vaccinator: str) -> dict[st
     if new_dose.expiry is not None and new_dose.expiry < new_dose.day:
         raise RouteError(BAD_ENTRY(f"the lot expired on {new_dose.expiry}"), 422, field="expiry")
     if new_dose.doses is not None and new_dose.dose is None:
-        raise RouteError(BAD_ENTRY("the length of the series needs a dose number"), 422, field="dose")
+        raise RouteError(
+            BAD_ENTRY("enter a dose number when you enter the total number of doses"), 422, field="dose"
+        )
     codings = [{"system": vaccines.SYSTEMS[code.system], "code": code.code} for code in codes]
     protocol = {"doseNumberPositiveInt": new_dose.dose, "seriesDosesPositiveInt": new_dose.doses}
     resource = {

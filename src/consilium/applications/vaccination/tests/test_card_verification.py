@@ -154,7 +154,7 @@ VERDICTS = {
 
 
 @pytest.mark.parametrize("case", VERDICTS)
-def test_the_verdict_names_the_reason(case: str, tmp_path: Path) -> None:
+def test_card_verification_reports_why_a_card_is_invalid(case: str, tmp_path: Path) -> None:
     card, status, reason = VERDICTS[case]
     rids = "gone", f"before.{ISSUED_S}", f"after.{ISSUED_S + 1}"
     found = verification.verify(card, trust.load(ISSUER.write_trust_list(tmp_path / "list", *rids)), NOW_S)

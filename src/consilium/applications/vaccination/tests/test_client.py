@@ -35,7 +35,7 @@ async def test_disclosed_fields_verify_offline_and_reveal_no_other_field() -> No
     async with clinic() as care:
         whole = (await client.certify(care.north, ada())).certificate
         genesis = care.north.genesis
-    door = certificate.show(whole, fields.ENTRY)
+    door = certificate.show(whole, fields.ENTRY_CHECK_FIELDS)
     raw = certificate.write(door)
     checked = verification.check(certificate.read(raw), genesis)
     assert checked.texts == {"name": "Ada Example", "complete": "COVID-19"}
@@ -48,7 +48,7 @@ async def test_no_byte_of_a_certificate_can_be_changed() -> None:
     async with clinic() as care:
         whole = (await client.certify(care.north, ada())).certificate
         genesis = care.north.genesis
-    door = certificate.show(whole, fields.ENTRY)
+    door = certificate.show(whole, fields.ENTRY_CHECK_FIELDS)
     for forged in (
         msgspec.structs.replace(
             door, shown=[msgspec.structs.replace(door.shown[0], text="Eve"), door.shown[1]]
@@ -112,7 +112,7 @@ async def test_a_withdrawn_certificate_fails_refresh_but_still_verifies_offline(
         whole = (await client.certify(care.north, ada())).certificate
         genesis = care.north.genesis
         await care.pass_time(MINUTE_MS)
-        newer = await client.refresh(care.south, certificate.show(whole, fields.ENTRY))
+        newer = await client.refresh(care.south, certificate.show(whole, fields.ENTRY_CHECK_FIELDS))
         checked = verification.check(newer, genesis)
         assert checked.stood_ms >= checked.certified_ms + MINUTE_MS // 2
         assert await earns(care, checked.key)
@@ -199,7 +199,7 @@ async def test_qr_codes_are_read_in_any_order_and_a_missing_one_is_reported(
     async with clinic() as care:
         whole = (await client.certify(care.north, ada())).certificate
         other = (await client.certify(care.north, ada(name="Eve"))).certificate
-    door = certificate.show(whole, fields.ENTRY)
+    door = certificate.show(whole, fields.ENTRY_CHECK_FIELDS)
     texts = qr_codes.write(door)
     assert len(texts) > 2
     assert qr_codes.read(["  ".join(texts[::-1]).lower(), texts[0]]) == door
@@ -218,7 +218,7 @@ async def test_qr_codes_are_read_in_any_order_and_a_missing_one_is_reported(
 async def test_the_entry_check_fields_fit_in_one_qr_code() -> None:
     async with clinic() as care:
         whole = (await client.certify(care.north, ada())).certificate
-    assert len(qr_codes.write(certificate.show(whole, fields.ENTRY))) == 1
+    assert len(qr_codes.write(certificate.show(whole, fields.ENTRY_CHECK_FIELDS))) == 1
 
 
 @pytest.mark.parametrize(

@@ -90,7 +90,7 @@ def test_every_code_in_the_vaccine_table_parses() -> None:
 def test_every_subset_of_disclosed_fields_gives_the_same_merkle_root(
     shown: set[int], data: st.DataObject
 ) -> None:
-    leaves = fields.salted(bytes(32), fields.texts_of(ada()))
+    leaves = fields.salted_leaves(bytes(32), fields.texts_of(ada()))
     root = fields.root_of(leaves)
     hidden = fields.hidden_hashes(leaves, (), shown)
     assert hidden is not None

@@ -60,7 +60,7 @@ async def test_javascript_and_python_disclose_and_verify_certificates_identicall
         found = do(genesis, file=raw.hex())
         assert found["file"] == raw.hex()
         assert found["earns"] == certificate.signing_key(one).public.hex()
-        for names in (fields.ENTRY, ("day", "lot"), fields.NAMES):
+        for names in (fields.ENTRY_CHECK_FIELDS, ("day", "lot"), fields.NAMES):
             found = do(genesis, file=raw.hex(), names=names)
             part = certificate.show(one, names)
             assert found["checked"] == told(part, genesis)
@@ -73,7 +73,7 @@ async def test_javascript_rejects_invalid_certificates_with_the_python_error_cod
     do: Do, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     whole, _, genesis = await made()
-    door = certificate.show(whole, fields.ENTRY)
+    door = certificate.show(whole, fields.ENTRY_CHECK_FIELDS)
     other = msgspec.structs.replace(genesis, network="another")
     renamed = msgspec.structs.replace(door.shown[0], text="Eve")
     forged = msgspec.structs.replace(door, shown=[renamed, door.shown[1]])

@@ -232,7 +232,7 @@ def test_an_ndc_without_a_drug_table_needs_one_vaccine_type():
     assert "not a vaccine" in str(antibody.refusal)
 
 
-def test_no_meaningful_field_is_ignored():
+def test_the_vaccination_readers_ignore_no_meaningful_field():
     row = {**ROW, "Lot": "K1", "Status": "completed", "Expiry": "2023-11-14", "Nurse": "Lee"}
     assert ignored_fields([row], lambda rows: read(table(*rows))) == set()
     document = resource(expirationDate="2023-11-14", isSubpotent=False, note=[{"text": "Fainted"}])

@@ -20,7 +20,7 @@ async def issue(
     store: LazyStore,
     iss: str,
     doses: Sequence[Dose],
-    identity: Collection[str] = claims.IDENTITY_CLAIMS,
+    identity_claims: Collection[str] = claims.IDENTITY_CLAIMS,
 ) -> list[IssuedCard]:
     """Issue health cards for one patient's doses, skipping doses that have no current certificate.
 
@@ -36,7 +36,8 @@ async def issue(
         return []
     now_ms = session.clock_ms
     issued_cards = await store.run(
-        lambda transaction: cards.issue(transaction, iss, certified_doses, identity, now_ms), write=True
+        lambda transaction: cards.issue(transaction, iss, certified_doses, identity_claims, now_ms),
+        write=True,
     )
     if not await revocation.recheck(
         session, store, [dose.certificate for dose in certified_doses if dose.certificate]

@@ -135,7 +135,7 @@ class DoseRegistry:
         return stored_dose
 
     async def certify(self, dose: Dose, action: Action = "add") -> tuple[Dose, bool]:
-        """Certify a dose under the patient's lock. Return it, and whether this call changed anything."""
+        """Certify a dose under the patient's lock. Return the stored dose, and whether this call changed anything."""
         stored_dose = await self.check(dose, action)
         is_certified = stored_dose is not None and stored_dose.state == "certified"
         if stored_dose is not None and is_certified:
@@ -177,10 +177,10 @@ class DoseRegistry:
         return await self.put(replace(dose, state="revoked", changed_by=self.context.caller.name))
 
     async def cards(
-        self, selected_doses: Sequence[Dose], identity: Collection[str] = claims.IDENTITY_CLAIMS
+        self, selected_doses: Sequence[Dose], identity_claims: Collection[str] = claims.IDENTITY_CLAIMS
     ) -> list[IssuedCard]:
         """Issue health cards for the selected doses of one patient, skipping doses that are not certified."""
-        return await issuing.issue(self.session, self.store, self.iss, selected_doses, identity)
+        return await issuing.issue(self.session, self.store, self.iss, selected_doses, identity_claims)
 
     async def file_cards(self, account: bytes) -> None:
         """Store the patient's current cards as one document in their chart, so that their portal can show them."""

@@ -95,9 +95,9 @@ def _revoke(
 ) -> None:
     for reference in invalid_references:
         blind_index = doses.certificate_lookup_key(transaction.database, about_key(reference.key))
-        for rid, card_reference in cards.attested(transaction, blind_index):
+        for revocation_id, card_reference in cards.attested(transaction, blind_index):
             if card_reference == reference:
-                cards.revoke(transaction, blind_index, rid)
+                cards.revoke(transaction, blind_index, revocation_id)
         for dose in doses.of_certificate(transaction, blind_index):
             if dose.certificate == reference and dose.state == "certified":
                 revoked_dose = msgspec.structs.replace(

@@ -159,11 +159,11 @@ async def _exclude(registry: DoseRegistry, batch: Sequence[SubmittedDose], index
         return DoseResult(index, "skipped", submitted_dose.problem, BAD_ENTRY.code)
     if REVOKE not in registry.context.caller.permissions:
         await registry.flag(stored_dose)
-        text = (
+        explanation = (
             f"{submitted_dose.problem}. Its certificate is still valid, "
             "because the sender lacks the permission to revoke it"
         )
-        return DoseResult(index, "skipped", text, BAD_ENTRY.code)
+        return DoseResult(index, "skipped", explanation, BAD_ENTRY.code)
     await registry.revoke(stored_dose)
     return DoseResult(index, "revoked", "The dose's certificate and its health cards are revoked.")
 

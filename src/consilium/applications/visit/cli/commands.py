@@ -133,10 +133,10 @@ async def offer(
     """
     await parsers.warn_of_clocks(session, report)
     await parsers.require_future(session, begins)
-    licence = await parsers.licence(session, practitioner)
+    licence_id = await parsers.licence(session, practitioner)
     parsed_fee = None if fee is None else await parsers.fee(session, fee, duration(notice))
     offer_id, commit = await client.offer(
-        session, practitioner, licence, begins, minutes=minutes, places=places, fee=parsed_fee
+        session, practitioner, licence_id, begins, minutes=minutes, places=places, fee=parsed_fee
     )
     if await session.state(contract.FORMS, session.identity) is None:
         report.note("Patients cannot book until you set a consent form: consilium visit form")
@@ -277,15 +277,17 @@ async def settle(
 @signed(by=anybody)
 async def clear(session: Session) -> Answer:
     """Remove your institution's visits and offers from the ledger once they are thirty days past."""
-    ids = dict[bytes, None]()
+    object_ids = dict[bytes, None]()
     async for ledger_event in events_of(
         session.rpc, (contract.HOURS.name, contract.CHANGED.name), session.identity
     ):
         if ledger_event.event.kind == contract.HOURS.name:
-            ids[codec.decode(ledger_event.event.data, contract.HoursChanged, EVENT_BYTES_MAX).offer] = None
+            object_ids[
+                codec.decode(ledger_event.event.data, contract.HoursChanged, EVENT_BYTES_MAX).offer
+            ] = None
         else:
-            ids[codec.decode(ledger_event.event.data, contract.Changed, EVENT_BYTES_MAX).visit] = None
-    expired_ids = await client.ended(session, list(ids))
+            object_ids[codec.decode(ledger_event.event.data, contract.Changed, EVENT_BYTES_MAX).visit] = None
+    expired_ids = await client.ended(session, list(object_ids))
     for start in range(0, len(expired_ids), contract.CLEARED_MAX):
         await client.clear(session, *expired_ids[start : start + contract.CLEARED_MAX])
     message = (

@@ -84,13 +84,15 @@ def session_key_for(details: VisitDetails, clinician: Wallet, chain_id: bytes) -
     """Derive the clinician's session key for a visit. Raises `cli.bad_value` if another wallet made the offer."""
     session_key = derive_session_key(clinician, chain_id, details.visit.offer)
     if session_key.public != details.visit.desk:
-        hint = "" if details.offer is None else f": use the wallet of {details.offer.practitioner.hex()}"
-        raise Refused("cli.bad_value", f"the --practitioner wallet did not sign this offer{hint}")
+        wallet_advice = (
+            "" if details.offer is None else f": use the wallet of {details.offer.practitioner.hex()}"
+        )
+        raise Refused("cli.bad_value", f"the --practitioner wallet did not sign this offer{wallet_advice}")
     return session_key
 
 
 async def licence(session: Session, clinician: Wallet) -> bytes:
-    """Return the licence bound to a clinician's key.
+    """Return the id of the licence that is bound to a clinician's key.
 
     Raises `visit.not_licensed` with instructions if there is none.
     """
@@ -122,7 +124,7 @@ async def require_future(session: Session, begins_ms: int) -> None:
         start_text, now_text = local_times.written(begins_ms), local_times.written(now_ms)
         raise Refused(
             "cli.bad_value",
-            f"{start_text} has passed: it is {now_text}. Give a future time, or 10m for in ten minutes",
+            f"{start_text} has passed: it is {now_text}. Give a future time, or 10m for ten minutes from now",
         )
 
 
@@ -148,7 +150,7 @@ async def fee(session: Session, text: str, notice_ms: int) -> Fee:
 
 
 async def find_free_slot(
-    session: Session, clinic: bytes, requested_ms: int, practitioner: bytes | None, region: str
+    session: Session, clinic_id: bytes, requested_ms: int, practitioner_id: bytes | None, region: str
 ) -> tuple[ListedOffer, int]:
     """Find the clinic's free slot at `requested_ms`, or its next one, with a clinician who is authorised for the
     region.
@@ -161,8 +163,8 @@ async def find_free_slot(
     time_ms = requested_ms or now_ms
     free_slots = [
         (listing.begins_ms(slot), listing, slot)
-        for listing in await client.hours(session, clinic, time_ms - DAY_MS, time_ms + 7 * DAY_MS)
-        if practitioner in (None, listing.offer.practitioner)
+        for listing in await client.hours(session, clinic_id, time_ms - DAY_MS, time_ms + 7 * DAY_MS)
+        if practitioner_id in (None, listing.offer.practitioner)
         for slot in listing.free(now_ms)
     ]
     state, obstacle = CertifiedState(session.rpc), None

@@ -294,12 +294,12 @@ async def object_(session: Session, own: BookingCodeArgument) -> Answer:
 async def _change_state(
     session: Session,
     token: BookingToken,
-    state: contract.State,
+    target_state: contract.State,
     submit: Callable[[Session, BookingToken], Awaitable[Committed]],
     message: str,
 ) -> Answer:
-    """Submit the operation that moves a visit to `state`. A retry after success gives the same message."""
+    """Submit the operation that moves a visit to `target_state`. A retry after success gives the same message."""
     json_output: dict[str, Any] = {"visit": token.visit.hex()}
-    if (await client.show(session, token.visit)).visit.state == state:
+    if (await client.show(session, token.visit)).visit.state == target_state:
         return Answer({**json_output, "is_again": True}, message)
     return Answer({**json_output, "is_again": False, **committed(await submit(session, token))}, message)

@@ -241,14 +241,14 @@ async def book(
     Raises:
         Refused: `visit.not_paid`, `visit.taken`, other `visit.*` codes, `accounts.*`, `carrying.*`.
     """
-    token, clinic = own or booking_token.new(), found.offer.clinic
+    token, clinic_id = own or booking_token.new(), found.offer.clinic
     existing_visit = None if own is None else await session.state(contract.VISITS, own.visit)
     if existing_visit is not None:
         if (existing_visit.offer, existing_visit.place) != (found.id, place):
             raise contract.SLIP_USED(token.visit.hex())
         await write_again(session, VisitDetails(token.visit, existing_visit, found.offer), written, token)
         return token
-    clinic_identity = await session.identity_of(clinic)
+    clinic_identity = await session.identity_of(clinic_id)
     encrypted_note = booking_note.seal(written, token, clinic_identity.encryption_key)
     if written.patient is not None:
         await require_not_erased(session, written.patient)
@@ -256,9 +256,9 @@ async def book(
             booking_note.ticket_of(written, token),
             found.begins_ms(place + 1) + contract.RETENTION_MS,
         )
-        text = booking_note.to_text(written)
-        deposit = deposits.Deposit(written.patient, "visit", token.visit, ticket, text, until_ms)
-        if await deposits.store(session, clinic, deposit):
+        note_json = booking_note.to_text(written)
+        deposit = deposits.Deposit(written.patient, "visit", token.visit, ticket, note_json, until_ms)
+        if await deposits.store(session, clinic_id, deposit):
             encrypted_note = booking_note.seal(
                 _pointer_note(written, token), token, clinic_identity.encryption_key
             )
@@ -268,17 +268,17 @@ async def book(
         place=place,
         key=token.signing.public,
         region=region,
-        form=await form_of(session, clinic),
+        form=await form_of(session, clinic_id),
         text=private_data.letter_digest(encrypted_note),
         payer=payer,
         act=carried.UNSIGNED,
     )
     signed_operations: list[Carried[Any]] = [
-        _sign_operation(session, token.signing, "visit.book", unsigned_body, not_after_ms, clinic)
+        _sign_operation(session, token.signing, "visit.book", unsigned_body, not_after_ms, clinic_id)
     ]
     if found.offer.currency is not None and payer is None:
         signed_operations.insert(0, await _sign_pledge(session, found, place, token, voucher, not_after_ms))
-    await _relay(session, signed_operations, clinic)
+    await _relay(session, signed_operations, clinic_id)
     await private_data.leave(
         await _with_network_clock(session), (), contract.LETTER, token.visit, encrypted_note, token.signing
     )
@@ -376,10 +376,10 @@ async def read_letter(session: Session, found: VisitDetails, own: BookingToken |
         note = booking_note.open_as_patient(encrypted_note, own)
     else:
         note = booking_note.open_as_clinic(encrypted_note, session.wallet.encryption)
-    text = await deposits.resolve(session, found.visit.clinic, note.name)
-    if text is None:
+    resolved_text = await deposits.resolve(session, found.visit.clinic, note.name)
+    if resolved_text is None:
         return Letter(deposits.DELETED)
-    return note if text == note.name else booking_note.from_text(text)
+    return note if resolved_text == note.name else booking_note.from_text(resolved_text)
 
 
 async def letters_of(
@@ -681,23 +681,30 @@ async def _with_network_clock(session: Session) -> Session:
     )
 
 
-def _collect_fee_call(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
-    """Return a call that collects the fee, using the `visit.owed` fact that the preceding operation creates."""
-    return lambda call_session: hooks.COLLECT.provider()(call_session, visit, is_seen=False)
+def _collect_fee_call(visit_id: bytes) -> Callable[[Session], Awaitable[Any]]:
+    """Return a call that collects a visit's fee, using the `visit.owed` attestation from the preceding operation."""
+    return lambda call_session: hooks.COLLECT.provider()(call_session, visit_id, is_seen=False)
 
 
-def _waive_fee_call(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
-    return lambda call_session: hooks.WAIVE.provider()(call_session, visit)
+def _waive_fee_call(visit_id: bytes) -> Callable[[Session], Awaitable[Any]]:
+    return lambda call_session: hooks.WAIVE.provider()(call_session, visit_id)
 
 
 def _sign_operation(
-    session: Session, key: SigningKey, name: str, body: Any, not_after_ms: int, relayer: bytes | None
+    session: Session,
+    signing_key: SigningKey,
+    operation_name: str,
+    body: Any,
+    not_after_ms: int,
+    relayer_id: bytes | None,
 ) -> Carried[Any]:
-    return carried.sign(key, session.chain_id, name, body, not_after_ms=not_after_ms, carrier=relayer)
+    return carried.sign(
+        signing_key, session.chain_id, operation_name, body, not_after_ms=not_after_ms, carrier=relayer_id
+    )
 
 
 async def _sign_and_relay(
-    session: Session, key: SigningKey, name: str, body: Any, details: VisitDetails
+    session: Session, signing_key: SigningKey, operation_name: str, body: Any, details: VisitDetails
 ) -> Committed:
     """Sign an operation with a patient's or clinician's key, and relay it through the clinic or else this node.
 
@@ -705,7 +712,12 @@ async def _sign_and_relay(
     """
     not_after_ms = await session.tip_ms() + VALIDITY_MAX_MS
     signed_operation = _sign_operation(
-        session, key, name, msgspec.structs.replace(body, act=carried.UNSIGNED), not_after_ms, None
+        session,
+        signing_key,
+        operation_name,
+        msgspec.structs.replace(body, act=carried.UNSIGNED),
+        not_after_ms,
+        None,
     )
     with suppress(Refused):  # the clinic may be down or dishonest, so try another institution
         return await _relay(session, [signed_operation], details.visit.clinic)
@@ -720,8 +732,8 @@ async def _relay(
     return await session.rpc.wait(commit.id, certified=True)
 
 
-async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
-    return await _dry_run_and_submit(session, [registry.operation(name, body)])
+async def _submit(session: Session, operation_name: str, body: codec.Wire) -> Committed:
+    return await _dry_run_and_submit(session, [registry.operation(operation_name, body)])
 
 
 async def _dry_run_and_submit(session: Session, operations: Sequence[Operation]) -> Committed:

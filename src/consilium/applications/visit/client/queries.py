@@ -115,9 +115,9 @@ async def hours(session: Session, clinic: bytes, from_ms: int, until_ms: int) ->
     return sorted(listings, key=lambda listing: (listing.offer.from_ms, listing.id))
 
 
-async def show(session: Session, visit: bytes) -> VisitDetails:
-    """Return a visit by its id. Raises `visit.unknown` if it does not exist."""
-    return (await load_visits(session, [visit]))[0]
+async def show(session: Session, visit_id: bytes) -> VisitDetails:
+    """Return a visit by its id. Raises `visit_id.unknown` if it does not exist."""
+    return (await load_visits(session, [visit_id]))[0]
 
 
 async def load_visits(session: Session, visit_ids: Sequence[bytes]) -> list[VisitDetails]:
@@ -187,22 +187,22 @@ async def obstacles(session: Session, clinic_visits: Sequence[VisitDetails]) -> 
     return errors_by_visit
 
 
-async def form_of(session: Session, clinic: bytes) -> bytes:
+async def form_of(session: Session, clinic_id: bytes) -> bytes:
     """Return the digest of a clinic's current consent form. Raises `visit.form_out_of_date` if it has none."""
-    current_form = await session.state(contract.FORMS, clinic)
+    current_form = await session.state(contract.FORMS, clinic_id)
     if current_form is None:
         raise contract.FORM_OUT_OF_DATE("the clinic has not set a consent form")
     return current_form.document
 
 
-async def ended(session: Session, ids: Sequence[bytes]) -> list[bytes]:
+async def ended(session: Session, object_ids: Sequence[bytes]) -> list[bytes]:
     """Return the ids of those visits and offers that are old enough to be cleared."""
     time_ms = await session.tip_ms()
     expired_ids = []
     for object_id, visit, offer in zip(
-        ids,
-        await session.states(contract.VISITS, ids),
-        await session.states(contract.OFFERS, ids),
+        object_ids,
+        await session.states(contract.VISITS, object_ids),
+        await session.states(contract.OFFERS, object_ids),
         strict=True,
     ):
         visit_or_offer = visit or offer

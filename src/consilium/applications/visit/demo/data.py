@@ -34,29 +34,33 @@ async def seed(demo: DemoNetwork) -> None:
         demo.staff("doctor"),
     )
     now_ms = await clinic.tip_ms()
-    form, _ = await documents.publish(clinic, FORM, "consent.to-video", 1, "text/plain")
+    form_digest, _ = await documents.publish(clinic, FORM, "consent.to-video", 1, "text/plain")
     await asyncio.gather(
-        client.form(clinic, form),
+        client.form(clinic, form_digest),
         demo.grant("doctor", "visit.clinician"),
         *(
             client.permit(board, doctor.wallet.identity, country, now_ms + 30 * DAY_MS)
             for country in COUNTRIES
         ),
     )
-    licence = await credentials.licence_of(clinic, doctor.wallet.identity)
+    licence_id = await credentials.licence_of(clinic, doctor.wallet.identity)
     begins_ms = (now_ms + LEAD_MS) // contract.MINUTE_MS * contract.MINUTE_MS
     today_offer_id, _ = await client.offer(
-        clinic, doctor.wallet, licence, begins_ms, minutes=SLOT_MINUTES, places=SLOTS
+        clinic, doctor.wallet, licence_id, begins_ms, minutes=SLOT_MINUTES, places=SLOTS
     )
-    await client.offer(clinic, doctor.wallet, licence, begins_ms + DAY_MS, minutes=SLOT_MINUTES, places=SLOTS)
+    await client.offer(
+        clinic, doctor.wallet, licence_id, begins_ms + DAY_MS, minutes=SLOT_MINUTES, places=SLOTS
+    )
     offer = await clinic.state(contract.OFFERS, today_offer_id)
     if offer is None:
         raise Refused("demo.failed", "the offer was not found")
-    codes = [
+    booking_codes = [
         await _book(patient, ListedOffer(today_offer_id, offer), slot, reason)
         for slot, (patient, reason) in enumerate(zip(demo.patients, REASONS, strict=False))
     ]
-    demo.keep([{"code": codes[0], "clinic": clinic.identity.hex(), "fromMs": begins_ms, "letter": ""}])
+    demo.keep(
+        [{"code": booking_codes[0], "clinic": clinic.identity.hex(), "fromMs": begins_ms, "letter": ""}]
+    )
 
 
 async def _book(patient: DemoPatient, offer: ListedOffer, slot: int, reason: str) -> str:

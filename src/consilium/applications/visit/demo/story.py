@@ -35,8 +35,8 @@ async def tell(stage: Stage) -> None:
     hill, lake, board = sessions[HILL], sessions[LAKE], sessions[BOARD]
     patient_session = demo_actors.visitor(sessions[HARBOUR])
     doctor = await _create_doctor(hill, board)
-    form, _ = await documents.publish(hill, FORM, "consent.to-video", 1, "text/plain")
-    await client.form(hill, form)
+    form_digest, _ = await documents.publish(hill, FORM, "consent.to-video", 1, "text/plain")
+    await client.form(hill, form_digest)
     voucher = await hooks.GIFT.provider()(board, "EUR", GIFT, hill.clock_ms + 90 * DAY_MS)
 
     teller.heading("A clinician offers appointments")
@@ -92,18 +92,18 @@ async def tell(stage: Stage) -> None:
 
 async def _create_doctor(clinic: Session, board: Session) -> Doctor:
     wallet, until_ms = await demo_actors.practitioner(clinic), clinic.clock_ms + 365 * DAY_MS
-    licence, _ = await credentials.issue(board, wallet.identity, "licence", until_ms, holder=wallet)
+    licence_id, _ = await credentials.issue(board, wallet.identity, "licence", until_ms, holder=wallet)
     await client.permit(board, wallet.identity, "DE", until_ms)
-    return Doctor(wallet, licence)
+    return Doctor(wallet, licence_id)
 
 
 async def _offer(stage: Stage, clinic: Session, doctor: Doctor, begins_ms: int) -> ListedOffer:
     fee = await parsers.fee(clinic, FEE, 0)
     offer_id, _ = await client.offer(clinic, *doctor, begins_ms, minutes=MINUTES, places=3, fee=fee)
-    offered = await clinic.state(contract.OFFERS, offer_id)
-    if offered is None:
+    offer = await clinic.state(contract.OFFERS, offer_id)
+    if offer is None:
         raise Refused("demo.failed", "the offer was not found")
-    return ListedOffer(offer_id, offered)
+    return ListedOffer(offer_id, offer)
 
 
 async def _show_balance(stage: Stage, patient_session: Session, voucher: str, message: str) -> None:

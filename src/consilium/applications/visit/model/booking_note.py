@@ -75,12 +75,12 @@ def to_text(note: Letter) -> str:
     ).decode()
 
 
-def from_text(text: str) -> Letter:
+def from_text(note_json: str) -> Letter:
     """Parse the result of `to_text`. Raises `visit.bad_letter`."""
     try:
-        fields = msgspec.json.decode(text, type=dict[str, str])
-        *text_fields, patient = (fields.get(name, "") for name in Letter.__struct_fields__)
-        return msgspec.convert([*text_fields, bytes.fromhex(patient) or None], Letter)
+        fields = msgspec.json.decode(note_json, type=dict[str, str])
+        *text_fields, patient_hex = (fields.get(name, "") for name in Letter.__struct_fields__)
+        return msgspec.convert([*text_fields, bytes.fromhex(patient_hex) or None], Letter)
     except (msgspec.DecodeError, ValueError) as error:
         raise BAD_LETTER(str(error)) from None
 
@@ -99,8 +99,8 @@ def open_as_clinic(encrypted_note: bytes, clinic_key: boxes.BoxKey) -> Letter:
     return _decrypt(encrypted_note, note_key)
 
 
-def _decrypt(encrypted_note: bytes, key: bytes) -> Letter:
+def _decrypt(encrypted_note: bytes, note_key: bytes) -> Letter:
     try:
-        return texts.unseal(key, encrypted_note[_BOX_BYTES:], Letter, _TAG)
+        return texts.unseal(note_key, encrypted_note[_BOX_BYTES:], Letter, _TAG)
     except ValueError as error:
         raise BAD_LETTER(str(error)) from None

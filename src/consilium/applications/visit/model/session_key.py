@@ -15,6 +15,6 @@ _CHALLENGE: Final = Tag("consilium/visit/desk/1")
 _SEED: Final = Tag("consilium/visit/desk-seed/1")
 
 
-def derive_session_key(practitioner: Wallet, chain_id: bytes, offer: bytes) -> SigningKey:
+def derive_session_key(practitioner: Wallet, chain_id: bytes, offer_id: bytes) -> SigningKey:
     """Derive the session key for an offer. Ed25519 signatures are deterministic, so a signature serves as the seed."""
-    return SigningKey(_SEED.digest(practitioner.signing.sign(_CHALLENGE.digest(chain_id, offer))))
+    return SigningKey(_SEED.digest(practitioner.signing.sign(_CHALLENGE.digest(chain_id, offer_id))))

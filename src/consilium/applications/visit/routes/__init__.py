@@ -100,15 +100,15 @@ async def slots(context: Context, request: Request) -> list[Slot]:
 async def book(context: Context, request: Request) -> Visit:
     """Book a slot. The token is the same in each retry, and the ledger accepts a token only once."""
     session, booking = context.session, request.value
-    offered = await session.state(contract.OFFERS, bytes.fromhex(booking.offer))
-    if offered is None or offered.clinic != session.identity:
+    offer = await session.state(contract.OFFERS, bytes.fromhex(booking.offer))
+    if offer is None or offer.clinic != session.identity:
         raise RouteError(contract.UNKNOWN("this clinic has no such offer"), 422, field="offer")
     token = BookingToken(context.stable_secret("token")[: secret_codes.SECRET_BYTES])
 
     async def submit() -> None:
         await client.book(
             session,
-            client.ListedOffer(bytes.fromhex(booking.offer), offered),
+            client.ListedOffer(bytes.fromhex(booking.offer), offer),
             booking.place,
             Letter(booking.name, booking.born, booking.contact, booking.reason),
             region=booking.region,
@@ -131,7 +131,7 @@ async def read(context: Context, request: Request) -> Visit:
 
 
 async def patient_joins(context: Context, request: Request) -> Visit:
-    """Check the patient in, who thereby agrees to the clinic's consent form."""
+    """Check the patient in to a visit. By checking in, the patient agrees to the clinic's consent form."""
     token = _token(request)
     return await _advance(
         context,

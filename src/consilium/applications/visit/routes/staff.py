@@ -83,8 +83,8 @@ async def offer(desk: Desk, request: Offering) -> Done:
 
 async def withdraw(desk: Desk, request: OfOffer) -> Done:
     """Close one of the clinician's offers to new bookings."""
-    offered = await desk.session.state(contract.OFFERS, bytes.fromhex(request.offer))
-    _require_own(desk, offered)
+    stored_offer = await desk.session.state(contract.OFFERS, bytes.fromhex(request.offer))
+    _require_own(desk, stored_offer)
     return Done((await client.withdraw(desk.session, bytes.fromhex(request.offer))).time_ms)
 
 
@@ -111,7 +111,9 @@ async def end(desk: Desk, request: Ending) -> Done:
 
 async def booking_details(desk: Desk, request: OfVisits) -> list[Comes]:
     """Return the booking details of these visits, in request order."""
-    visits = await client.load_visits(desk.session, [bytes.fromhex(visit) for visit in request.visits])
+    visits = await client.load_visits(
+        desk.session, [bytes.fromhex(visit_hex) for visit_hex in request.visits]
+    )
     for details in visits:
         _require_own(desk, details.offer)
     notes_by_visit = await client.letters_of(desk.session, visits)
@@ -130,8 +132,8 @@ ACTS: Final[Mapping[str, staff_actions.Act]] = {
 def _note_response(visit_id: bytes, note: client.Letter | None) -> Comes:
     if note is None:
         return Comes(visit_id.hex())
-    patient = "" if note.patient is None else note.patient.hex()
-    return Comes(visit_id.hex(), note.name, note.born, note.contact, note.reason, patient)
+    patient_hex = "" if note.patient is None else note.patient.hex()
+    return Comes(visit_id.hex(), note.name, note.born, note.contact, note.reason, patient_hex)
 
 
 async def _own_visit(desk: Desk, visit_id: bytes) -> client.VisitDetails:
@@ -141,8 +143,8 @@ async def _own_visit(desk: Desk, visit_id: bytes) -> client.VisitDetails:
     return details
 
 
-def _require_own(desk: Desk, offered: contract.Offered | None) -> None:
-    if offered is None:
+def _require_own(desk: Desk, stored_offer: contract.Offered | None) -> None:
+    if stored_offer is None:
         raise contract.UNKNOWN("the offer")
-    if (offered.clinic, offered.practitioner) != (desk.session.identity, desk.person):
+    if (stored_offer.clinic, stored_offer.practitioner) != (desk.session.identity, desk.person):
         raise contract.NOT_THE_CLINIC("the offer belongs to another clinician")

@@ -208,7 +208,7 @@ def test_a_patient_who_cancels_late_owes_the_fee(world: ContractHarness) -> None
     assert (facts(world), collect(world)) == ({"owed"}, "ok")
 
 
-def test_a_clinic_that_cancels_gets_nothing(world: ContractHarness) -> None:
+def test_no_fee_is_owed_if_the_clinic_cancels_the_visit(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 5)
     world.ok(SOUTH, contract.Cancel(VISIT, None), money.Waive(bank.giving().hold, VISIT))
     assert (state(world), free(world)) == ("cancelled", 40_00)

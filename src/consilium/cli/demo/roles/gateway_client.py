@@ -50,8 +50,8 @@ class GatewayClient:
 
     async def _log_in(self) -> None:
         verifier = secrets.token_urlsafe(48)
-        client = {"client_id": PORTAL, "redirect_uri": self._portal}
-        request = {
+        client_parameters = {"client_id": PORTAL, "redirect_uri": self._portal}
+        authorization_parameters = {
             "response_type": "code",
             "scope": PORTAL_SCOPE,
             "state": "demo",
@@ -59,14 +59,18 @@ class GatewayClient:
         }
         challenge = {"code_challenge": create_s256_code_challenge(verifier), "code_challenge_method": "S256"}
         async with aiohttp.ClientSession(timeout=REQUEST_TIMEOUT) as browser:
-            login_parameters = await self._redirect(browser, "authorize", client | request | challenge)
+            login_parameters = await self._redirect(
+                browser, "authorize", client_parameters | authorization_parameters | challenge
+            )
             login_choice = {"state": login_parameters["state"], "subject": self._subject}
             code = (await self._redirect(browser, "callback", login_choice))["code"]
         grant = {"grant_type": "authorization_code", "code": code, "code_verifier": verifier}
-        async with self._http.post(f"{self._gateway}/smart/token", data=client | grant) as response:
-            token = msgspec.json.decode(await _read_or_raise(response))
-        self._token = token["access_token"]
-        self._renew_at_s = stopwatch_s() + token["expires_in"] - TOKEN_MARGIN_S
+        async with self._http.post(
+            f"{self._gateway}/smart/token", data=client_parameters | grant
+        ) as response:
+            token_response = msgspec.json.decode(await _read_or_raise(response))
+        self._token = token_response["access_token"]
+        self._renew_at_s = stopwatch_s() + token_response["expires_in"] - TOKEN_MARGIN_S
 
     async def _redirect(
         self, browser: aiohttp.ClientSession, step: str, query: Mapping[str, str]

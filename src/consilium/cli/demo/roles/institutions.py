@@ -107,15 +107,19 @@ class Institution:
         """Replace an application's table in the gateway's settings."""
         async with self._setup_lock:
             self._settings[application] = settings
-            text = "".join(f"{name} = {_inline_toml(table)}\n" for name, table in self._settings.items())
-            await asyncio.to_thread(files.write_atomically, self.node.path / SETTINGS_FILE, text.encode())
+            settings_toml = "".join(
+                f"{name} = {_inline_toml(table)}\n" for name, table in self._settings.items()
+            )
+            await asyncio.to_thread(
+                files.write_atomically, self.node.path / SETTINGS_FILE, settings_toml.encode()
+            )
 
-    async def admit(self, numbers: Iterable[int]) -> list[DemoPatient]:
+    async def admit(self, patient_numbers: Iterable[int]) -> list[DemoPatient]:
         """Register the patients with these numbers through the gateway, as the hospital's own system would."""
         hospital_name = await self._prepare_registration()
         admissions = (
             self._admit(patients.person_of(number), *patients.chart_of(number, hospital_name))
-            for number in numbers
+            for number in patient_numbers
         )
         return list(await asyncio.gather(*admissions))
 

@@ -54,8 +54,8 @@ async def seed(demo: DemoNetwork) -> None:
 async def _propose(demo: DemoNetwork) -> None:
     """Create a proposal that needs one more vote, so that the demo visitor's vote decides it."""
     university = demo.session(DemoSite.UNIVERSITY)
-    proposal, _ = await governance.propose_allowance(university, university.identity, ALLOWANCE_BYTES)
-    await governance.vote(demo.session(DemoSite.PHARMACY), proposal)
+    proposal_id, _ = await governance.propose_allowance(university, university.identity, ALLOWANCE_BYTES)
+    await governance.vote(demo.session(DemoSite.PHARMACY), proposal_id)
 
 
 async def _read_without_relationship(demo: DemoNetwork) -> None:
@@ -94,5 +94,5 @@ async def _declare_emergency(demo: DemoNetwork) -> None:
 
 
 async def _request_chart(reader: Session, patient: DemoPatient, purpose: str) -> None:
-    general, _, _ = await records.general_compartment(reader, patient.account)
-    await access.fetch(reader, await access.request(reader, purpose, compartments=[general]))
+    general_compartment_id, _, _ = await records.general_compartment(reader, patient.account)
+    await access.fetch(reader, await access.request(reader, purpose, compartments=[general_compartment_id]))

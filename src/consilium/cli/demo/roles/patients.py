@@ -44,16 +44,19 @@ def person_of(number: int) -> Person:
     return base_person._replace(family=family, born=base_person.born + timedelta(days=cycle * 401 % 3650))
 
 
-def chart_of(number: int, institution: str) -> tuple[dict[str, Any], dict[str, str]]:
+def chart_of(patient_number: int, institution_name: str) -> tuple[dict[str, Any], dict[str, str]]:
     """Return the nth patient's chart as a transaction bundle, and the patient's medical record number."""
-    person, bundle = person_of(number), json.loads(generate_bundle(FIRST_SEED + number, RESOURCES))
+    person, bundle = (
+        person_of(patient_number),
+        json.loads(generate_bundle(FIRST_SEED + patient_number, RESOURCES)),
+    )
     patient, organization = (entry["resource"] for entry in bundle["entry"][:2])
     del patient["text"], patient["_birthDate"]
     patient["name"] = [{"use": "official", "family": person.family, "given": [person.given]}]
     patient["birthDate"], patient["gender"] = person.born.isoformat(), person.gender
     patient["address"] = [
         {
-            "line": [f"{12 + 7 * number} Maple Street"],
+            "line": [f"{12 + 7 * patient_number} Maple Street"],
             "city": "Springfield",
             "state": "IL",
             "postalCode": "62704",
@@ -61,6 +64,6 @@ def chart_of(number: int, institution: str) -> tuple[dict[str, Any], dict[str, s
         }
     ]
     identifier = patient["identifier"][0]
-    identifier["value"] = str(4_100_201 + number)
-    organization["name"] = institution
+    identifier["value"] = str(4_100_201 + patient_number)
+    organization["name"] = institution_name
     return bundle, {"system": identifier["system"], "value": identifier["value"]}

@@ -109,16 +109,16 @@ async def keep_running(demo: ApplicationView, modules: Mapping[str, ModuleType])
     await asyncio.gather(*(run(name) for name in ready_steps if hasattr(modules.get(name), "run")))
 
 
-async def _run_step(demo: ApplicationView, name: str, work: Awaitable[None]) -> None:
+async def _run_step(demo: ApplicationView, step_name: str, work: Awaitable[None]) -> None:
     try:
         async with asyncio.timeout(STEP_TIMEOUT_S):
             await work
-        demo.state.steps[name] = Step("ready")
+        demo.state.steps[step_name] = Step("ready")
     except Exception as error:  # noqa: BLE001 (the roles page shows the error)
-        _log.exception("demo.seeding_failed", step=name)
+        _log.exception("demo.seeding_failed", step=step_name)
         cause = error.exceptions[0] if isinstance(error, ExceptionGroup) else error
-        demo.state.steps[name] = Step("failed", str(cause) or type(cause).__name__)
-    demo.finished[name].set()
+        demo.state.steps[step_name] = Step("failed", str(cause) or type(cause).__name__)
+    demo.finished[step_name].set()
 
 
 def _role_state(application: str, role: DemoRole) -> RoleState:

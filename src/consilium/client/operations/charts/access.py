@@ -159,12 +159,12 @@ class _LedgerCache:
         self._keys: dict[tuple[bytes, int], CompartmentKey] = {}
         self._allowed_ids: list[bytes] | None = None
 
-    async def entries(self, identifiers: Sequence[bytes]) -> dict[bytes, records.Record | None]:
+    async def entries(self, record_ids: Sequence[bytes]) -> dict[bytes, records.Record | None]:
         """Return the records' entries in certified state."""
-        uncached_ids = [identifier for identifier in identifiers if identifier not in self._records]
+        uncached_ids = [record_id for record_id in record_ids if record_id not in self._records]
         fetched_records = await self.session.states(records.RECORDS, uncached_ids)
         self._records.update(zip(uncached_ids, fetched_records, strict=True))
-        return {identifier: self._records[identifier] for identifier in identifiers}
+        return {record_id: self._records[record_id] for record_id in record_ids}
 
     async def key(self, record: records.Record) -> CompartmentKey:
         """Return the compartment key to which a record is encrypted. Raises Refused `records.unknown_compartment`."""
@@ -183,7 +183,7 @@ class _LedgerCache:
         """
         if self._allowed_ids is None:
             allowing_verdicts = [verdict for verdict in access_request.decision.verdicts if verdict.allow]
-            record_ids = [record for verdict in allowing_verdicts for record in verdict.records or ()]
+            record_ids = [record_id for verdict in allowing_verdicts for record_id in verdict.records or ()]
             for patient in dict.fromkeys(
                 verdict.patient for verdict in allowing_verdicts if verdict.records is None
             ):
@@ -193,9 +193,9 @@ class _LedgerCache:
                         [line.record for line in record_lines if line.visible]
                     )
                     record_ids += [
-                        identifier
-                        for identifier, record in visible_records.items()
-                        if verdict_of(access_request, identifier, record) is not None
+                        record_id
+                        for record_id, record in visible_records.items()
+                        if verdict_of(access_request, record_id, record) is not None
                     ]
             self._allowed_ids = list(dict.fromkeys(record_ids))
         return await self.entries(self._allowed_ids)
@@ -446,11 +446,11 @@ async def _collect(
     session, clients = ledger_cache.session, list(custodians)
     allowing_verdicts = [verdict for verdict in access_request.decision.verdicts if verdict.allow]
     lists_all_records = all(verdict.records is not None for verdict in allowing_verdicts)
-    answers: dict[int, Answer | Refused] = {}
+    responses: dict[int, Answer | Refused] = {}
     signature = session.wallet.signing.sign(release_digest(session.chain_id, access_request.transaction, 0))
 
     async def release(custodian: RpcClient) -> Answer | Refused:
-        answer = await fetch_release(
+        response = await fetch_release(
             access_request.transaction,
             signature,
             access_request.ephemeral,
@@ -458,9 +458,9 @@ async def _collect(
             envelope_bytes_max,
             proofs=proofs,
         )
-        if _has_records(answer):
+        if _has_records(response):
             on_first_release()
-        return answer
+        return response
 
     async with ConcurrentRequests[int, Answer | Refused]() as requests:
 
@@ -491,30 +491,30 @@ async def _collect(
                 spare_indexes
                 and (
                     fetched_records := await _wait(
-                        ledger_cache, access_request, requests, answers, late_s, SPARE_AFTER_S
+                        ledger_cache, access_request, requests, responses, late_s, SPARE_AFTER_S
                     )
                 )
                 is not None
             ):
                 return fetched_records
             ask_custodians(spare_indexes)
-            return await _wait(ledger_cache, access_request, requests, answers, late_s, None)
+            return await _wait(ledger_cache, access_request, requests, responses, late_s, None)
 
         if (fetched_records := await wait(spare_indexes)) is not None:
             return fetched_records
-        indexes_by_epoch, missing_count = await _below_threshold(ledger_cache, access_request, answers)
+        indexes_by_epoch, missing_count = await _below_threshold(ledger_cache, access_request, responses)
         clients += await routing.further_custodians(session, clients, indexes_by_epoch)
         further_indexes = range(len(custodians), len(clients))
         ask_custodians(further_indexes[:missing_count])
         if (fetched_records := await wait(further_indexes[missing_count:])) is not None:
             return fetched_records
-    fetched_records = await _decrypt_released(ledger_cache, access_request, _in_order(answers))
-    client_answers = [(clients[index], answers[index]) for index in sorted(answers)]
+    fetched_records = await _decrypt_released(ledger_cache, access_request, _in_order(responses))
+    client_answers = [(clients[index], responses[index]) for index in sorted(responses)]
     return replace(
         fetched_records,
         withheld=(
             *fetched_records.withheld,
-            *await _unanswered(ledger_cache, access_request, client_answers, fetched_records),
+            *await _unanswered_records(ledger_cache, access_request, client_answers, fetched_records),
         ),
     )
 
@@ -523,34 +523,35 @@ async def _wait(
     ledger_cache: _LedgerCache,
     access_request: Asked,
     requests: ConcurrentRequests[int, Answer | Refused],
-    answers: dict[int, Answer | Refused],
+    responses: dict[int, Answer | Refused],
     late_s: float,
     timeout_s: float | None,
 ) -> Fetched | None:
-    """Add the custodians' responses to `answers`, and return the records if they decrypt before all have responded.
+    """Add each custodian's response to `responses`. Return the records if they decrypt before all custodians have
+    responded.
 
     The responses are examined after `late_s` without a new one. With `timeout_s`, the wait ends after that long
     without a response, and the last response is examined too, because the caller has spare custodians.
     """
-    examined_count = len(answers)
-    while requests.pending_ids or (timeout_s is not None and len(answers) > examined_count):
+    examined_count = len(responses)
+    while requests.pending_ids or (timeout_s is not None and len(responses) > examined_count):
         if (
-            response := await requests.next(late_s if len(answers) > examined_count else timeout_s)
+            response := await requests.next(late_s if len(responses) > examined_count else timeout_s)
         ) is not None:
-            answers[response[0]] = response[1]
+            responses[response[0]] = response[1]
             continue
-        if len(answers) == examined_count:
+        if len(responses) == examined_count:
             break
-        examined_count = len(answers)
+        examined_count = len(responses)
         if (
-            fetched_records := await _try_decrypt_early(ledger_cache, access_request, _in_order(answers))
+            fetched_records := await _try_decrypt_early(ledger_cache, access_request, _in_order(responses))
         ) is not None:
             return fetched_records
     return None
 
 
 async def _below_threshold(
-    ledger_cache: _LedgerCache, access_request: Asked, answers: Mapping[int, Answer | Refused]
+    ledger_cache: _LedgerCache, access_request: Asked, responses: Mapping[int, Answer | Refused]
 ) -> tuple[dict[routing.EpochId, set[int]], int]:
     """For each epoch with a record that lacks partial decryptions, return the share indexes of the custodians that have
     answered.
@@ -559,15 +560,15 @@ async def _below_threshold(
     """
     indexes_by_record: dict[bytes, set[int]] = {
         record_id: set()
-        for record_id in await _unavailable_records(ledger_cache, access_request, _in_order(answers))
+        for record_id in await _unavailable_records(ledger_cache, access_request, _in_order(responses))
     }
-    for answer in answers.values():
-        for identifier, partial in answer.partials.items() if isinstance(answer, Answer) else ():
-            indexes_by_record.setdefault(identifier, set()).add(partial.index)
+    for response in responses.values():
+        for record_id, partial in response.partials.items() if isinstance(response, Answer) else ():
+            indexes_by_record.setdefault(record_id, set()).add(partial.index)
     indexes_by_epoch: dict[routing.EpochId, set[int]] = {}
     missing_max = 0
-    for identifier, record in (await ledger_cache.entries(list(indexes_by_record))).items():
-        share_indexes = indexes_by_record[identifier]
+    for record_id, record in (await ledger_cache.entries(list(indexes_by_record))).items():
+        share_indexes = indexes_by_record[record_id]
         if (
             record is not None
             and (missing_count := (await ledger_cache.key(record)).threshold - len(share_indexes)) > 0
@@ -581,48 +582,53 @@ async def _below_threshold(
 
 
 async def _unavailable_records(
-    ledger_cache: _LedgerCache, access_request: Asked, answers: Sequence[Answer | Refused]
+    ledger_cache: _LedgerCache, access_request: Asked, responses: Sequence[Answer | Refused]
 ) -> list[bytes]:
     """Return the ids of records that the contacted custodians lack a share or envelope for, but that others may
     release.
     """
-    successful_answers = [answer for answer in answers if isinstance(answer, Answer)]
-    has_fault = any(routing.is_local_fault(answer.code) for answer in answers if isinstance(answer, Refused))
+    valid_responses = [response for response in responses if isinstance(response, Answer)]
+    has_fault = any(
+        routing.is_local_fault(response.code) for response in responses if isinstance(response, Refused)
+    )
     codes_by_record: dict[tuple[int, bytes | None], list[str]] = {}
     for withheld_record in (
-        withheld_record for answer in successful_answers for withheld_record in answer.withheld
+        withheld_record for response in valid_responses for withheld_record in response.withheld
     ):
         codes_by_record.setdefault((withheld_record.verdict, withheld_record.record), []).append(
             withheld_record.code
         )
-    released_ids = {identifier for answer in successful_answers for identifier in answer.partials}
+    released_ids = {record_id for response in valid_responses for record_id in response.partials}
     # A custodian omits the listed records that it does not keep, without a reason.
     omitted_ids = {
-        identifier
+        record_id
         for verdict in access_request.decision.verdicts
-        if successful_answers and verdict.allow and not verdict.obligations
-        for identifier in verdict.records or ()
-        if identifier not in released_ids
+        if valid_responses and verdict.allow and not verdict.obligations
+        for record_id in verdict.records or ()
+        if record_id not in released_ids
     }
     if not (has_fault or omitted_ids or codes_by_record):
         return []
     unavailable_ids = []
-    for identifier, (_, index) in _select_allowed(
+    for record_id, (_, verdict_index) in _select_allowed(
         access_request, await ledger_cache.allowed(access_request)
     ).items():
-        codes = [*codes_by_record.get((index, identifier), ()), *codes_by_record.get((index, None), ())]
+        codes = [
+            *codes_by_record.get((verdict_index, record_id), ()),
+            *codes_by_record.get((verdict_index, None), ()),
+        ]
         is_unavailable = (
-            all(map(routing.is_local_fault, codes)) if codes else has_fault or identifier in omitted_ids
+            all(map(routing.is_local_fault, codes)) if codes else has_fault or record_id in omitted_ids
         )
-        if is_unavailable and identifier not in released_ids:
-            unavailable_ids.append(identifier)
+        if is_unavailable and record_id not in released_ids:
+            unavailable_ids.append(record_id)
     return unavailable_ids
 
 
-async def _unanswered(
+async def _unanswered_records(
     ledger_cache: _LedgerCache,
     access_request: Asked,
-    answers: Sequence[tuple[RpcClient, Answer | Refused]],
+    responses: Sequence[tuple[RpcClient, Answer | Refused]],
     fetched_records: Fetched,
 ) -> list[Withheld]:
     """Return the allowed records that are missing because none of their own custodians gave an answer.
@@ -630,14 +636,14 @@ async def _unanswered(
     A custodian says nothing about records that it does not keep, and nothing about those that the patient's conditions
     exclude. An omission is therefore deliberate only if a custodian of that record has answered.
     """
-    successful_answers = [(client, answer) for client, answer in answers if isinstance(answer, Answer)]
-    refusals = by_relevance([answer for _, answer in answers if isinstance(answer, Refused)])
+    valid_responses = [(client, response) for client, response in responses if isinstance(response, Answer)]
+    refusals = by_relevance([response for _, response in responses if isinstance(response, Refused)])
     if not refusals and all(
-        withheld_record.record for _, answer in successful_answers for withheld_record in answer.withheld
+        withheld_record.record for _, response in valid_responses for withheld_record in response.withheld
     ):
         return []
     allowed_records = await ledger_cache.allowed(access_request)
-    released_ids = {identifier for _, answer in successful_answers for identifier in answer.partials}
+    released_ids = {record_id for _, response in valid_responses for record_id in response.partials}
     served_epochs = {
         (released_record.compartment, released_record.epoch)
         for released_record in map(allowed_records.get, released_ids)
@@ -647,29 +653,33 @@ async def _unanswered(
         (withheld_record.verdict, withheld_record.record) for withheld_record in fetched_records.withheld
     }
     missing_by_epoch: dict[tuple[int, bytes, int], list[bytes]] = {}
-    for identifier, (record, verdict) in _select_allowed(access_request, allowed_records).items():
-        is_reported = (verdict, identifier) in reported_keys or (verdict, None) in reported_keys
+    for record_id, (record, verdict_index) in _select_allowed(access_request, allowed_records).items():
+        is_reported = (verdict_index, record_id) in reported_keys or (verdict_index, None) in reported_keys
         if not is_reported and (record.compartment, record.epoch) not in served_epochs:
-            missing_by_epoch.setdefault((verdict, record.compartment, record.epoch), []).append(identifier)
+            missing_by_epoch.setdefault((verdict_index, record.compartment, record.epoch), []).append(
+                record_id
+            )
     clients = (
-        (await institutions.probe([client for client, _ in successful_answers])).clients
+        (await institutions.probe([client for client, _ in valid_responses])).clients
         if missing_by_epoch
         else {}
     )
     withheld: list[Withheld] = []
-    for (verdict, compartment, epoch_number), identifiers in missing_by_epoch.items():
+    for (verdict_index, compartment, epoch_number), record_ids in missing_by_epoch.items():
         epoch = await ledger_cache.session.state(
             records.EPOCHS, compartment, records.epoch_bytes(epoch_number)
         )
         custodian_clients = [clients.get(custodian) for custodian in (epoch.custodians if epoch else ())]
-        custodian_answers = [answer for client, answer in successful_answers if client in custodian_clients]
+        custodian_responses = [
+            response for client, response in valid_responses if client in custodian_clients
+        ]
         verdict_refusals = [
             withheld_record.refusal
-            for withheld_record in _withheld_reasons(verdict, custodian_answers)
+            for withheld_record in _withheld_reasons(verdict_index, custodian_responses)
             if withheld_record.record is None
         ]
-        if len(verdict_refusals) == len(custodian_answers) and (reasons := verdict_refusals or refusals):
-            withheld += [Withheld(verdict, identifier, reasons[0]) for identifier in identifiers]
+        if len(verdict_refusals) == len(custodian_responses) and (reasons := verdict_refusals or refusals):
+            withheld += [Withheld(verdict_index, record_id, reasons[0]) for record_id in record_ids]
     return withheld
 
 
@@ -685,87 +695,91 @@ def by_relevance(refusals: Sequence[Refused]) -> list[Refused]:
     return sorted(refusals, key=lambda refusal: refusal.code in ("custodian.not_ours", "custodian.disabled"))
 
 
-def _has_records(answer: Answer | Refused) -> bool:
-    return isinstance(answer, Answer) and bool(answer.partials)
+def _has_records(response: Answer | Refused) -> bool:
+    return isinstance(response, Answer) and bool(response.partials)
 
 
-def _in_order(answers: Mapping[int, Answer | Refused]) -> list[Answer | Refused]:
-    return [answers[index] for index in sorted(answers)]
+def _in_order(responses: Mapping[int, Answer | Refused]) -> list[Answer | Refused]:
+    return [responses[index] for index in sorted(responses)]
 
 
 async def _try_decrypt_early(
-    ledger_cache: _LedgerCache, access_request: Asked, answers: Sequence[Answer | Refused]
+    ledger_cache: _LedgerCache, access_request: Asked, responses: Sequence[Answer | Refused]
 ) -> Fetched | None:
     """Return the allowed records if these responses suffice to decrypt all of them, otherwise None."""
-    successful_answers = [answer for answer in answers if isinstance(answer, Answer)]
-    if not successful_answers:
+    successful_responses = [response for response in responses if isinstance(response, Answer)]
+    if not successful_responses:
         return None
     try:
-        for identifier, record in (await ledger_cache.allowed(access_request)).items():
-            partial_count = sum(identifier in answer.partials for answer in successful_answers)
+        for record_id, record in (await ledger_cache.allowed(access_request)).items():
+            partial_count = sum(record_id in response.partials for response in successful_responses)
             if record is None or partial_count < (await ledger_cache.key(record)).threshold:
                 return None
-        fetched_records = await _decrypt_released(ledger_cache, access_request, answers)
+        fetched_records = await _decrypt_released(ledger_cache, access_request, responses)
     except Refused:  # a custodian sent invalid data
         return None
     return None if fetched_records.withheld else fetched_records
 
 
 async def _decrypt_released(
-    ledger_cache: _LedgerCache, access_request: Asked, answers: Sequence[Answer | Refused]
+    ledger_cache: _LedgerCache, access_request: Asked, responses: Sequence[Answer | Refused]
 ) -> Fetched:
     """Decrypt the released records and list the rest as withheld."""
     session = ledger_cache.session
-    refusals = by_relevance([answer for answer in answers if isinstance(answer, Refused)])
-    successful_answers = [answer for answer in answers if isinstance(answer, Answer)]
+    refusals = by_relevance([response for response in responses if isinstance(response, Refused)])
+    successful_responses = [response for response in responses if isinstance(response, Answer)]
     released_ids = list(
-        dict.fromkeys(record_id for answer in successful_answers for record_id in answer.partials)
+        dict.fromkeys(record_id for response in successful_responses for record_id in response.partials)
     )
     allowed_records = _select_allowed(access_request, await ledger_cache.entries(released_ids))
-    valid_answers = [
-        answer
-        for answer in successful_answers
-        if all(record_id in allowed_records for record_id in answer.partials)
+    valid_responses = [
+        response
+        for response in successful_responses
+        if all(record_id in allowed_records for record_id in response.partials)
     ]
-    if len(valid_answers) < len(successful_answers):
+    if len(valid_responses) < len(successful_responses):
         refusals.append(
             Refused(
                 "sealing.wrong_request",
                 "a custodian returned a record that the access decision does not cover",
             )
         )
-    if not valid_answers:
+    if not valid_responses:
         raise refusals[0] if refusals else Refused("sealing.too_few_partials", "no custodian was asked")
-    withheld = _unreleased_records(access_request, valid_answers, refusals)
+    withheld = _unreleased_records(access_request, valid_responses, refusals)
     decryption_inputs: list[_DecryptionInput] = []
-    for identifier, (record, verdict) in allowed_records.items():
-        if not any(identifier in answer.partials for answer in valid_answers):
+    for record_id, (record, verdict_index) in allowed_records.items():
+        if not any(record_id in response.partials for response in valid_responses):
             continue
         key = await ledger_cache.key(record)
-        partials = [answer.partials[identifier] for answer in valid_answers if identifier in answer.partials]
+        partials = [
+            response.partials[record_id] for response in valid_responses if record_id in response.partials
+        ]
         if len(partials) < key.threshold:
             withheld.append(
                 Withheld(
-                    verdict, identifier, _missing_partials_error(verdict, identifier, valid_answers, refusals)
+                    verdict_index,
+                    record_id,
+                    _missing_partials_error(verdict_index, record_id, valid_responses, refusals),
                 )
             )
             continue
         envelopes = [
-            answer.envelopes[record.envelope]
-            for answer in valid_answers
-            if record.envelope in answer.envelopes
+            response.envelopes[record.envelope]
+            for response in valid_responses
+            if record.envelope in response.envelopes
         ]
         if not envelopes:
             missing_error = Refused(
-                "sealing.wrong_anchor", f"the envelope of record {identifier.hex()} is missing"
+                "sealing.wrong_anchor", f"the envelope of record {record_id.hex()} is missing"
             )
-            withheld.append(Withheld(verdict, identifier, missing_error))
+            withheld.append(Withheld(verdict_index, record_id, missing_error))
             continue
         decryption_inputs.append(
-            _DecryptionInput(identifier, record, key, envelopes[0], partials, access_request.with_evidence)
+            _DecryptionInput(record_id, record, key, envelopes[0], partials, access_request.with_evidence)
         )
     outcomes = await asyncio.to_thread(_open_all, session.chain_id, decryption_inputs)
-    if any(answer.waived_proofs for answer in valid_answers) and any(
+    if any(response.waived_proofs for response in valid_responses) and any(
         isinstance(outcome, Refused) and outcome.code == "sealing.bad_partial" for outcome in outcomes
     ):
         raise _ProofsNeeded
@@ -825,38 +839,38 @@ def _select_allowed(
 ) -> dict[bytes, tuple[records.Record, int]]:
     """Select the records that the decision allows, each with the index of its verdict."""
     allowed_records: dict[bytes, tuple[records.Record, int]] = {}
-    for identifier, record in records_by_id.items():
-        verdict = verdict_of(access_request, identifier, record)
-        if record is not None and verdict is not None:
-            allowed_records[identifier] = (record, verdict)
+    for record_id, record in records_by_id.items():
+        verdict_index = verdict_of(access_request, record_id, record)
+        if record is not None and verdict_index is not None:
+            allowed_records[record_id] = (record, verdict_index)
     return allowed_records
 
 
 def _unreleased_records(
-    access_request: Asked, answers: Sequence[Answer], refusals: Sequence[Refused]
+    access_request: Asked, responses: Sequence[Answer], refusals: Sequence[Refused]
 ) -> list[Withheld]:
     """List the allowed records that no custodian released, with the reasons given.
 
     Records excluded by the patient's consent conditions are omitted legitimately, and the reader cannot tell which
     they are. Raises Refused `custodian.incomplete` if any other record is omitted without a reason.
     """
-    released_ids = {record for answer in answers for record in answer.partials}
+    released_ids = {record_id for response in responses for record_id in response.partials}
     withheld: list[Withheld] = []
     missing_ids: list[bytes] = []
     for index, verdict in enumerate(access_request.decision.verdicts):
         if not verdict.allow:
             continue
-        failures = _withheld_reasons(index, answers)
+        failures = _withheld_reasons(index, responses)
         verdict_failure = next((failure for failure in failures if failure.record is None), None)
         if verdict.records is None:
             failures_by_record = {
                 failure.record: failure for failure in failures if failure.record is not None
             }
             withheld += [
-                failure for record, failure in failures_by_record.items() if record not in released_ids
+                failure for record_id, failure in failures_by_record.items() if record_id not in released_ids
             ]
             if (
-                sum(failure.record is None for failure in failures) == len(answers)
+                sum(failure.record is None for failure in failures) == len(responses)
                 and verdict_failure is not None
             ):
                 withheld.append(verdict_failure)
@@ -867,16 +881,16 @@ def _unreleased_records(
             failure.record: failure
             for failure in sorted(reversed_failures, key=lambda failure: failure.refusal.code == LARGE)
         }
-        for record in verdict.records:
-            reason = reasons_by_record.get(record) or verdict_failure
-            if record in released_ids or (reason is None and verdict.obligations):
+        for record_id in verdict.records:
+            reason = reasons_by_record.get(record_id) or verdict_failure
+            if record_id in released_ids or (reason is None and verdict.obligations):
                 continue
             if reason is not None:
-                withheld.append(Withheld(index, record, reason.refusal))
+                withheld.append(Withheld(index, record_id, reason.refusal))
             elif refusals:
-                withheld.append(Withheld(index, record, refusals[0]))
+                withheld.append(Withheld(index, record_id, refusals[0]))
             else:
-                missing_ids.append(record)
+                missing_ids.append(record_id)
     if missing_ids:
         raise Refused(
             "custodian.incomplete",
@@ -885,26 +899,28 @@ def _unreleased_records(
     return withheld
 
 
-def _withheld_reasons(verdict: int, answers: Sequence[Answer]) -> list[Withheld]:
+def _withheld_reasons(verdict_index: int, responses: Sequence[Answer]) -> list[Withheld]:
     """Return the custodians' reasons for withholding records of one verdict."""
     return [
-        Withheld(verdict, withheld_record.record, Refused(withheld_record.code, withheld_record.detail))
-        for answer in answers
-        for withheld_record in answer.withheld
-        if withheld_record.verdict == verdict
+        Withheld(verdict_index, withheld_record.record, Refused(withheld_record.code, withheld_record.detail))
+        for response in responses
+        for withheld_record in response.withheld
+        if withheld_record.verdict == verdict_index
     ]
 
 
 def _missing_partials_error(
-    verdict: int, record: bytes, answers: Sequence[Answer], refusals: Sequence[Refused]
+    verdict_index: int, record_id: bytes, responses: Sequence[Answer], refusals: Sequence[Refused]
 ) -> Refused:
     """Return the error that explains why a record has too few partial decryptions."""
     reported_errors = [
-        failure.refusal for failure in _withheld_reasons(verdict, answers) if failure.record in (record, None)
+        failure.refusal
+        for failure in _withheld_reasons(verdict_index, responses)
+        if failure.record in (record_id, None)
     ]
     if reported_errors or refusals:
         return [*reported_errors, *refusals][0]
-    return Refused("sealing.too_few_partials", f"record {record.hex()}")
+    return Refused("sealing.too_few_partials", f"record {record_id.hex()}")
 
 
 def verdict_of(asked: Asked, identifier: bytes, record: records.Record | None) -> int | None:

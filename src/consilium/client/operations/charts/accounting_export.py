@@ -117,11 +117,11 @@ def rows(found: Accounting, names: Names = NO_NAMES) -> list[dict[str, object]]:
     return [_row(entry, found, releases_by_verdict, names) for entry in found.entries]
 
 
-def _releases(lines: Sequence[Line]) -> dict[tuple[bytes, int, int], dict[bytes, Released]]:
+def _releases(log_entries: Sequence[Line]) -> dict[tuple[bytes, int, int], dict[bytes, Released]]:
     """Return the latest release entry per verdict and custodian. A custodian's record count only increases."""
     releases_by_verdict: dict[tuple[bytes, int, int], dict[bytes, Released]] = {}
-    for line in lines:
-        content = line.content
+    for log_entry in log_entries:
+        content = log_entry.content
         if isinstance(content, Released):
             verdict_key = (content.request, content.request_operation, content.verdict)
             releases_by_verdict.setdefault(verdict_key, {})[content.custodian] = content
@@ -134,24 +134,24 @@ def _row(
     releases_by_verdict: Mapping[tuple[bytes, int, int], Mapping[bytes, Released]],
     names: Names,
 ) -> dict[str, object]:
-    line = entry.line
+    log_entry = entry.line
     row: dict[str, object] = {"number": entry.number, "digest": entry.digest.hex()}
-    if line is None:
+    if log_entry is None:
         return {**row, "kind": "withheld" if entry.unread is None else "unknown"}
-    content = line.content
+    content = log_entry.content
     row |= {
-        "kind": _kind(content),
-        "time": instant(line.time_ms),
+        "kind": _entry_kind(content),
+        "time": instant(log_entry.time_ms),
         "person": _name(content.opener if isinstance(content, Opened) else content.reader, names),
         "institution": _name(content.institution, names),
-        "category": category_of(line, accounting),
-        "transaction": line.transaction.hex(),
-        "operation": line.operation,
-        "receipt": receipt_file(line.transaction),
+        "category": category_of(log_entry, accounting),
+        "transaction": log_entry.transaction.hex(),
+        "operation": log_entry.operation,
+        "receipt": receipt_file(log_entry.transaction),
     }
     match content:
         case Decided():
-            verdict_key = (line.transaction, line.operation, content.verdict)
+            verdict_key = (log_entry.transaction, log_entry.operation, content.verdict)
             latest_releases = releases_by_verdict.get(verdict_key, {}).values()
             row |= {
                 "application": _name(content.application, names),
@@ -198,7 +198,7 @@ def _row(
     return row
 
 
-def _kind(content: Content) -> str:
+def _entry_kind(content: Content) -> str:
     return type(content).__name__.lower()
 
 

@@ -379,14 +379,14 @@ async def _read_account(
     decisions: Decisions,
     with_files: bool,
 ) -> AsyncIterator[Slice]:
-    lines = await records_of(session.rpc, patient)
+    record_lines = await records_of(session.rpc, patient)
     listed_lines = [
         line
-        for line in lines
+        for line in record_lines
         if line.visible and (include_hidden or line.written is None or not line.written.is_hidden)
     ]
     # A record is outdated even if its correction is in another compartment.
-    current_lines = listed_lines if include_superseded else newest_lines(lines, listed_lines)
+    current_lines = listed_lines if include_superseded else newest_lines(record_lines, listed_lines)
     record_ids = [
         line.record for line in current_lines if compartments is None or line.compartment in compartments
     ]
@@ -464,7 +464,7 @@ async def _fetch_slice(
     session: Session,
     custodian: Custodians,
     access_request: Asked,
-    patience_s: float,
+    wait_s: float,
     *,
     with_files: bool = False,
 ) -> Slice:
@@ -473,7 +473,7 @@ async def _fetch_slice(
         return Slice(access_request, ())
     custodians = custodian if isinstance(custodian, Sequence) else (custodian,)
     bytes_max = WHOLE_BYTES_MAX if with_files else None
-    fetched_records = await Retry(first_s=COPIED_POLL_S, within_s=patience_s).poll(
+    fetched_records = await Retry(first_s=COPIED_POLL_S, within_s=wait_s).poll(
         lambda: reading.collect(session, access_request, *custodians, envelope_bytes_max=bytes_max),
         until=lambda attempt: all(
             withheld_record.refusal.code != "vault.unknown" for withheld_record in attempt.withheld
@@ -486,12 +486,14 @@ async def _fetch_slice(
     ]
     if not with_files or not large_records:
         return Slice(access_request, fetched_records.opened, fetched_records.withheld)
-    files = tuple(
+    large_record_ids = tuple(
         dict.fromkeys(
             withheld_record.record for withheld_record in large_records if withheld_record.record is not None
         )
     )
     withheld = tuple(
-        withheld_record for withheld_record in fetched_records.withheld if withheld_record.record not in files
+        withheld_record
+        for withheld_record in fetched_records.withheld
+        if withheld_record.record not in large_record_ids
     )
-    return Slice(access_request, fetched_records.opened, withheld, files=files)
+    return Slice(access_request, fetched_records.opened, withheld, files=large_record_ids)

@@ -212,10 +212,10 @@ def check_chain(entries: Sequence[Entry], head: AccountingHead, patient: bytes) 
     """
     running_hash: bytes = accounting.EMPTY_HEAD
     for number, entry in enumerate(entries, 1):
-        line = entry.line
-        if line is not None:
-            is_expected_line = (line.patient, line.number) == (patient, number)
-            if not is_expected_line or accounting.line_digest(line) != entry.digest:
+        log_entry = entry.line
+        if log_entry is not None:
+            is_expected_line = (log_entry.patient, log_entry.number) == (patient, number)
+            if not is_expected_line or accounting.line_digest(log_entry) != entry.digest:
                 raise Refused(
                     "accounting.broken", f"entry {number} does not match its digest, number or patient"
                 )

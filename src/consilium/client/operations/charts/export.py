@@ -170,7 +170,7 @@ class _Exporter:
         death = await state.judge(partial(layout.death_of, patient=patient)) if selected_ids is None else {}
         facts = await self._facts(state, selected_ids)
         await self._fetch(
-            [record for record, record_facts in facts.items() if record_facts.is_readable], progress
+            [record_id for record_id, record_facts in facts.items() if record_facts.is_readable], progress
         )
         entries = await asyncio.to_thread(self._entries, facts)
         sections = {} if account is None else await self._sections(account, death)
@@ -248,10 +248,10 @@ class _Exporter:
         if not self._is_own:
             general_id, *_ = await general_compartment(self._session, self._patient)
             included_ids = {
-                record for record, line in lines_by_record.items() if line.compartment == general_id
+                record_id for record_id, line in lines_by_record.items() if line.compartment == general_id
             }
         if selected_ids is not None:
-            if unknown_ids := [record for record in selected_ids if record not in included_ids]:
+            if unknown_ids := [record_id for record_id in selected_ids if record_id not in included_ids]:
                 raise Refused(
                     "cli.bad_value", f"record {unknown_ids[0].hex()} is not among those that you can export"
                 )
@@ -261,26 +261,28 @@ class _Exporter:
             line = lines_by_record[unvisited.pop()]
             next_versions = {line.later, counterpart(line.record)}
             added_ids = [
-                record
-                for record in next_versions
-                if record is not None and record in lines_by_record and record not in included_ids
+                record_id
+                for record_id in next_versions
+                if record_id is not None and record_id in lines_by_record and record_id not in included_ids
             ]
             included_ids.update(added_ids)
             unvisited += added_ids
-        return [record for record in lines_by_record if record in included_ids]
+        return [record_id for record_id in lines_by_record if record_id in included_ids]
 
     async def _facts(self, state: CertifiedState, selected_ids: Sequence[bytes] | None) -> dict[bytes, Facts]:
         record_ids = await self._records_in_scope(selected_ids)
         all_facts = await in_parts(
-            record_ids, lambda record: state.judge(partial(layout.facts_of, identifier=record))
+            record_ids, lambda record_id: state.judge(partial(layout.facts_of, identifier=record_id))
         )
-        for record, facts in zip(record_ids, all_facts, strict=True):
+        for record_id, facts in zip(record_ids, all_facts, strict=True):
             if facts is not None and facts.is_erased:
-                self._omit("record", record, Refused(layout.ERASED, "it was erased"))
+                self._omit("record", record_id, Refused(layout.ERASED, "it was erased"))
             elif facts is None or facts.bundle_size is None:
-                self._omit("record", record, _UNFINISHED)
+                self._omit("record", record_id, _UNFINISHED)
         return {
-            record: facts for record, facts in zip(record_ids, all_facts, strict=True) if facts is not None
+            record_id: facts
+            for record_id, facts in zip(record_ids, all_facts, strict=True)
+            if facts is not None
         }
 
     async def _fetch(self, record_ids: Sequence[bytes], progress: Callable[[int, int], None]) -> None:
@@ -306,35 +308,37 @@ class _Exporter:
                 for link in await linking.found(session, slice_.opened) if self._is_own else ():
                     if link.stands:
                         self._omit("account", link.other, _LINKED)
-                for record in slice_.files:
+                for record_id in slice_.files:
                     try:
-                        await self._download(record, slice_)
+                        await self._download(record_id, slice_)
                     except Refused as refusal:
-                        reasons[record] = refusal
+                        reasons[record_id] = refusal
                 progress(len(self._headers), len(record_ids))
         except Refused as refusal:
             default_error = refusal
-        missing_ids = [record for record in record_ids if record not in self._headers]
-        for record in missing_ids:
-            self._omit("record", record, reasons.get(record, default_error))
+        missing_ids = [record_id for record_id in record_ids if record_id not in self._headers]
+        for record_id in missing_ids:
+            self._omit("record", record_id, reasons.get(record_id, default_error))
 
-    async def _download(self, record: bytes, slice_: charts.Slice) -> None:
-        target = self._folder / _DOWNLOADS / record.hex()
+    async def _download(self, record_id: bytes, slice_: charts.Slice) -> None:
+        target = self._folder / _DOWNLOADS / record_id.hex()
         await asyncio.to_thread(private_folder, target.parent)
-        file = await files.read(self._session, (), PURPOSE, record, target, asked=slice_.asked)
-        await asyncio.to_thread(target.rename, self._folder / layout.file_of(record, file.header))
-        self._headers[record], self._evidence[record.hex()] = file.header, file.evidence
+        file = await files.read(self._session, (), PURPOSE, record_id, target, asked=slice_.asked)
+        await asyncio.to_thread(target.rename, self._folder / layout.file_of(record_id, file.header))
+        self._headers[record_id], self._evidence[record_id.hex()] = file.header, file.evidence
 
     def _entries(self, facts: Mapping[bytes, Facts]) -> list[Entry]:
         statuses, entries = statuses_of(facts), []
-        for record, record_facts in facts.items():
-            if (header := self._headers.get(record)) is not None:
+        for record_id, record_facts in facts.items():
+            if (header := self._headers.get(record_id)) is not None:
                 compartments = (record_facts.record.compartment, *record_facts.record.also)
                 codes = () if self._class_map is None else map(self._class_map.class_of, compartments)
                 sensitive_codes = {RESTRICTED if code is None else code for code in codes} - {GENERAL}
                 categories = tuple(NAMES[code] for code in sorted(sensitive_codes) or [GENERAL])
                 entries.append(
-                    layout.entry_of(self._files, record, header, record_facts, statuses[record], categories)
+                    layout.entry_of(
+                        self._files, record_id, header, record_facts, statuses[record_id], categories
+                    )
                 )
         return entries
 
@@ -359,10 +363,10 @@ class _Exporter:
             self._omit("consent", line.consent, refusal)
         return json_value(consent_fields)
 
-    async def _conditions(self, consent: bytes) -> object:
+    async def _conditions(self, consent_id: bytes) -> object:
         if not self._is_own:
             raise Refused("export.incomplete", "only the patient can decrypt its conditions")
-        return await patient_data.conditions_of(self._session, consent)
+        return await patient_data.conditions_of(self._session, consent_id)
 
     async def _accounting(self) -> object:
         try:

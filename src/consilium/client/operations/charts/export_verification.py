@@ -110,22 +110,18 @@ def statuses_of(facts: Mapping[bytes, Facts]) -> dict[bytes, Status]:
         The statuses, by id.
     """
     ranks = {
-        identifier: record_facts.rank
-        for identifier, record_facts in facts.items()
-        if record_facts.is_readable
+        record_id: record_facts.rank for record_id, record_facts in facts.items() if record_facts.is_readable
     }
     next_versions = {
-        identifier: record_facts.later
-        for identifier, record_facts in facts.items()
+        record_id: record_facts.later
+        for record_id, record_facts in facts.items()
         if record_facts.later is not None
     }
-    owners = {
-        identifier: (facts[identifier].patient, facts[identifier].record.author) for identifier in ranks
-    }
+    owners = {record_id: (facts[record_id].patient, facts[record_id].record.author) for record_id in ranks}
     newest_ids = newest_of(ranks, next_versions | chain_links(next_versions, owners))
     return {
-        identifier: _BY_RANK[rank] if identifier in newest_ids else "superseded"
-        for identifier, rank in ranks.items()
+        record_id: _BY_RANK[rank] if record_id in newest_ids else "superseded"
+        for record_id, rank in ranks.items()
     }
 
 
@@ -165,16 +161,20 @@ class _Verifier:
         }
         listing_counts = Counter([*(entry.record for entry in index.records), *omission_codes])
         yield from (
-            f"record {record} is listed twice" for record, count in listing_counts.items() if count > 1
+            f"record {record_hex} is listed twice"
+            for record_hex, count in listing_counts.items()
+            if count > 1
         )
         facts: dict[bytes, Facts] = {}
-        for record in listing_counts:
-            yield from _fault(f"record {record}", self._prove, record, omission_codes.get(record), facts)
+        for record_hex in listing_counts:
+            yield from _fault(
+                f"record {record_hex}", self._prove, record_hex, omission_codes.get(record_hex), facts
+            )
         statuses = statuses_of(facts)
         for entry in index.records:
-            if (identifier := bytes.fromhex(entry.record)) in facts:
+            if (record_id := bytes.fromhex(entry.record)) in facts:
                 yield from _fault(
-                    _printable(entry.file), self._check_record, entry, facts[identifier], statuses
+                    _printable(entry.file), self._check_record, entry, facts[record_id], statuses
                 )
         yield from _missing_corrections(facts)
         if index.scope == "whole":
@@ -199,9 +199,9 @@ class _Verifier:
             yield from _fault("the accounting", self._check_accounting)
         yield from _fault(layout.SIGNATURE_FILE, self._check_signature)
 
-    def _prove(self, record: str, omission_code: str | None, facts: dict[bytes, Facts]) -> None:
+    def _prove(self, record_hex: str, omission_code: str | None, facts: dict[bytes, Facts]) -> None:
         """Add the facts about a listed record to `facts`, if it is the patient's."""
-        record_facts = layout.facts_of(self, bytes.fromhex(record))
+        record_facts = layout.facts_of(self, bytes.fromhex(record_hex))
         if record_facts is not None and record_facts.patient != self._patient:
             raise Refused("export.invalid", "it belongs to another patient")
         if omission_code == layout.ERASED and not (record_facts and record_facts.is_erased):
@@ -209,25 +209,25 @@ class _Verifier:
         if omission_code is None and not (record_facts and record_facts.is_readable):
             raise Refused("export.invalid", "it is not in the patient's chart")
         if record_facts is not None:
-            facts[bytes.fromhex(record)] = record_facts
+            facts[bytes.fromhex(record_hex)] = record_facts
 
     def _check_record(self, entry: Entry, facts: Facts, statuses: dict[bytes, Status]) -> None:
-        identifier, record = bytes.fromhex(entry.record), facts.record
+        record_id, record = bytes.fromhex(entry.record), facts.record
         if entry.record not in self._evidence:
             raise Refused("export.invalid", "its data key is missing")
-        context = Context(self._genesis.chain_id, identifier, record.compartment, record.epoch, record.author)
+        context = Context(self._genesis.chain_id, record_id, record.compartment, record.epoch, record.author)
         pieces = self._files.pieces(self._existing(entry.file))
         header = verify_payload(pieces, self._evidence[entry.record], context, record.anchor)
         sensitive_categories = set(entry.categories) - {NAMES[GENERAL]}
         if (
-            entry.file != layout.file_of(identifier, header)
-            or identifier not in statuses
+            entry.file != layout.file_of(record_id, header)
+            or record_id not in statuses
             or facts.is_general == bool(sensitive_categories)
             or not sensitive_categories <= set(NAMES.values())
         ):
             raise Refused("export.invalid", _MISDESCRIBED)
         proven_entry = layout.entry_of(
-            self._files, identifier, header, facts, statuses[identifier], entry.categories
+            self._files, record_id, header, facts, statuses[record_id], entry.categories
         )
         # A browser's parser accepts some JSON that ours rejects, such as a repeated key. That record counts as a file.
         if proven_entry != (
@@ -293,11 +293,11 @@ class _Verifier:
     def _read(self, name: str) -> bytes:
         return self._files.read(self._existing(name), FILE_BYTES_MAX)
 
-    def _json(self, name: str, kind: type[_T]) -> _T:
+    def _json(self, name: str, json_type: type[_T]) -> _T:
         raw = self._read(name)
         refuse_repeated(raw, name)
         try:
-            return msgspec.json.decode(raw, type=kind)
+            return msgspec.json.decode(raw, type=json_type)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise Refused("export.invalid", f"{name} is malformed: {error}") from None
 
@@ -336,6 +336,6 @@ def _missing_records(facts: dict[bytes, Facts]) -> Iterator[str]:
 
 
 def _missing_corrections(facts: dict[bytes, Facts]) -> Iterator[str]:
-    for record, record_facts in facts.items():
+    for record_id, record_facts in facts.items():
         if record_facts.later is not None and record_facts.later not in facts:
-            yield f"record {record_facts.later.hex()} is missing, which corrects record {record.hex()}"
+            yield f"record {record_facts.later.hex()} is missing, which corrects record {record_id.hex()}"

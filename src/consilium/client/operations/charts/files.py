@@ -169,9 +169,9 @@ async def send(
         (session.chain_id, author.institution, destination.point, codec.encode(header_fields))
     )
 
-    def sealer(record: bytes) -> Sealer:
+    def sealer(record_id: bytes) -> Sealer:
         context = Context(
-            session.chain_id, record, destination.compartment, destination.epoch, author.institution
+            session.chain_id, record_id, destination.compartment, destination.epoch, author.institution
         )
         return lambda pieces, length: seal_pieces(
             pieces, length, context, destination.point, author.keys, destination.custodians, header_fields
@@ -179,40 +179,40 @@ async def send(
 
     with await asyncio.to_thread(StagedFile, source, scratch or source.parent) as staged_file:
         source_fingerprint = await asyncio.to_thread(fingerprint, source, encryption_targets)
-        note = await asyncio.to_thread(staged_file.load_note, source_fingerprint)
-        if note is None:
+        resume_state = await asyncio.to_thread(staged_file.load_note, source_fingerprint)
+        if resume_state is None:
             if sealed_bytes > vault_space.free:
                 raise Refused(
                     "vault.no_room",
                     f"the vault needs {sealed_bytes} bytes, but only {vault_space.free} are free",
                 )
-            record = new_id()
-            note = await asyncio.to_thread(
-                staged_file.seal, source_fingerprint, record, new_id(), sealer(record)
+            record_id = new_id()
+            resume_state = await asyncio.to_thread(
+                staged_file.seal, source_fingerprint, record_id, new_id(), sealer(record_id)
             )
-        committed = await _anchored(session, note)
+        committed = await _anchored(session, resume_state)
         if committed is None:
-            await _upload(rpc, note.digest, staged_file, progress)
+            await _upload(rpc, resume_state.digest, staged_file, progress)
             body = records.AnchorRecord(
-                record=note.record,
+                record=resume_state.record,
                 compartment=destination.compartment,
                 also=list(destination.also),
                 epoch=destination.epoch,
-                bundle=note.bundle,
+                bundle=resume_state.bundle,
                 position=0,
                 count=1,
-                anchor=note.anchor,
-                envelope=note.digest,
+                anchor=resume_state.anchor,
+                envelope=resume_state.digest,
             )
 
             async def save_transaction(signed_transaction: Verified[Transaction]) -> None:
-                await asyncio.to_thread(staged_file.save_transaction, note, signed_transaction.id)
+                await asyncio.to_thread(staged_file.save_transaction, resume_state, signed_transaction.id)
 
             committed = await session.submit(
                 [operation("records.anchor", body)], certified=True, keep=save_transaction
             )
         await asyncio.to_thread(staged_file.delete)
-        return SentFile(note.record, size, note.digest, committed.id, committed.height)
+        return SentFile(resume_state.record, size, resume_state.digest, committed.id, committed.height)
 
 
 def _size(source: Path) -> int:
@@ -225,17 +225,17 @@ def _size(source: Path) -> int:
     return file_stat.st_size
 
 
-async def _anchored(session: Session, note: Note) -> Committed | None:
+async def _anchored(session: Session, resume_state: Note) -> Committed | None:
     """Return the transaction that anchored the record if an earlier attempt succeeded without seeing the result."""
-    if note.transaction is None:
+    if resume_state.transaction is None:
         return None
     try:
-        committed = await session.rpc.wait(note.transaction, ANCHOR_WAIT_S, certified=True)
+        committed = await session.rpc.wait(resume_state.transaction, ANCHOR_WAIT_S, certified=True)
     except Refused as refusal:
         if refusal.code not in ("rpc.timeout", "transaction.unknown"):
             raise
         return None
-    return committed if await session.state(records.RECORDS, note.record) is not None else None
+    return committed if await session.state(records.RECORDS, resume_state.record) is not None else None
 
 
 async def _upload(rpc: RpcClient, digest: bytes, staged_file: StagedFile, progress: Progress) -> None:
@@ -434,7 +434,7 @@ async def fetch(
 async def _find_sources(
     access_request: Asked,
     custodians: Sequence[RpcClient],
-    record: bytes,
+    record_id: bytes,
     signature: bytes,
     threshold: int,
     open_decryptor: Callable[[Sequence[_Source]], object],
@@ -455,12 +455,12 @@ async def _find_sources(
                     await further_custodians(sources) if may_help and len(sources) < threshold else ()
                 )
             for custodian in custodians:
-                requests.start(custodian, _fetch_source(access_request, custodian, record, signature))
-            while (answer := await requests.next()) is not None:
-                if isinstance(answer[1], Refused):
-                    refusals.append(answer[1])
+                requests.start(custodian, _fetch_source(access_request, custodian, record_id, signature))
+            while (response := await requests.next()) is not None:
+                if isinstance(response[1], Refused):
+                    refusals.append(response[1])
                     continue
-                sources.append(answer[1])
+                sources.append(response[1])
                 if len(sources) >= threshold:
                     # one response is invalid; another custodian may send a valid one
                     with contextlib.suppress(Refused):
@@ -470,22 +470,22 @@ async def _find_sources(
         raise (
             reading.by_relevance(refusals)[0]
             if refusals
-            else Refused("sealing.too_few_partials", f"record {record.hex()}")
+            else Refused("sealing.too_few_partials", f"record {record_id.hex()}")
         )
     return sources, ()
 
 
 async def _fetch_source(
-    access_request: Asked, custodian: RpcClient, record: bytes, signature: bytes
+    access_request: Asked, custodian: RpcClient, record_id: bytes, signature: bytes
 ) -> _Source:
     """Fetch a custodian's partial decryption and the start of the envelope. Raises Refused if it releases nothing."""
     async with open_record(
-        custodian, access_request.transaction, record, signature, end=BEGINNING_BYTES
+        custodian, access_request.transaction, record_id, signature, end=BEGINNING_BYTES
     ) as record_stream:
         release = open_release(
             record_stream.sealed_partials, access_request.ephemeral, access_request.transaction
         )
-        if [record_partial.record for record_partial in release.partials] != [record]:
+        if [record_partial.record for record_partial in release.partials] != [record_id]:
             raise Refused(
                 "sealing.wrong_request", "a custodian responded with a different record than requested"
             )

@@ -162,7 +162,7 @@ async def invite(
     # nodes store only data that certified state references
     committed = await session.submit(operations, certified=True)
     try:
-        await leave(session, clients, guests.LETTER, guests.door_id(link_key), private_data)
+        await leave(session, clients, guests.LETTER, guests.share_link_id(link_key), private_data)
     except Refused:
         await dismiss(session, wallet.identity)  # the link is useless without its data
         raise
@@ -184,8 +184,8 @@ async def dismiss(session: Session, guest: bytes) -> Committed:
     """
     operations = [operation("guest.dismiss", guests.Dismiss(guest))]
     grants = await session.state(consent.GRANTS, session.identity, guest)
-    for identifier in grants.consents if grants is not None else []:
-        operations.append(operation("consent.revoke", consent.RevokeConsent(identifier)))
+    for consent_id in grants.consents if grants is not None else []:
+        operations.append(operation("consent.revoke", consent.RevokeConsent(consent_id)))
     return await session.submit(operations)
 
 
@@ -279,8 +279,8 @@ async def open_link(
             `private_data.fetch`.
     """
     secret = share_link.secret_in(link)
-    link_key, answer = share_link.link_key_of(secret), share_link.answer_of(secret, passcode)
-    link_id = guests.door_id(link_key.public)
+    link_key, passcode_proof = share_link.link_key_of(secret), share_link.answer_of(secret, passcode)
+    link_id = guests.share_link_id(link_key.public)
     guest_entry = await session.state(guests.GUESTS, link_id)
     if guest_entry is None:
         raise Refused(
@@ -291,13 +291,19 @@ async def open_link(
         raise Refused("guest.over")
     try:
         private_data = await fetch(
-            session, clients, guests.LETTER, link_id, link_key, digest=guest_entry.sealed, answer=answer
+            session,
+            clients,
+            guests.LETTER,
+            link_id,
+            link_key,
+            digest=guest_entry.sealed,
+            answer=passcode_proof,
         )
     except Refused as refusal:
         if refusal.code == "letters.not_yours":  # nodes use their newest block, which is not yet certified
             raise Refused("guest.over") from refusal
         raise
-    guest_part = share_link.open_shared(private_data, secret, answer)
+    guest_part = share_link.open_shared(private_data, secret, passcode_proof)
     return Opened(
         Wallet.of_root(guest_part.root, guest_part.label, "guest"), guest_part, guest_entry.not_after
     )
@@ -347,14 +353,14 @@ async def _closed_ms(session: Session, patient: bytes) -> int:
 
 
 async def _consent_end_ms(
-    session: Session, patient: bytes, guest: bytes, consent_lines: Sequence[ConsentLine], now_ms: int
+    session: Session, patient: bytes, guest_id: bytes, consent_lines: Sequence[ConsentLine], now_ms: int
 ) -> int:
     """Return when the guest's last permitting consent ended, or UINT_MAX while one is in force."""
 
     def has_permit(state: StateReader) -> bool:
         return any(
             provision.effect == consent.PERMIT and provision.not_after > 0
-            for _, guest_consent in relatives.guest_consents(state, guest, patient, now_ms)
+            for _, guest_consent in relatives.guest_consents(state, guest_id, patient, now_ms)
             for provision in guest_consent.provisions
         )
 
@@ -363,7 +369,7 @@ async def _consent_end_ms(
     revocation_times_ms = [
         consent_line.revoked_ms
         for consent_line in consent_lines
-        if consent_line.grantee == guest and consent_line.revoked_ms is not None
+        if consent_line.grantee == guest_id and consent_line.revoked_ms is not None
     ]
     return max(revocation_times_ms, default=now_ms)
 

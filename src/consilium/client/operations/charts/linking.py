@@ -106,11 +106,11 @@ async def sign(session: Session, drawn: Link, held: Sequence[Held]) -> Link:
     for local_account in held:
         if local_account.kept:
             await _require_managed(session, local_account.wallet.identity)
-        record = await accounts.record_for(
+        record_id = await accounts.record_for(
             session, local_account.wallet, drawn.other(local_account.wallet.identity)
         )
         wallet_manager = session.identity if local_account.kept else None
-        drawn = document.signed_by_account(drawn, local_account.wallet, record, wallet_manager)
+        drawn = document.signed_by_account(drawn, local_account.wallet, record_id, wallet_manager)
     await _require_new(session, held)
     if not held or any(local_account.kept for local_account in held):
         drawn = document.vouched_for(drawn, session)
@@ -141,14 +141,14 @@ async def enter(
     await _require_signed(session, drawn)
     wallets = {local_account.wallet.identity: local_account.wallet for local_account in held}
     for account, wallet in wallets.items():
-        record, other_account = drawn.record_in(account), drawn.other(account)
-        if await session.state(records.RECORDS, record) is not None:
+        record_id, other_account = drawn.record_in(account), drawn.other(account)
+        if await session.state(records.RECORDS, record_id) is not None:
             continue
-        payload = Payload(drawn.to_json(), document.HEADER, (GENERAL,), record)
-        bundle = accounts.bundle_of(wallet, record, other_account)
+        payload = Payload(drawn.to_json(), document.HEADER, (GENERAL,), record_id)
+        bundle_id = accounts.bundle_of(wallet, record_id, other_account)
         await writing.invite(as_patient(session, wallet), session.identity)
         import_result = await recording.import_records(
-            session, account, [payload], vaults=vaults, bundle=bundle
+            session, account, [payload], vaults=vaults, bundle=bundle_id
         )
         await session.rpc.wait(import_result.transactions[-1], certified=True)
     return [

@@ -137,14 +137,14 @@ async def move(
         if classes is not None
         else await _classes(session, original.record, source_class_map)
     )
-    target = to.identity if isinstance(to, Wallet) else to or original.patient
+    target_patient = to.identity if isinstance(to, Wallet) else to or original.patient
     target_class_map = (
         await recording.class_map_from(session, to) if isinstance(to, Wallet) else source_class_map
     )
-    if target != original.patient and not isinstance(to, Wallet):
+    if target_patient != original.patient and not isinstance(to, Wallet):
         target_class_map = None
     new_id, note_id = made_of(session.wallet, record)
-    target_compartments = await _target_compartments(session, target, codes, target_class_map)
+    target_compartments = await _target_compartments(session, target_patient, codes, target_class_map)
     replacement = await session.state(records.RECORDS, new_id)
     version = await session.state(corrections.VERSIONS, record)
     if version is not None and version.later is not None:
@@ -162,7 +162,7 @@ async def move(
         now_ms = await session.tip_ms()
         original_reference = (
             (RECORD_SYSTEM, record)
-            if target == original.patient
+            if target_patient == original.patient
             else (MARK_SYSTEM, _signature_hash(decrypted_record))
         )
         payloads = [
@@ -174,12 +174,14 @@ async def move(
                 note_id,
             ),
         ]
-        target_wallet = to if isinstance(to, Wallet) else wallet if target == original.patient else None
+        target_wallet = (
+            to if isinstance(to, Wallet) else wallet if target_patient == original.patient else None
+        )
         if target_wallet is not None:  # a confirmed record stays confirmed after the move
             await writing.invite(as_patient(session, target_wallet), session.identity)
         try:
             await recording.import_records(
-                session, target, payloads, class_map=target_class_map, vaults=vaults
+                session, target_patient, payloads, class_map=target_class_map, vaults=vaults
             )
         except Refused as refusal:
             # Certified state lags by one block, so an earlier call may have just anchored the record.
@@ -191,7 +193,7 @@ async def move(
             f"this record was already moved to record {new_id.hex()}; move that one instead",
         )
     erasure_verdict = await _erase(session, original, wallet)
-    return Moved(record, new_id, target, erasure_verdict, await read_by(session, record))
+    return Moved(record, new_id, target_patient, erasure_verdict, await read_by(session, record))
 
 
 def made_of(institution: Wallet, record: bytes) -> tuple[bytes, bytes]:
@@ -264,14 +266,14 @@ async def replaced(session: Session, opened: Sequence[Opened]) -> dict[bytes, by
 _NOTE_HEADER: Final = HeaderFields(NOTE_TYPE, "", "application/fhir+json")
 
 
-async def _load_original(session: Session, record: bytes) -> _Original:
+async def _load_original(session: Session, record_id: bytes) -> _Original:
     state = CertifiedState(session.rpc)
-    ledger_record = await session.state(records.RECORDS, record)
+    ledger_record = await session.state(records.RECORDS, record_id)
     if ledger_record is None:
-        raise Refused("erasure.unknown_record", record.hex())
+        raise Refused("erasure.unknown_record", record_id.hex())
     patient = await state.judge(lambda reader: records.patient_of(reader, ledger_record))
     return _Original(
-        record,
+        record_id,
         ledger_record,
         patient,
         await state.judge(lambda reader: records.is_erased(reader, ledger_record)),
@@ -311,10 +313,10 @@ async def _require_no_hold(session: Session, original: _Original) -> None:
     holds = await CertifiedState(session.rpc).judge(
         lambda reader: retention.holds_on(reader, original.patient, now_ms)
     )
-    for identifier, hold in holds:
+    for hold_id, hold in holds:
         if retention.covers(hold, original.record):
             raise Refused(
-                "records.held", f"the record is retained by hold {identifier.hex()} of {hold.holder.hex()}"
+                "records.held", f"the record is retained by hold {hold_id.hex()} of {hold.holder.hex()}"
             )
 
 
@@ -359,24 +361,24 @@ async def _erase(
     author.
     """
     requester = session if wallet is None else as_patient(session, wallet)
-    identifier = own_id(requester.wallet, "erasure of a moved record", original.identifier)
-    erasure = await session.state(erasure_types.ERASURES, identifier)
+    erasure_id = own_id(requester.wallet, "erasure of a moved record", original.identifier)
+    erasure = await session.state(erasure_types.ERASURES, erasure_id)
     if erasure is None and not original.is_erased:
         verdict, _ = await erasing.request(
             requester,
             BASIS,
             patient=original.patient,
             record_ids=[original.identifier],
-            identifier=identifier,
+            identifier=erasure_id,
         )
         return verdict
     if erasure is None:  # the other party (patient or author) already erased it
-        return erasure_types.ErasureVerdict(identifier, "carried-out", 0, [], [])
+        return erasure_types.ErasureVerdict(erasure_id, "carried-out", 0, [], [])
     if erasure.outcome == "pending" and await session.tip_ms() >= erasure.due_ms:
-        verdict, _ = await erasing.carry_out(requester, identifier)
+        verdict, _ = await erasing.carry_out(requester, erasure_id)
         return verdict
     return erasure_types.ErasureVerdict(
-        identifier, erasure.outcome, erasure.due_ms, erasure.kept, erasure.holders
+        erasure_id, erasure.outcome, erasure.due_ms, erasure.kept, erasure.holders
     )
 
 
@@ -386,7 +388,7 @@ def _signature_hash(record: Opened) -> bytes:
 
 
 def _provenance_note(
-    new_id: bytes, original: _Original, original_reference: tuple[str, bytes], mover: bytes, time_ms: int
+    new_id: bytes, original: _Original, original_reference: tuple[str, bytes], mover_id: bytes, time_ms: int
 ) -> bytes:
     """Build the FHIR Provenance resource that links the new record to the old one."""
     recorded = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")
@@ -395,7 +397,7 @@ def _provenance_note(
             "resourceType": NOTE_TYPE,
             "target": [_reference(RECORD_SYSTEM, new_id)],
             "recorded": recorded,
-            "agent": [{"who": _reference(IDENTITY_SYSTEM, mover)}],
+            "agent": [{"who": _reference(IDENTITY_SYSTEM, mover_id)}],
             "entity": [
                 {
                     "role": "revision",

@@ -147,7 +147,7 @@ async def readings_of(session: Session, node: RpcClient | None = None) -> list[R
             asked_ms=requested_ms,
         )
         signing_key = session.wallet.signing
-        _, lines = await rpc.lines_about(
+        _, proved_readings = await rpc.lines_about(
             node,
             session.identity,
             signing_key.public,
@@ -155,11 +155,11 @@ async def readings_of(session: Session, node: RpcClient | None = None) -> list[R
             signing_key.sign(digest),
             len(verified_readings),
         )
-        if not lines:
+        if not proved_readings:
             return verified_readings
-        for line in lines:
+        for proved_reading in proved_readings:
             verified_readings.append(
-                await _verify_reading(session, institution, line, len(verified_readings) + 1)
+                await _verify_reading(session, institution, proved_reading, len(verified_readings) + 1)
             )
 
 
@@ -192,26 +192,28 @@ async def _read(
     return await in_parts(zip(record_ids, keys, strict=True), lambda id_and_key: _open(session, *id_and_key))
 
 
-async def _open(session: Session, identifier: bytes, key: bytes) -> Opened | Withheld:
+async def _open(session: Session, record_id: bytes, data_key: bytes) -> Opened | Withheld:
     try:
-        record = await session.state(records.RECORDS, identifier)
+        record = await session.state(records.RECORDS, record_id)
         if record is None:
-            raise Refused("readings.not_recorded_here", identifier.hex())
-        context = Context(session.chain_id, identifier, record.compartment, record.epoch, record.author)
+            raise Refused("readings.not_recorded_here", record_id.hex())
+        context = Context(session.chain_id, record_id, record.compartment, record.epoch, record.author)
         envelope = await session.rpc.get_envelope(record.envelope)
         verify_anchor(envelope, context, record.anchor)
-        decrypted_record = await asyncio.to_thread(open_with_key, envelope, context, key)
+        decrypted_record = await asyncio.to_thread(open_with_key, envelope, context, data_key)
         writing_basis = await session.state(writing.WRITTEN, record.author, record.bundle)
     except Refused as refusal:
-        return Withheld(0, identifier, refusal)
-    return Opened(identifier, decrypted_record.payload, decrypted_record.header, writing_basis)
+        return Withheld(0, record_id, refusal)
+    return Opened(record_id, decrypted_record.payload, decrypted_record.header, writing_basis)
 
 
-async def _verify_reading(session: Session, institution: bytes, line: ProvedReading, number: int) -> Reading:
-    signed_entry, entry = line.logged, line.logged.entry
-    if (entry.institution, entry.patient, entry.number) != (institution, session.identity, number):
+async def _verify_reading(
+    session: Session, institution: bytes, proved_reading: ProvedReading, entry_number: int
+) -> Reading:
+    signed_entry, entry = proved_reading.logged, proved_reading.logged.entry
+    if (entry.institution, entry.patient, entry.number) != (institution, session.identity, entry_number):
         raise Refused(
-            "accounting.broken", f"access log entry {number} is missing or belongs to another patient"
+            "accounting.broken", f"access log entry {entry_number} is missing or belongs to another patient"
         )
     digest = entry.request.digest(session.chain_id, institution)
     for signer_id, key, signed_digest, signature in (
@@ -221,18 +223,20 @@ async def _verify_reading(session: Session, institution: bytes, line: ProvedRead
         key_entry = await session.state(identity.KEYS, key)
         if key_entry is None or key_entry.identity != signer_id or not verify(key, signed_digest, signature):
             raise Refused(
-                "accounting.broken", f"access log entry {number} is not signed by {signer_id.hex()}"
+                "accounting.broken", f"access log entry {entry_number} is not signed by {signer_id.hex()}"
             )
-    committed_ms = await committed_at(session, entry, line.batch, line.proof, f"access log entry {number}")
+    committed_ms = await committed_at(
+        session, entry, proved_reading.batch, proved_reading.proof, f"access log entry {entry_number}"
+    )
     return Reading(
         institution=institution,
-        number=number,
+        number=entry_number,
         reader=entry.reader,
         purpose=entry.purpose,
         records=tuple(entry.records),
         read_ms=entry.read_ms,
         committed_ms=committed_ms,
-        proof=line,
+        proof=proved_reading,
     )
 
 

@@ -219,10 +219,10 @@ async def conditions_of(session: Session, consent: bytes) -> Sequence[Condition]
     try:
         raw = await session.rpc.get_envelope(consent_entry.obligations)
     except Refused:  # The node is not a custodian, or the caller lacks its token.
-        answers = (await _collect(session, "conditions", bytes, consent)).items.values()
+        responses = (await _collect(session, "conditions", bytes, consent)).items.values()
         matching_documents = [
             document
-            for documents in answers
+            for documents in responses
             for document in documents
             if envelope_digest(document) == consent_entry.obligations
         ]
@@ -252,11 +252,11 @@ async def _collect(
         except Refused as refusal:
             return [] if refusal.code == NO_LOG else refusal
 
-    for institution, answer in zip(nodes, await in_parts(nodes, ask), strict=True):
-        if isinstance(answer, Refused):
-            responses.errors[institution] = answer
+    for institution, response in zip(nodes, await in_parts(nodes, ask), strict=True):
+        if isinstance(response, Refused):
+            responses.errors[institution] = response
         else:
-            responses.items[institution] = answer
+            responses.items[institution] = response
     return responses
 
 

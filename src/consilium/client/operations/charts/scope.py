@@ -86,10 +86,10 @@ async def scope_of(session: Session, purpose: str, patient: bytes, *, wait: bool
     account = await session.state(records.PATIENTS, patient)
     if account is None:
         return Scope()
-    entries = await session.states(records.COMPARTMENTS, account.compartments)
+    compartment_entries = await session.states(records.COMPARTMENTS, account.compartments)
     is_general_by_compartment = {
         compartment: entry is not None and entry.general
-        for compartment, entry in zip(account.compartments, entries, strict=True)
+        for compartment, entry in zip(account.compartments, compartment_entries, strict=True)
     }
     time_ms = max(session.clock_ms, await session.tip_ms())
     facts, denied_ids = await CertifiedState(session.rpc).judge(
@@ -99,13 +99,15 @@ async def scope_of(session: Session, purpose: str, patient: bytes, *, wait: bool
         )
     )
     rulings = {
-        compartment: decide(Question(facts, compartment, general, purpose, time_ms))
-        for compartment, general in is_general_by_compartment.items()
+        compartment: decide(Question(facts, compartment, is_general, purpose, time_ms))
+        for compartment, is_general in is_general_by_compartment.items()
     }
     return Scope(
-        general=tuple(compartment for compartment, general in is_general_by_compartment.items() if general),
+        general=tuple(
+            compartment for compartment, is_general in is_general_by_compartment.items() if is_general
+        ),
         sensitive=tuple(
-            compartment for compartment, general in is_general_by_compartment.items() if not general
+            compartment for compartment, is_general in is_general_by_compartment.items() if not is_general
         ),
         permitted=frozenset(compartment for compartment, ruling in rulings.items() if ruling.allow),
         conditional=frozenset(

@@ -71,9 +71,9 @@ async def read_sensitive(
         )
     records_by_id: dict[bytes, Opened] = {}
     large_ids: set[bytes] = set()
-    identifiers = [line.record for line in requested_lines]
+    record_ids = [line.record for line in requested_lines]
     async for slice_ in read_records(
-        session, (), purpose, identifiers, asker, patience_s=COPIED_S, with_files=True
+        session, (), purpose, record_ids, asker, patience_s=COPIED_S, with_files=True
     ):
         records_by_id.update((record.record, record) for record in slice_.opened)
         large_ids.update(slice_.files)

@@ -81,19 +81,28 @@ async def headers_of(
     wallets_by_account = {wallet.identity: wallet for wallet in held}
     headers_by_record: dict[bytes, HeaderFields] = {}
 
-    async def read_own_header(line: RecordLine) -> None:
-        record_state = await session.state(records.RECORDS, line.record)
+    async def read_own_header(record_summary: RecordLine) -> None:
+        record_state = await session.state(records.RECORDS, record_summary.record)
         if record_state is not None:
             with contextlib.suppress(Refused):
-                headers_by_record[line.record] = (
-                    await moving.open_own(session, line.record, record_state)
+                headers_by_record[record_summary.record] = (
+                    await moving.open_own(session, record_summary.record, record_state)
                 ).header.fields
 
     for activity in happened:
         await in_parts(
-            [line for line in activity.written if line.author == session.identity], read_own_header
+            [
+                record_summary
+                for record_summary in activity.written
+                if record_summary.author == session.identity
+            ],
+            read_own_header,
         )
-        unread_ids = [line.record for line in activity.written if line.record not in headers_by_record]
+        unread_ids = [
+            record_summary.record
+            for record_summary in activity.written
+            if record_summary.record not in headers_by_record
+        ]
         if unread_ids and activity.account in wallets_by_account:
             patient_session = as_patient(session, wallets_by_account[activity.account])
             with contextlib.suppress(Refused):
@@ -139,27 +148,27 @@ async def unlink(
     )
     _require_assigned(activities, moves)
     moved_records = []
-    for activity, source in zip(activities, wallets, strict=True):
-        for line in activity.written:
-            if moves[line.record]:
-                destination = other if source is wallet else wallet
+    for activity, source_wallet in zip(activities, wallets, strict=True):
+        for record_summary in activity.written:
+            if moves[record_summary.record]:
+                destination = other if source_wallet is wallet else wallet
                 moved_records.append(
                     await moving.move(
                         session,
-                        line.record,
-                        wallet=source,
+                        record_summary.record,
+                        wallet=source_wallet,
                         to=destination,
                         custodians=custodians,
                         vaults=vaults,
                     )
                 )
-    for source in wallets:
-        patient_session = as_patient(session, source)
+    for source_wallet in wallets:
+        patient_session = as_patient(session, source_wallet)
         if not keep_denials:
             await linked_denials.drop_copies(
-                patient_session, _identity(other) if source is wallet else wallet.identity
+                patient_session, _identity(other) if source_wallet is wallet else wallet.identity
             )
-        for link in links_by_account[source.identity]:
+        for link in links_by_account[source_wallet.identity]:
             await erasing.request(
                 patient_session, "no-longer-needed", record_ids=[link.record], identifier=link.end
             )
@@ -175,10 +184,10 @@ def _available_wallets(wallet: Wallet, other: Wallet | bytes) -> list[Wallet]:
 
 
 async def _links_between(
-    session: Session, wallets: Sequence[Wallet], other: bytes, custodians: Sequence[RpcClient]
+    session: Session, wallets: Sequence[Wallet], other_account_id: bytes, custodians: Sequence[RpcClient]
 ) -> dict[bytes, list[LinkedAccount]]:
-    """Return the link halves that remain in the available accounts. After a crash, only one may remain."""
-    account_ids = {wallets[0].identity, other}
+    """Return the link records that remain in each available account. After a crash, only one account may have one."""
+    account_ids = {wallets[0].identity, other_account_id}
     links_by_account = {
         wallet.identity: [
             link for link in await charts.links_in(session, wallet, custodians) if link.account in account_ids
@@ -196,38 +205,47 @@ async def _collect_activity(
     """Collect each account's reads and new records, excluding records created by linking or by this institution's
     moves.
     """
-    lines_by_account = {wallet.identity: await records_of(session.rpc, wallet.identity) for wallet in wallets}
+    records_by_account = {
+        wallet.identity: await records_of(session.rpc, wallet.identity) for wallet in wallets
+    }
     since_ms = min(link.since_ms for link in links)
     excluded_ids = {link.record for link in links}
-    excluded_ids |= {identifier for wallet in wallets async for identifier, _ in halves_of(session, wallet)}
-    for lines in lines_by_account.values():
-        chart_record_ids = {line.record for line in lines}
-        for line in lines:
-            moved_copy_id, note_id = moving.made_of(session.wallet, line.record)
+    excluded_ids |= {half_id for wallet in wallets async for half_id, _ in halves_of(session, wallet)}
+    for record_summaries in records_by_account.values():
+        chart_record_ids = {record_summary.record for record_summary in record_summaries}
+        for record_summary in record_summaries:
+            moved_copy_id, note_id = moving.made_of(session.wallet, record_summary.record)
             excluded_ids.add(note_id)
-            if line.anchored_ms <= since_ms or moved_copy_id not in chart_record_ids:
+            if record_summary.anchored_ms <= since_ms or moved_copy_id not in chart_record_ids:
                 excluded_ids.add(moved_copy_id)
     return [
         Meanwhile(
-            account,
+            account_id,
             tuple(
-                line
-                for line in await accesses_of(session.rpc, account)
-                if line.allow and line.time_ms > since_ms and line.reader != account
+                access_entry
+                for access_entry in await accesses_of(session.rpc, account_id)
+                if access_entry.allow
+                and access_entry.time_ms > since_ms
+                and access_entry.reader != account_id
             ),
             tuple(
-                line
-                for line in lines
-                if line.visible and line.anchored_ms > since_ms and line.record not in excluded_ids
+                record_summary
+                for record_summary in record_summaries
+                if record_summary.visible
+                and record_summary.anchored_ms > since_ms
+                and record_summary.record not in excluded_ids
             ),
         )
-        for account, lines in lines_by_account.items()
+        for account_id, record_summaries in records_by_account.items()
     ]
 
 
 def _require_assigned(activities: Sequence[Meanwhile], assigned_ids: Collection[bytes]) -> None:
     unassigned_ids = [
-        line.record for activity in activities for line in activity.written if line.record not in assigned_ids
+        record_summary.record
+        for activity in activities
+        for record_summary in activity.written
+        if record_summary.record not in assigned_ids
     ]
     if unassigned_ids:
         raise Refused(

@@ -116,13 +116,15 @@ async def grant_provisions(
     """
     consent_id = identifier or new_id()
     patient_id = patient or session.identity
-    digest = None
+    conditions_digest = None
     if conditions:
         custodians = await _custodians_of(session, patient_id)
-        keys = await custodian_keys(session, patient_id)
-        if len(keys) < CUSTODIANS_MAX:
-            keys.append((await session.identity_of(patient_id)).encryption_key)
-        sealed_conditions, digest = seal_conditions(session.chain_id, consent_id, conditions, keys)
+        recipient_keys = await custodian_keys(session, patient_id)
+        if len(recipient_keys) < CUSTODIANS_MAX:
+            recipient_keys.append((await session.identity_of(patient_id)).encryption_key)
+        sealed_conditions, conditions_digest = seal_conditions(
+            session.chain_id, consent_id, conditions, recipient_keys
+        )
         is_stored_locally = await _store_conditions(session.rpc, sealed_conditions)
         for vault in vaults:
             await vault.put_envelopes([sealed_conditions])
@@ -130,18 +132,18 @@ async def grant_provisions(
         consent=consent_id,
         patient=patient_id,
         provisions=list(provisions),
-        obligations=digest,
+        obligations=conditions_digest,
         source=source,
         transferable=transferable,
         countersignature=countersignature,
     )
     committed = await session.submit([operation("consent.grant", body)])
     if conditions:
-        undelivered = await _deliver_conditions(
+        unconfirmed_custodians = await _deliver_conditions(
             session, consent_id, sealed_conditions, committed, custodians, vaults, is_stored_locally
         )
-        if undelivered:
-            on_undelivered(undelivered)
+        if unconfirmed_custodians:
+            on_undelivered(unconfirmed_custodians)
     return consent_id, committed
 
 
@@ -192,8 +194,8 @@ async def _deliver_conditions(
 async def _general_compartment(session: Session) -> bytes:
     if (await session.identity_of(session.identity)).kind != identity.PATIENT:
         raise Refused("records.not_a_patient", session.identity.hex())
-    compartment, _, _ = await general_compartment(session, session.identity)
-    return compartment
+    compartment_id, _, _ = await general_compartment(session, session.identity)
+    return compartment_id
 
 
 async def custodian_keys(session: Session, patient: bytes) -> list[bytes]:

@@ -201,37 +201,39 @@ async def notices_of(rpc: RpcClient, subject: bytes) -> list[Notice]:
     return notices
 
 
-def _emergency_id(kind: str, raw: bytes) -> bytes | None:
-    match kind:
+def _emergency_id(event_kind: str, event_data: bytes) -> bytes | None:
+    match event_kind:
         case emergency.DECLARED.name:
-            return codec.decode(raw, emergency.Declared, EVENT_BYTES_MAX).glass
+            return codec.decode(event_data, emergency.Declared, EVENT_BYTES_MAX).glass
         case emergency.CLOSED.name:
-            return codec.decode(raw, emergency.Close, EVENT_BYTES_MAX).glass
+            return codec.decode(event_data, emergency.Close, EVENT_BYTES_MAX).glass
         case emergency.REVIEWED.name:
-            return codec.decode(raw, emergency.Reviewed, EVENT_BYTES_MAX).glass
+            return codec.decode(event_data, emergency.Reviewed, EVENT_BYTES_MAX).glass
         case emergency.OVERDUE.name:
-            return codec.decode(raw, emergency.ReportOverdue, EVENT_BYTES_MAX).glass
+            return codec.decode(event_data, emergency.ReportOverdue, EVENT_BYTES_MAX).glass
         case summaries.OPENED.name:
-            return codec.decode(raw, summaries.SummaryOpened, EVENT_BYTES_MAX).glass
+            return codec.decode(event_data, summaries.SummaryOpened, EVENT_BYTES_MAX).glass
         case access.NOTICE.name:
-            return codec.decode(raw, access.AccessNotice, EVENT_BYTES_MAX).ground
+            return codec.decode(event_data, access.AccessNotice, EVENT_BYTES_MAX).ground
     return None
 
 
-def _author_and_bundle(kind: str, raw: bytes, subjects: Sequence[bytes]) -> tuple[bytes | None, bytes | None]:
+def _author_and_bundle(
+    event_kind: str, event_data: bytes, subjects: Sequence[bytes]
+) -> tuple[bytes | None, bytes | None]:
     """Return the author and bundle from a notification about written records, otherwise two Nones."""
-    match kind:
+    match event_kind:
         case writing.WITHOUT_REASON.name:
-            return subjects[1], codec.decode(raw, writing.Recorded, EVENT_BYTES_MAX).bundle
+            return subjects[1], codec.decode(event_data, writing.Recorded, EVENT_BYTES_MAX).bundle
         case writing.CONFIRMED_BY.name | writing.HIDDEN_BY.name:
-            decision = codec.decode(raw, writing.Decided, EVENT_BYTES_MAX)
+            decision = codec.decode(event_data, writing.Decided, EVENT_BYTES_MAX)
             return decision.author, decision.bundle
     return None, None
 
 
-def _corrected_records(kind: str, raw: bytes) -> tuple[bytes | None, bytes | None]:
+def _corrected_records(event_kind: str, event_data: bytes) -> tuple[bytes | None, bytes | None]:
     """Return the new and old record from a correction notification, otherwise two Nones."""
-    if kind not in _CORRECTIONS:
+    if event_kind not in _CORRECTIONS:
         return None, None
-    correction = codec.decode(raw, corrections.Corrected, EVENT_BYTES_MAX)
+    correction = codec.decode(event_data, corrections.Corrected, EVENT_BYTES_MAX)
     return correction.record, correction.outdated

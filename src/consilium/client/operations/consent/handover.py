@@ -69,10 +69,10 @@ async def hand_over(managed: Session, claim: Claim) -> None:
     commitments: list[bytes] = []
     shares_by_custodian: dict[bytes, list[bytes]] = {}
     for claimed_compartment in claim.compartments:
-        compartment = bytes(claimed_compartment.compartment)
-        if (category_code := class_map.class_of(compartment)) is None:
-            raise Refused("records.unknown_compartment", compartment.hex())
-        epoch_number, epoch = await current_epoch(managed, compartment)
+        compartment_id = bytes(claimed_compartment.compartment)
+        if (category_code := class_map.class_of(compartment_id)) is None:
+            raise Refused("records.unknown_compartment", compartment_id.hex())
+        epoch_number, epoch = await current_epoch(managed, compartment_id)
         if (claimed_compartment.epoch, claimed_compartment.custodians) != (
             epoch_number + 1,
             epoch.custodians,
@@ -85,14 +85,14 @@ async def hand_over(managed: Session, claim: Claim) -> None:
             raise Refused("records.bad_sharing", "the new key must keep the threshold and the custodians")
         epochs.append(
             records.BeginEpoch(
-                compartment, list(map(bytes, claimed_compartment.commitments)), epoch.custodians
+                compartment_id, list(map(bytes, claimed_compartment.commitments)), epoch.custodians
             )
         )
         commitments.append(
             class_commitment(
                 managed.chain_id,
                 managed.identity,
-                compartment,
+                compartment_id,
                 category_code,
                 bytes(claimed_compartment.blinding),
             )

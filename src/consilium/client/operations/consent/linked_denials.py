@@ -74,16 +74,16 @@ async def keep_up(
     Raises:
         Refused: `links.unknown`.
     """
-    account, now_ms = session.identity, await session.tip_ms()
+    account_id, now_ms = session.identity, await session.tip_ms()
     links = [linked] if linked is not None else await links_of(session, session.wallet)
     linked = next((link for link in links if link.account == other), None)
     if linked is None:
-        raise Refused("links.unknown", f"accounts {account.hex()} and {other.hex()} are not linked")
+        raise Refused("links.unknown", f"accounts {account_id.hex()} and {other.hex()} are not linked")
     own_copy_ids, other_copy_ids = (
-        await _copy_ids(session, other, account),
+        await _copy_ids(session, other, account_id),
         await _copy_ids(session, other, other),
     )
-    all_consents = await _consents(session, account)
+    all_consents = await _consents(session, account_id)
     other_consents = {
         consent_id: stored_consent
         for consent_id, stored_consent in (await _consents(session, other)).items()
@@ -94,7 +94,7 @@ async def keep_up(
         for consent_id, stored_consent in all_consents.items()
         if consent_id not in {*own_copy_ids}
     }
-    allowed_regions = await _allowed_regions(session, account, own_consents.values(), linked.since_ms)
+    allowed_regions = await _allowed_regions(session, account_id, own_consents.values(), linked.since_ms)
     all_compartments, map_compartments = await _compartment_mapping(session, other, other_wallet)
     actors_overlap = await _overlap_predicate(
         session, [*own_consents.values(), *other_consents.values()], allowed_regions
@@ -144,7 +144,7 @@ async def drop_copies(session: Session, other: bytes) -> tuple[bytes, ...]:
 
 async def _reconcile_copies(
     session: Session,
-    other: bytes,
+    other_account_id: bytes,
     copy_ids: Sequence[bytes],
     consents_by_id: Mapping[bytes, Consent],
     wanted_provisions: Sequence[Sequence[Provision]],
@@ -159,9 +159,9 @@ async def _reconcile_copies(
         normalised_form = None if existing_copy is None else _normalise(existing_copy.provisions, now_ms)
         if normalised_form and missing_provisions.pop(normalised_form, None) is None:
             revoked_ids.append(copy_id)
-    key = await _first_key(session, other)
+    other_first_key = await _first_key(session, other_account_id)
     grants_by_id = {
-        _copy_id(session, key, session.identity, len(copy_ids) + index): provisions
+        _copy_id(session, other_first_key, session.identity, len(copy_ids) + index): provisions
         for index, provisions in enumerate(missing_provisions.values())
     }
     operations = [
@@ -201,23 +201,29 @@ def _count_conditional(consents: Iterable[Consent]) -> int:
     )
 
 
-async def _first_key(session: Session, account: bytes) -> bytes:
+async def _first_key(session: Session, account_id: bytes) -> bytes:
     """Return the first encryption key of an account's wallet, so that the copies' ids survive a key replacement."""
-    account_state = await session.identity_of(account)
-    old_keys = await former_keys(session, account, account_state)
+    account_state = await session.identity_of(account_id)
+    old_keys = await former_keys(session, account_id, account_state)
     return old_keys[0].encryption_key if old_keys else account_state.encryption_key
 
 
-def _copy_id(session: Session, key: bytes, account: bytes, number: int) -> bytes:
-    return shared_id(session.wallet, key, "copied denial", account, number.to_bytes(_NUMBER_BYTES, "big"))
+def _copy_id(session: Session, other_first_key: bytes, account_id: bytes, copy_number: int) -> bytes:
+    return shared_id(
+        session.wallet,
+        other_first_key,
+        "copied denial",
+        account_id,
+        copy_number.to_bytes(_NUMBER_BYTES, "big"),
+    )
 
 
-async def _copy_ids(session: Session, other: bytes, account: bytes) -> list[bytes]:
-    """Return the ids of the consents in `account` that are copies from the other account."""
-    key = await _first_key(session, other)
+async def _copy_ids(session: Session, other_account_id: bytes, account_id: bytes) -> list[bytes]:
+    """Return the ids of the consents in `account_id` that are copies from the other account."""
+    other_first_key = await _first_key(session, other_account_id)
     copy_ids: list[bytes] = []
     while len(copy_ids) < COPIES_MAX:
-        copy_id = _copy_id(session, key, account, len(copy_ids))
+        copy_id = _copy_id(session, other_first_key, account_id, len(copy_ids))
         if await session.state(consent.CONSENTS, copy_id) is None:
             break
         copy_ids.append(copy_id)
@@ -244,7 +250,7 @@ async def _consents(session: Session, patient: bytes) -> dict[bytes, Consent]:
             )
     state = CertifiedState(session.rpc)
     consents = await in_parts(
-        consent_ids, lambda consent_id: state.judge(partial(_consent_in_force, identifier=consent_id))
+        consent_ids, lambda consent_id: state.judge(partial(_consent_in_force, consent_id=consent_id))
     )
     return {
         consent_id: stored_consent
@@ -253,20 +259,20 @@ async def _consents(session: Session, patient: bytes) -> dict[bytes, Consent]:
     }
 
 
-def _consent_in_force(state: StateReader, identifier: bytes) -> Consent | None:
-    stored_consent = consent.CONSENTS.get(state, identifier)
+def _consent_in_force(state: StateReader, consent_id: bytes) -> Consent | None:
+    stored_consent = consent.CONSENTS.get(state, consent_id)
     if stored_consent is None or not consent.stands(state, stored_consent):
         return None
     return stored_consent if consent.opens(state, stored_consent) else consent.without_permits(stored_consent)
 
 
 async def _allowed_regions(
-    session: Session, account: bytes, own_consents: Iterable[Consent], since_ms: int
+    session: Session, account_id: bytes, own_consents: Iterable[Consent], since_ms: int
 ) -> list[AccessRegion]:
     """Return the access that the account allowed when it was linked and still allows, by consent, policy or
     guardianship.
     """
-    patient_state = await session.state(records.PATIENTS, account)
+    patient_state = await session.state(records.PATIENTS, account_id)
     all_compartments = frozenset(patient_state.compartments if patient_state is not None else ())
     regions = [
         region
@@ -277,9 +283,9 @@ async def _allowed_regions(
             lambda compartments: all_compartments if compartments is None else frozenset(compartments),
         )
     ]
-    general_id, _, _ = await recording.general_compartment(session, account)
+    general_id, _, _ = await recording.general_compartment(session, account_id)
     institutions: dict[bytes, None] = {}
-    async for event_entry in events_of(session.rpc, (treatment.ATTESTED.name,), account):
+    async for event_entry in events_of(session.rpc, (treatment.ATTESTED.name,), account_id):
         institutions[event_entry.event.subjects[1]] = None
     state = CertifiedState(session.rpc)
     now_ms = await session.tip_ms()
@@ -287,51 +293,61 @@ async def _allowed_regions(
         regions += await state.judge(
             partial(
                 _treatment_regions,
-                account=account,
+                account_id=account_id,
                 institution=institution,
-                general=general_id,
+                general_compartment_id=general_id,
                 since_ms=since_ms,
             )
         )
     regions += await state.judge(
-        partial(_guardian_regions, account=account, general=general_id, now_ms=now_ms)
+        partial(_guardian_regions, account_id=account_id, general_compartment_id=general_id, now_ms=now_ms)
     )
     return regions
 
 
 def _treatment_regions(
-    state: StateReader, account: bytes, institution: bytes, general: bytes, since_ms: int
+    state: StateReader, account_id: bytes, institution: bytes, general_compartment_id: bytes, since_ms: int
 ) -> list[AccessRegion]:
-    if preferences.preferences_of(state, account).opt_out:
+    if preferences.preferences_of(state, account_id).opt_out:
         return []
     purposes = denials.covered(settings.current(state).policy_purposes)
     return [
         AccessRegion(
-            institution, purposes, frozenset((general,)), relationship.begun_ms, relationship.not_after
+            institution,
+            purposes,
+            frozenset((general_compartment_id,)),
+            relationship.begun_ms,
+            relationship.not_after,
         )
-        for _, relationship in treatment.relationships_between(state, account, institution)
+        for _, relationship in treatment.relationships_between(state, account_id, institution)
         if relationship.ended_ms is None and relationship.begun_ms <= since_ms
     ]
 
 
-def _guardian_regions(state: StateReader, account: bytes, general: bytes, now_ms: int) -> list[AccessRegion]:
-    account_state = representation.account_of(state, account)
+def _guardian_regions(
+    state: StateReader, account_id: bytes, general_compartment_id: bytes, now_ms: int
+) -> list[AccessRegion]:
+    account_state = representation.account_of(state, account_id)
     return [
         AccessRegion(
-            guardian.identity, denials.covered(("PATRQT",)), frozenset((general,)), 0, guardian.not_after
+            guardian.identity,
+            denials.covered(("PATRQT",)),
+            frozenset((general_compartment_id,)),
+            0,
+            guardian.not_after,
         )
         for guardian in representation.current(account_state, representation.GUARDIAN, now_ms)
     ]
 
 
 async def _compartment_mapping(
-    session: Session, other: bytes, other_wallet: Wallet | None
+    session: Session, other_account_id: bytes, other_wallet: Wallet | None
 ) -> tuple[frozenset[bytes], denials.CompartmentMapper]:
     """Return this account's compartments, and a function that maps the other account's compartments to them."""
     patient_state = await session.state(records.PATIENTS, session.identity)
     all_compartments = frozenset(patient_state.compartments if patient_state is not None else ())
     general_id, _, _ = await recording.general_compartment(session, session.identity)
-    other_general_id, _, _ = await recording.general_compartment(session, other)
+    other_general_id, _, _ = await recording.general_compartment(session, other_account_id)
     own_map = await _class_map(session, session.wallet)
     other_map = None if other_wallet is None else await _class_map(session, other_wallet)
 
@@ -345,8 +361,8 @@ async def _compartment_mapping(
                 else frozenset()
             )
             return sensitive_ids | ({general_id} if other_general_id in compartments else frozenset())
-        codes = [other_map.class_of(compartment) for compartment in compartments]
-        return frozenset(own_map.compartment(code) for code in codes if code is not None)
+        category_codes = [other_map.class_of(compartment) for compartment in compartments]
+        return frozenset(own_map.compartment(code) for code in category_codes if code is not None)
 
     return all_compartments, map_compartments
 
@@ -378,11 +394,11 @@ async def _overlap_predicate(
         if actor_state is not None
     }
 
-    def actors_overlap(first: bytes, second: bytes) -> bool:
-        if first == second or EVERYBODY in (first, second):
+    def actors_overlap(first_actor: bytes, second_actor: bytes) -> bool:
+        if first_actor == second_actor or EVERYBODY in (first_actor, second_actor):
             return True
-        if first not in employers or second not in employers:  # a team
+        if first_actor not in employers or second_actor not in employers:  # a team
             return True
-        return employers[first] == second or employers[second] == first
+        return employers[first_actor] == second_actor or employers[second_actor] == first_actor
 
     return actors_overlap

@@ -75,7 +75,8 @@ async def _set_all(
         new_preferences = msgspec.structs.replace(base_preferences, **fields_to_restore, **requested_changes)
         committed = await session.act("preferences.set", new_preferences, certified=True)
         overwritten_preferences = (
-            await _latest_preferences(session, height, before=committed.id) or certified_preferences
+            await _latest_preferences(session, height, before_transaction_id=committed.id)
+            or certified_preferences
         )
         fields_to_restore = {
             name: value
@@ -88,8 +89,13 @@ async def _set_all(
 
 
 async def _latest_preferences(
-    session: Session, height: int, before: bytes | None = None
+    session: Session, height: int, before_transaction_id: bytes | None = None
 ) -> preferences.Preferences | None:
     return await said_last(
-        session.rpc, preferences.CHANGED, preferences.Preferences, height, session.identity, before
+        session.rpc,
+        preferences.CHANGED,
+        preferences.Preferences,
+        height,
+        session.identity,
+        before_transaction_id,
     )

@@ -178,23 +178,23 @@ async def take_over(
         Refused: `identity.bad_proof`, `identity.key_taken`, `records.*`, `takeover.epochs_incomplete`,
             `takeover.classes_incomplete`, and as `Session.submit`.
     """
-    patient = session.identity
-    fresh = fresh.speaking_for(patient)
+    patient_id = session.identity
+    fresh = fresh.speaking_for(patient_id)
     category_commitments = await _recommit_categories(session, fresh)
-    patient_state = await session.state(records.PATIENTS, patient)
+    patient_state = await session.state(records.PATIENTS, patient_id)
     epochs = []
-    for compartment in patient_state.compartments if patient_state is not None else []:
-        epoch_number, epoch = await current_epoch(session, compartment)
+    for compartment_id in patient_state.compartments if patient_state is not None else []:
+        epoch_number, epoch = await current_epoch(session, compartment_id)
         secret = make_compartment(epoch.threshold, len(epoch.custodians))
-        fresh = fresh.keeping(KeptCompartment(compartment, epoch_number + 1, secret))
-        epochs.append(records.BeginEpoch(compartment, list(secret.commitments), list(epoch.custodians)))
-    proof = await new_key_proof(session, patient, fresh)
+        fresh = fresh.keeping(KeptCompartment(compartment_id, epoch_number + 1, secret))
+        epochs.append(records.BeginEpoch(compartment_id, list(secret.commitments), list(epoch.custodians)))
+    proof = await new_key_proof(session, patient_id, fresh)
     await asyncio.to_thread(save, fresh)
     body = takeover.TakeOver(
-        patient, fresh.signing.public, fresh.encryption_public, proof, epochs, category_commitments
+        patient_id, fresh.signing.public, fresh.encryption_public, proof, epochs, category_commitments
     )
     committed = await session.act("takeover.complete", body, certified=True)
-    new_session = Session(session.rpc, session.genesis, fresh, sender=patient)
+    new_session = Session(session.rpc, session.genesis, fresh, sender=patient_id)
     await deliver_begun(new_session, fresh, committed, custodians)
     return TakenOver(fresh, new_session, committed)
 

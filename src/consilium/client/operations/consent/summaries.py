@@ -130,12 +130,16 @@ async def place(
         Refused: `summary.unknown_key` if the institution has no emergency key.
     """
     current_key = await session.state(summaries.CURRENT_KEYS, institution)
-    key = None if current_key is None else await session.state(summaries.SUMMARY_KEYS, current_key.key)
-    if current_key is None or key is None:
+    summary_key = (
+        None if current_key is None else await session.state(summaries.SUMMARY_KEYS, current_key.key)
+    )
+    if current_key is None or summary_key is None:
         raise Refused("summary.unknown_key", institution.hex())
     summary_id = new_id()
     context = Context(session.chain_id, summary_id, current_key.key, 0, session.identity)
-    sealed_record = records.seal(payload, context, key.commitments[0], session.wallet.author_keys, (), header)
+    sealed_record = records.seal(
+        payload, context, summary_key.commitments[0], session.wallet.author_keys, (), header
+    )
     patient_id = patient or session.identity
     body = summaries.PlaceSummary(
         summary_id, patient_id, current_key.key, sealed_record.anchor, sealed_record.digest
@@ -189,15 +193,15 @@ async def open_offline(
     Raises:
         Refused: the node's `summary.*` errors; `sealing.*` if a key share or the envelope does not match the chain.
     """
-    opener, second = persons
+    opener, second_clinician = persons
     summary = await _read_state(node, summaries.SUMMARIES, patient, institution)
     if summary is None:
         raise Refused("summary.unknown", patient.hex())
-    key = await _read_state(node, summaries.SUMMARY_KEYS, summary.key)
-    if key is None:
+    summary_key = await _read_state(node, summaries.SUMMARY_KEYS, summary.key)
+    if summary_key is None:
         raise Refused("summary.unknown_key", summary.key.hex())
     for person in persons:
-        if person.identity not in key.holders:
+        if person.identity not in summary_key.holders:
             raise Refused("summary.not_a_holder", person.identity.hex())
     digest = summaries.request_digest(
         chain_id=chain_id,
@@ -205,7 +209,7 @@ async def open_offline(
         summary=summary.summary,
         reason=reason,
         opener=opener.identity,
-        second=second.identity,
+        second=second_clinician.identity,
         opened_ms=now_ms,
     )
     signatures = [
@@ -222,7 +226,9 @@ async def open_offline(
     signed_release = Given(
         response.envelope, log_entry, bytes(response.institution_key), bytes(response.signature)
     )
-    return OpenedSummary(_decrypt(chain_id, signed_release.envelope, summary, key, persons), signed_release)
+    return OpenedSummary(
+        _decrypt(chain_id, signed_release.envelope, summary, summary_key, persons), signed_release
+    )
 
 
 def _decrypt(
@@ -230,22 +236,24 @@ def _decrypt(
     envelope: bytes,
     summary: summaries.Summary,
     summary_key: summaries.SummaryKey,
-    persons: tuple[Person, Person],
+    clinicians: tuple[Person, Person],
 ) -> bytes:
-    key = CompartmentKey(chain_id, summary.key, 0, tuple(summary_key.commitments))
+    compartment_key = CompartmentKey(chain_id, summary.key, 0, tuple(summary_key.commitments))
     context = Context(chain_id, summary.summary, summary.key, 0, summary.author)
     head = parse_anchored(envelope, context, summary.anchor).head
     partials: list[Partial] = []
-    for person in persons:
-        index = summary_key.holders.index(person.identity) + 1
-        share = sharing.decrypt_key_share(person.parcel, person.wallet.encryption, key, index)
+    for clinician in clinicians:
+        index = summary_key.holders.index(clinician.identity) + 1
+        share = sharing.decrypt_key_share(
+            clinician.parcel, clinician.wallet.encryption, compartment_key, index
+        )
         partials.append(make_partial(share, head, context))
-    return records.open_with_partials(envelope, context, key, partials).payload
+    return records.open_with_partials(envelope, context, compartment_key, partials).payload
 
 
-async def _read_state(node: RpcClient, slot: Slot[_W], *parts: bytes) -> _W | None:
+async def _read_state(node: RpcClient, slot: Slot[_W], *key_parts: bytes) -> _W | None:
     """Return a state entry as the node last knew it, even if the node is partitioned."""
-    raw, _ = await node.state(slot.key(*parts))
+    raw, _ = await node.state(slot.key(*key_parts))
     return None if raw is None else slot.decode(raw)
 
 

@@ -52,7 +52,7 @@ class Carried(Generic[_Body_co]):
     @property
     def act(self) -> CarriedAct:
         """The signed authorisation, which says who may relay the operation and until when."""
-        return _act(self.body)
+        return _authorisation_of(self.body)
 
 
 class File(msgspec.Struct, frozen=True):
@@ -97,10 +97,10 @@ def sign(
     Returns:
         The signed operation.
     """
-    _act(body)
+    _authorisation_of(body)
     digest = _digest(chain_id, operation, key.public, carrier, not_after_ms, body)
-    act = CarriedAct(carrier, not_after_ms, key.sign(digest))
-    return Carried(chain_id, operation, key.public, msgspec.structs.replace(body, act=act))
+    authorisation = CarriedAct(carrier, not_after_ms, key.sign(digest))
+    return Carried(chain_id, operation, key.public, msgspec.structs.replace(body, act=authorisation))
 
 
 def write(carried: Carried[Any]) -> bytes:
@@ -157,11 +157,16 @@ def require_signed(carried: Carried[Any]) -> None:
     Raises:
         Refused: `carried.bad_signature`.
     """
-    act = carried.act
+    authorisation = carried.act
     digest = _digest(
-        carried.chain_id, carried.operation, carried.key, act.carrier, act.not_after, carried.body
+        carried.chain_id,
+        carried.operation,
+        carried.key,
+        authorisation.carrier,
+        authorisation.not_after,
+        carried.body,
     )
-    if not verify(carried.key, digest, act.signature):
+    if not verify(carried.key, digest, authorisation.signature):
         raise Refused("carried.bad_signature", carried.operation)
 
 
@@ -187,20 +192,25 @@ async def hand_in(session: Session, carried: Carried[Any]) -> Committed:
 
 
 def _digest(
-    chain_id: bytes, operation: str, key: bytes, carrier: bytes | None, not_after_ms: int, body: codec.Wire
+    chain_id: bytes,
+    operation_name: str,
+    one_time_key: bytes,
+    relayer_id: bytes | None,
+    not_after_ms: int,
+    body: codec.Wire,
 ) -> Any:
     return act_digest(
         chain_id=chain_id,
-        operation=operation,
-        key=key,
-        carrier=carrier,
+        operation=operation_name,
+        key=one_time_key,
+        carrier=relayer_id,
         not_after=not_after_ms,
         body=msgspec.structs.replace(body, act=None),
     )
 
 
-def _act(body: codec.Wire) -> CarriedAct:
-    act = getattr(body, "act", None)
-    if not isinstance(act, CarriedAct):
-        raise TypeError(f"a {type(body).__name__} has no `act`")
-    return act
+def _authorisation_of(body: codec.Wire) -> CarriedAct:
+    authorisation = getattr(body, "act", None)
+    if not isinstance(authorisation, CarriedAct):
+        raise TypeError(f"a {type(body).__name__} has no `act` field for the signed authorisation")
+    return authorisation

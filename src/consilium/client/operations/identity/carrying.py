@@ -64,7 +64,10 @@ async def carry(
         raise Refused(
             "codec.malformed", f"{len(acts)} operations were given; expected 1 to {ACTS_MAX} at a time"
         )
-    chain_ids, relayers = {act.chain_id for act in acts}, {act.act.carrier for act in acts} | {institution}
+    chain_ids, relayers = (
+        {relayed_operation.chain_id for relayed_operation in acts},
+        {relayed_operation.act.carrier for relayed_operation in acts} | {institution},
+    )
     if len(chain_ids) > 1:
         raise Refused("genesis.wrong_network", "the operations were signed for different networks")
     if len(relayers - {None}) > 1:
@@ -72,19 +75,24 @@ async def carry(
     # Fix the institution first. After a failover, another institution's node would submit the operations a second
     # time.
     relayer = next(filter(None, relayers), None) or await _own_institution(client)
-    key = None if relayer is None else await _encryption_key(client, relayer)
+    encryption_key = None if relayer is None else await _encryption_key(client, relayer)
     params = {
         "chain_id": chain_ids.pop().hex(),
         "acts": [
-            {"operation": act.operation, "key": act.key.hex(), "body": codec.encode(act.body)} for act in acts
+            {
+                "operation": relayed_operation.operation,
+                "key": relayed_operation.key.hex(),
+                "body": codec.encode(relayed_operation.body),
+            }
+            for relayed_operation in acts
         ],
     }
 
     async def send_request() -> Committed:
-        if relayer is None or key is None:
+        if relayer is None or encryption_key is None:
             return committed_of(await client.ask(CARRY, params, rpc.CommittedValue))
         committed = committed_of(
-            await ask_institution(client, relayer, key, CARRY, params, rpc.CommittedValue)
+            await ask_institution(client, relayer, encryption_key, CARRY, params, rpc.CommittedValue)
         )
         client.note_write(committed)
         return committed

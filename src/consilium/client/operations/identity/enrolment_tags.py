@@ -251,8 +251,8 @@ async def _tag_stores(session: Session, scope: Scope, members: Sequence[Member])
 
 
 def _distinct_members(stores: dict[bytes, Member]) -> list[Member]:
-    by_id = {member.institution: member for member in stores.values()}
-    return [by_id[institution] for institution in sorted(by_id)]
+    members_by_id = {member.institution: member for member in stores.values()}
+    return [members_by_id[institution] for institution in sorted(members_by_id)]
 
 
 def _fault_error(fault: Fault, consequence: str) -> Refused:

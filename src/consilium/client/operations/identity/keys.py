@@ -63,15 +63,21 @@ def restoration(chain_id: bytes, renewed: Wallet) -> ballot.RestoreKeys:
     Returns:
         The change, which another member passes to `propose`.
     """
-    key, encryption_key, point = renewed.signing.public, renewed.encryption_public, renewed.point
+    signing_key, encryption_key, author_public_key = (
+        renewed.signing.public,
+        renewed.encryption_public,
+        renewed.point,
+    )
     digest = key_votes.restoration_digest(
         chain_id=chain_id,
         institution=renewed.identity,
-        key=key,
+        key=signing_key,
         encryption_key=encryption_key,
-        author_point=point,
+        author_point=author_public_key,
     )
-    return ballot.RestoreKeys(renewed.identity, key, encryption_key, point, renewed.signing.sign(digest))
+    return ballot.RestoreKeys(
+        renewed.identity, signing_key, encryption_key, author_public_key, renewed.signing.sign(digest)
+    )
 
 
 async def begin_epochs(
@@ -110,18 +116,18 @@ async def replace_patient(
     Raises:
         Refused: `keys.*`, `identity.*`, `records.*`, `erasure.erased`, and as `Session.submit`.
     """
-    patient, key, encryption_key = old.identity, new.signing.public, new.encryption_public
+    patient_id, signing_key, encryption_key = old.identity, new.signing.public, new.encryption_public
     digest = renewal.patient_digest(
         chain_id=session.chain_id,
         manager=session.identity,
-        patient=patient,
-        key=key,
+        patient=patient_id,
+        key=signing_key,
         encryption_key=encryption_key,
         epochs=list(epochs),
     )
     signatures = old.signing.sign(digest), new.signing.sign(digest)
     body = renewal.ReplacePatientKeys(
-        patient, key, encryption_key, list(epochs), old.signing.public, *signatures
+        patient_id, signing_key, encryption_key, list(epochs), old.signing.public, *signatures
     )
     return await session.act("keys.replace_patient", body, certified=True)
 

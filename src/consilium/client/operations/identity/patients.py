@@ -171,9 +171,9 @@ async def install(session: Session, deals: Sequence[Deal], *, replace: bool = Fa
     Raises:
         Refused: `patients.*`, `rpc.*`.
     """
-    key = tag_keys.combine(deals, lambda dealer, key: True)
+    oprf_key = tag_keys.combine(deals, lambda dealer, oprf_key: True)
     await rpc.install_key(session.rpc, deals, replace=replace)
-    return key
+    return oprf_key
 
 
 # --- tags -----------------------------------------------------------------------------------------------------------
@@ -205,28 +205,31 @@ async def tag(
 async def evaluate(
     session: Session, number: OfficialNumber, members: Sequence[Member]
 ) -> tuple[Callable[[str], bytes], tuple[Fault, ...]]:
-    """Evaluate the OPRF once, and return a function from a use to its tag. See `tag`."""
-    key = await tag_key(session)
+    """Evaluate the OPRF once for a national identifier. Return a function that gives its tag for each use.
+
+    The members that failed are returned too. See `tag`.
+    """
+    oprf_key = await tag_key(session)
     blinded_request = tagging.blind(number.encoded)
-    unasked_members = [member for member in members if member.institution in key.members]
+    unasked_members = [member for member in members if member.institution in oprf_key.members]
     partials_by_member: dict[bytes, Partial] = {}
     faults: list[Fault] = []
     awaited_members: set[bytes] = set()
     async with ConcurrentRequests[bytes, Partial]() as requests:
-        while len(partials_by_member) < key.threshold:
+        while len(partials_by_member) < oprf_key.threshold:
             for member in list(
                 unasked_members
             ):  # an institution may have several nodes but contributes one part
                 if len(partials_by_member) + len(
                     awaited_members
-                ) < key.threshold and member.institution not in {
+                ) < oprf_key.threshold and member.institution not in {
                     *partials_by_member,
                     *awaited_members,
                 }:
                     unasked_members.remove(member)
                     awaited_members.add(member.institution)
                     requests.start(
-                        member.institution, _request_partial(session, member, key, blinded_request.point)
+                        member.institution, _request_partial(session, member, oprf_key, blinded_request.point)
                     )
             if not requests.pending_ids:
                 break
@@ -240,17 +243,19 @@ async def evaluate(
                 faults.append(Fault(institution, partial_or_error))
             else:
                 partials_by_member[institution] = partial_or_error
-    if len(partials_by_member) < key.threshold:
+    if len(partials_by_member) < oprf_key.threshold:
         fault_details = "; ".join(f"{fault.institution.hex()}: {fault.refusal.words}" for fault in faults)
-        count_text = f"{len(partials_by_member)} of {key.threshold} institutions answered"
+        count_text = f"{len(partials_by_member)} of {oprf_key.threshold} institutions answered"
         raise Refused(
             "patients.too_few_parts", f"{count_text}; {fault_details}" if fault_details else count_text
         )
-    return lambda use: tagging.finish(blinded_request, key, partials_by_member.values(), use), tuple(faults)
+    return lambda use: tagging.finish(blinded_request, oprf_key, partials_by_member.values(), use), tuple(
+        faults
+    )
 
 
 def locator(institution: bytes, known: bytes) -> bytes:
-    """Return the key under which an institution's directory stores the patient with the tag `known`."""
+    """Return the directory lookup key for a patient at an institution. `known` is their national identifier's tag."""
     return _LOCATOR.digest(institution, known)
 
 
@@ -394,9 +399,9 @@ async def leave_card(session: Session, text: str) -> str:
     Returns:
         The one-time key, for `take_card`.
     """
-    key = cards.new_one_time_key()
-    await rpc.leave_card(session.rpc, cards.one_time_key_hash(key), text)
-    return key
+    one_time_key = cards.new_one_time_key()
+    await rpc.leave_card(session.rpc, cards.one_time_key_hash(one_time_key), text)
+    return one_time_key
 
 
 # --- reception operations ---------------------------------------------------------------------------------------------
@@ -519,13 +524,19 @@ def _require_all(responses: Sequence[tuple[Member, bytes | Refused | None]]) -> 
             raise Refused(response.code, detail, response.entry)
 
 
-async def _request_partial(session: Session, member: Member, key: TagKey, point: bytes) -> Partial:
+async def _request_partial(
+    session: Session, member: Member, oprf_key: TagKey, blinded_point: bytes
+) -> Partial:
     requester = asker_of(session)
-    part = await rpc.part(member.rpc, requester, member.institution, key.digest(), point, session.clock_ms)
-    index = key.members.index(member.institution) + 1
-    if part.index != index or not tagging.part_is_valid(part, key, point):
+    partial_evaluation = await rpc.part(
+        member.rpc, requester, member.institution, oprf_key.digest(), blinded_point, session.clock_ms
+    )
+    index = oprf_key.members.index(member.institution) + 1
+    if partial_evaluation.index != index or not tagging.part_is_valid(
+        partial_evaluation, oprf_key, blinded_point
+    ):
         raise Refused("patients.bad_part", member.institution.hex())
-    return part
+    return partial_evaluation
 
 
 async def _look_up_patient(session: Session, member: Member, directory_tag: bytes) -> bytes | None:

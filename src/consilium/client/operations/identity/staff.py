@@ -73,31 +73,33 @@ async def names_of(
 
 
 async def _names_or_empty(
-    session: Session, institution: bytes, people: list[bytes], patients: tuple[bytes, ...]
+    session: Session, institution: bytes, practitioner_ids: list[bytes], patients: tuple[bytes, ...]
 ) -> dict[bytes, Called]:
     try:
         async with asyncio.timeout(WAIT_S):
-            return await _request_names(session, institution, people, patients)
+            return await _request_names(session, institution, practitioner_ids, patients)
     except (Refused, TimeoutError):
         return {}
 
 
 async def _request_names(
-    session: Session, institution: bytes, people: list[bytes], patients: tuple[bytes, ...]
+    session: Session, institution: bytes, practitioner_ids: list[bytes], patients: tuple[bytes, ...]
 ) -> dict[bytes, Called]:
-    signing = session.wallet.signing
-    request = StaffNamesRequest(session.identity, signing.public, patients, tuple(people), session.clock_ms)
+    signing_key = session.wallet.signing
+    request = StaffNamesRequest(
+        session.identity, signing_key.public, patients, tuple(practitioner_ids), session.clock_ms
+    )
     digest = request.digest(session.chain_id, institution)
-    request = replace(request, signature=signing.sign(digest))
+    request = replace(request, signature=signing_key.sign(digest))
     employer = await session.identity_of(institution)
     response = await staff_names(session.rpc, institution, employer.encryption_key, request)
-    key = await session.state(identity.KEYS, response.key)
-    is_institution_key = key is not None and key.identity == institution
+    key_entry = await session.state(identity.KEYS, response.key)
+    is_institution_key = key_entry is not None and key_entry.identity == institution
     if not is_institution_key or not verify(
         response.key, names_digest(digest, response.names), response.signature
     ):
         raise Refused("staff.bad_answer", institution.hex())
-    requested_ids = set(people)
+    requested_ids = set(practitioner_ids)
     return {
         staff_name.practitioner: Called(staff_name.name, institution)
         for staff_name in response.names

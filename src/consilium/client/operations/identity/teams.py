@@ -19,8 +19,8 @@ async def form(session: Session, kind: teams.TeamKind) -> tuple[bytes, Committed
     Raises:
         Refused: `identity.not_an_institution`, `teams.id_taken`, and as `Session.submit`.
     """
-    team = new_id()
-    return team, await session.act("teams.form", teams.FormTeam(team, kind))
+    team_id = new_id()
+    return team_id, await session.act("teams.form", teams.FormTeam(team_id, kind))
 
 
 async def admit(session: Session, team: bytes, member: bytes) -> Committed:

@@ -45,7 +45,10 @@ class Contradiction:
 
     @property
     def standing(self) -> str:
-        """The response so far: `removed`, `removal open` (or `rejected`, `lapsed`, `accepted`), or `not acted upon`."""
+        """The members' response to the evidence so far.
+
+        It is `removed`, `removal open` (or `rejected`, `lapsed`, `accepted`), or `not acted upon`.
+        """
         if self.removed_height is not None:
             return "removed"
         return "not acted upon" if self.removal is None else f"removal {self.removal_standing}"
@@ -56,19 +59,17 @@ class Contradiction:
         evidence = self.fault.evidence
         position_text = f"at height {evidence.height}, view {evidence.view}"
         validator_text = f"validator {evidence.validator.hex()} of institution {self.institution.hex()}"
-        first, second = evidence.first.hex()[:16], evidence.second.hex()[:16]
+        first_hash, second_hash = evidence.first.hex()[:16], evidence.second.hex()[:16]
         match VoteKind(evidence.kind):
             case VoteKind.PREPARE:
-                return f"{validator_text} prepared two blocks {position_text}: {first}… and {second}…"
-            case VoteKind.COMMIT:
                 return (
-                    f"{validator_text} signed commits for two blocks {position_text}: {first}… and {second}…"
+                    f"{validator_text} prepared two blocks {position_text}: {first_hash}… and {second_hash}…"
                 )
+            case VoteKind.COMMIT:
+                return f"{validator_text} signed commits for two blocks {position_text}: {first_hash}… and {second_hash}…"
             case VoteKind.VIEW_CHANGE:
                 view_text = f"for view {evidence.view} at height {evidence.height}"
-                return (
-                    f"{validator_text} sent two conflicting view changes {view_text}: {first}… and {second}…"
-                )
+                return f"{validator_text} sent two conflicting view changes {view_text}: {first_hash}… and {second_hash}…"
 
 
 async def contradictions(rpc: RpcClient, chain_id: bytes, time_ms: int) -> list[Contradiction]:
@@ -118,15 +119,15 @@ async def _load_evidence(
     return Contradiction(fault, event.subjects[0], removed_height, removal, removal_status)
 
 
-async def _validator_status(rpc: RpcClient, key: bytes) -> tuple[bytes, int | None]:
+async def _validator_status(rpc: RpcClient, validator_key: bytes) -> tuple[bytes, int | None]:
     """Return a validator's current key (like `ballot.newest_key`) and its removal height, if any."""
-    raw_retirement, _ = await rpc.state(ballot.RETIRED.key(key))
+    raw_retirement, _ = await rpc.state(ballot.RETIRED.key(validator_key))
     if raw_retirement is None:
-        return key, None
-    raw_replacement, _ = await rpc.state(ballot.REPLACED.key(key))
+        return validator_key, None
+    raw_replacement, _ = await rpc.state(ballot.REPLACED.key(validator_key))
     if raw_replacement is not None:
         raw_origin, _ = await rpc.state(ballot.REPLACED.key(ballot.REPLACED.decode(raw_replacement).first))
-        newest_key = key if raw_origin is None else ballot.REPLACED.decode(raw_origin).newest
-        if newest_key != key:
+        newest_key = validator_key if raw_origin is None else ballot.REPLACED.decode(raw_origin).newest
+        if newest_key != validator_key:
             return await _validator_status(rpc, newest_key)
-    return key, ballot.RETIRED.decode(raw_retirement).height
+    return validator_key, ballot.RETIRED.decode(raw_retirement).height

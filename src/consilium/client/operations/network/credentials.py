@@ -44,7 +44,7 @@ def prove_holder(
         The public key and proof, for `issue`.
     """
     digest = credentials.holder_digest(
-        chain_id=chain_id, issuer=issuer, credential=credential, subject=subject or holder.identity
+        chain_id=chain_id, issuer_id=issuer, credential_id=credential, subject_id=subject or holder.identity
     )
     return Holder(holder.signing.public, holder.signing.sign(digest))
 
@@ -75,18 +75,18 @@ async def issue(
         Refused: `identity.role_missing`, `credential.bad_holder`, `credential.id_taken`, `credential.bad_subject`,
             `credential.own_employee`, `credential.expired`, and as `Session.submit`.
     """
-    credential = identifier or new_id()
+    credential_id = identifier or new_id()
     if isinstance(holder, Wallet):
-        holder = prove_holder(session.chain_id, session.identity, credential, holder, subject)
+        holder = prove_holder(session.chain_id, session.identity, credential_id, holder, subject)
     body = credentials.IssueCredential(
-        credential=credential,
+        credential=credential_id,
         subject=subject,
         kind=kind,
         not_after=not_after_ms,
         holder=None if holder is None else holder.key,
         proof=None if holder is None else holder.proof,
     )
-    return credential, await session.act("credential.issue", body)
+    return credential_id, await session.act("credential.issue", body)
 
 
 async def revoke(session: Session, credential: bytes) -> Committed:
@@ -153,8 +153,8 @@ async def is_licensed(session: Session, subject: bytes) -> bool:
     if licence_index is not None:
         licence_ids = [licence.credential for licence in licence_index.unrevoked]
     else:  # The index lacks licences from before protocol version 5.
-        legacy_licence = await _longest_valid(session, subject, credentials.LICENCE, lambda _: True)
-        licence_ids = [] if legacy_licence is None else [legacy_licence]
+        legacy_licence_id = await _longest_valid(session, subject, credentials.LICENCE, lambda _: True)
+        licence_ids = [] if legacy_licence_id is None else [legacy_licence_id]
 
     def check(state: StateReader) -> bool:
         problems = (
@@ -180,15 +180,15 @@ async def auditor_of(session: Session, subject: bytes) -> bytes | None:
 
 async def _longest_valid(
     session: Session,
-    subject: bytes,
-    kind: credentials.CredentialKind,
+    subject_id: bytes,
+    credential_kind: credentials.CredentialKind,
     is_eligible: Callable[[credentials.IssueCredential], bool],
 ) -> bytes | None:
     time_ms = await session.tip_ms()
     expiry_by_id: dict[bytes, int] = {}
-    async for event_entry in events_of(session.rpc, (credentials.ISSUED.name,), subject):
+    async for event_entry in events_of(session.rpc, (credentials.ISSUED.name,), subject_id):
         issuance = codec.decode(event_entry.event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
-        if (issuance.subject, issuance.kind) != (subject, kind) or not is_eligible(issuance):
+        if (issuance.subject, issuance.kind) != (subject_id, credential_kind) or not is_eligible(issuance):
             continue
         credential_state = await credential_of(session, issuance.credential)
         if (
@@ -197,4 +197,6 @@ async def _longest_valid(
             and time_ms < credential_state.not_after
         ):
             expiry_by_id[issuance.credential] = credential_state.not_after
-    return max(expiry_by_id, key=lambda credential: (expiry_by_id[credential], credential), default=None)
+    return max(
+        expiry_by_id, key=lambda credential_id: (expiry_by_id[credential_id], credential_id), default=None
+    )

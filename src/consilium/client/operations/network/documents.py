@@ -70,7 +70,11 @@ async def publish(
     ]
     await CertifiedState(session.rpc).judge(
         partial(
-            documents.require_next, publisher=session.identity, document=digest, name=name, version=version
+            documents.require_next,
+            publisher=session.identity,
+            content_digest=digest,
+            name=name,
+            version=version,
         )
     )
     *earlier_batches, last_batch = slices([*supply_operations, publish_operation])

@@ -201,8 +201,8 @@ async def withdraw(session: Session, proposal: bytes) -> None:
     await session.act("governance.withdraw", WithdrawProposal(proposal))
 
 
-async def _require_current(session: Session, proposal: bytes) -> None:
-    proposal_state = await session.state(ballot.PROPOSALS, proposal)
+async def _require_current(session: Session, proposal_id: bytes) -> None:
+    proposal_state = await session.state(ballot.PROPOSALS, proposal_id)
     event_kind = None if proposal_state is None else _EVENT_BY_CONFIG_CHANGE.get(type(proposal_state.change))
     if proposal_state is None or event_kind is None or proposal_state.outcome != "open":
         return
@@ -224,13 +224,13 @@ async def proposals(rpc: RpcClient) -> list[ProposalLine]:
     Returns:
         Each proposal's id and state entry.
     """
-    proposal_lines: list[ProposalLine] = []
+    proposal_summaries: list[ProposalLine] = []
     async for event_entry in events_of(rpc, [ballot.PROPOSED.name], None):
         proposal_id = codec.decode(event_entry.event.data, VoteCounted, EVENT_BYTES_MAX).proposal
         raw, _ = await rpc.state(ballot.PROPOSALS.key(proposal_id))
         if raw is not None:
-            proposal_lines.append(ProposalLine(proposal_id, ballot.PROPOSALS.decode(raw)))
-    return proposal_lines
+            proposal_summaries.append(ProposalLine(proposal_id, ballot.PROPOSALS.decode(raw)))
+    return proposal_summaries
 
 
 def admitted(change: AdmitInstitution) -> bytes:
@@ -257,18 +257,18 @@ def admission(chain_id: bytes, newcomer: Wallet, roles: Sequence[identity.Role])
         The change, for `admit` or `propose`.
     """
     sorted_roles: list[identity.Role] = sorted(roles)
-    point = newcomer.point
+    author_public_key = newcomer.point
     digest = ballot.admission_digest(
         chain_id=chain_id,
         key=newcomer.signing.public,
         encryption_key=newcomer.encryption_public,
-        author_point=point,
+        author_point=author_public_key,
         roles=sorted_roles,
     )
     return AdmitInstitution(
         newcomer.signing.public,
         newcomer.encryption_public,
-        point,
+        author_public_key,
         sorted_roles,
         newcomer.signing.sign(digest),
     )

@@ -247,7 +247,7 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
     Returns:
         One entry for each record, including erased and incomplete ones, whose `visible` is False.
     """
-    lines: list[RecordLine] = []
+    record_summaries: list[RecordLine] = []
     records_by_patient: dict[bytes, list[bytes]] = {}
     complete_bundles: set[tuple[bytes, bytes]] = set()
     erasures: list[erasure_types.Erased] = []
@@ -273,7 +273,7 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
             continue
         anchored_record = codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX)
         records_by_patient.setdefault(patient, []).append(anchored_record.record)
-        lines.append(
+        record_summaries.append(
             RecordLine(
                 anchored_record.record,
                 anchored_record.compartment,
@@ -288,47 +288,50 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
             )
         )
 
-    async def fates_of(patient: bytes) -> dict[bytes, _Fate]:
+    async def erasure_statuses_of(patient: bytes) -> dict[bytes, _Fate]:
         # An author's events include only the erasures that it requested.
         patient_erasures = erasures if patient == subject else await _erasures(rpc, patient)
         return await _erasure_outcomes(rpc, patient, patient_erasures, records_by_patient[patient])
 
-    fates_by_record: dict[bytes, _Fate] = {}
-    for patient_fates in await in_parts(records_by_patient, fates_of):
-        fates_by_record |= patient_fates
+    erasure_status_by_record: dict[bytes, _Fate] = {}
+    for patient_statuses in await in_parts(records_by_patient, erasure_statuses_of):
+        erasure_status_by_record |= patient_statuses
     summaries = [
         replace(
-            line,
-            visible=(line.author, line.bundle) in complete_bundles and not any(fates_by_record[line.record]),
-            erased=fates_by_record[line.record].erased,
-            kept=fates_by_record[line.record].kept,
-            written=reasons_by_bundle.get((line.author, line.bundle)),
-            later=corrections_by_record.get(line.record),
+            record_summary,
+            visible=(record_summary.author, record_summary.bundle) in complete_bundles
+            and not any(erasure_status_by_record[record_summary.record]),
+            erased=erasure_status_by_record[record_summary.record].erased,
+            kept=erasure_status_by_record[record_summary.record].kept,
+            written=reasons_by_bundle.get((record_summary.author, record_summary.bundle)),
+            later=corrections_by_record.get(record_summary.record),
         )
-        for line in lines
+        for record_summary in record_summaries
     ]
     if len(corrections_by_record) >= corrections.VERSIONS_MAX - 1:
         summaries = _with_chains_joined(summaries, corrections_by_record, records_by_patient)
-    return sorted(summaries, key=lambda line: writing.confirmation_rank(line.written))
+    return sorted(summaries, key=lambda record_summary: writing.confirmation_rank(record_summary.written))
 
 
 def _with_chains_joined(
-    lines: Sequence[RecordLine],
+    record_summaries: Sequence[RecordLine],
     corrections_by_record: Mapping[bytes, bytes],
     records_by_patient: Mapping[bytes, Sequence[bytes]],
 ) -> list[RecordLine]:
-    """Link each full chain of versions to the record that continues it."""
-    by_id = {line.record: line for line in lines}
+    """Link the last record of each version chain that has reached its size limit to the record that continues it."""
+    summaries_by_id = {record_summary.record: record_summary for record_summary in record_summaries}
     owners = {
-        record: (patient, by_id[record].author)
+        record_id: (patient, summaries_by_id[record_id].author)
         for patient, patient_records in records_by_patient.items()
-        for record in patient_records
-        if by_id[record].visible
+        for record_id in patient_records
+        if summaries_by_id[record_id].visible
     }
-    for last_version, continuation in chain_links(corrections_by_record, owners).items():
-        is_placeholder = by_id[last_version].bundle == by_id[continuation].bundle
-        by_id[last_version] = replace(by_id[last_version], later=continuation, is_placeholder=is_placeholder)
-    return list(by_id.values())
+    for last_version_id, continuation_id in chain_links(corrections_by_record, owners).items():
+        is_placeholder = summaries_by_id[last_version_id].bundle == summaries_by_id[continuation_id].bundle
+        summaries_by_id[last_version_id] = replace(
+            summaries_by_id[last_version_id], later=continuation_id, is_placeholder=is_placeholder
+        )
+    return list(summaries_by_id.values())
 
 
 def _record_write_basis(event: Event, reasons_by_bundle: dict[tuple[bytes, bytes], writing.Written]) -> None:
@@ -372,23 +375,23 @@ async def _erasure_outcomes(
     Events list individually erased records. For compartment and patient erasures, the contract is evaluated on
     certified state.
     """
-    erased_ids = {record for erasure in erasures for record in erasure.records or []}
+    erased_ids = {record_id for erasure in erasures for record_id in erasure.records or []}
     if all(erasure.records is not None for erasure in erasures):
-        return {record: _Fate(record in erased_ids, False) for record in record_ids}
+        return {record_id: _Fate(record_id in erased_ids, False) for record_id in record_ids}
     state = CertifiedState(rpc)
     patient_tombstone = await state.judge(lambda reader: tombstones.ERASED_PATIENTS.get(reader, patient))
     if tombstones.nobody_spared(patient_tombstone):
         return dict.fromkeys(record_ids, _Fate(True, False))
 
-    async def evaluate_record(record: bytes) -> _Fate:
-        is_erased = record in erased_ids or await state.judge(partial(_is_erased, record=record))
+    async def evaluate_record(record_id: bytes) -> _Fate:
+        is_erased = record_id in erased_ids or await state.judge(partial(_is_erased, record_id=record_id))
         return _Fate(is_erased, patient_tombstone is not None and not is_erased)
 
     return dict(zip(record_ids, await in_parts(record_ids, evaluate_record), strict=True))
 
 
-def _is_erased(state: StateReader, record: bytes) -> bool:
-    record_state = records.RECORDS.get(state, record)
+def _is_erased(state: StateReader, record_id: bytes) -> bool:
+    record_state = records.RECORDS.get(state, record_id)
     return record_state is not None and records.is_erased(state, record_state)
 
 
@@ -405,33 +408,35 @@ async def consents_of(rpc: RpcClient, subject: bytes) -> list[ConsentLine]:
     Returns:
         One summary for each consent, including revoked and expired ones.
     """
-    lines_by_consent: dict[bytes, ConsentLine] = {}
+    summaries_by_consent: dict[bytes, ConsentLine] = {}
     kinds = (consent.GRANTED.name, consent.REVOKED.name, delegation.PASSED_ON.name, takeover.COMPLETED.name)
     async for event_entry in events_of(rpc, kinds, subject):
         event = event_entry.event
         if event.kind == takeover.COMPLETED.name:
             ended_permits = [
-                consent_line
-                for consent_line in lines_by_consent.values()
-                if consent_line.patient == event.subjects[0] and consent_line.effect == consent.PERMIT
+                consent_summary
+                for consent_summary in summaries_by_consent.values()
+                if consent_summary.patient == event.subjects[0] and consent_summary.effect == consent.PERMIT
             ]
-            for line in ended_permits:
-                lines_by_consent[line.consent] = replace(line, revoked_ms=line.revoked_ms or event.time_ms)
+            for consent_summary in ended_permits:
+                summaries_by_consent[consent_summary.consent] = replace(
+                    consent_summary, revoked_ms=consent_summary.revoked_ms or event.time_ms
+                )
             continue
         if event.kind == delegation.PASSED_ON.name:
-            line = _delegated_consent_line(event)
-            lines_by_consent[line.consent] = line
+            consent_summary = _delegated_consent_line(event)
+            summaries_by_consent[consent_summary.consent] = consent_summary
             continue
         if event.kind == consent.REVOKED.name:
             revocation = codec.decode(event.data, consent.RevokeConsent, EVENT_BYTES_MAX)
-            if revocation.consent in lines_by_consent:
-                lines_by_consent[revocation.consent] = replace(
-                    lines_by_consent[revocation.consent], revoked_ms=event.time_ms
+            if revocation.consent in summaries_by_consent:
+                summaries_by_consent[revocation.consent] = replace(
+                    summaries_by_consent[revocation.consent], revoked_ms=event.time_ms
                 )
             continue
         grant = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
         root_provision = grant.provisions[0]
-        lines_by_consent[grant.consent] = ConsentLine(
+        summaries_by_consent[grant.consent] = ConsentLine(
             grant.consent,
             grant.patient,
             None if root_provision.actors is None else root_provision.actors[0],
@@ -448,7 +453,8 @@ async def consents_of(rpc: RpcClient, subject: bytes) -> list[ConsentLine]:
         )
     state = CertifiedState(rpc)
     return await in_parts(
-        lines_by_consent.values(), lambda line: state.judge(partial(_refresh_consent_line, line=line))
+        summaries_by_consent.values(),
+        lambda consent_summary: state.judge(partial(_refresh_consent_line, consent_summary=consent_summary)),
     )
 
 
@@ -471,19 +477,19 @@ def _delegated_consent_line(event: Event) -> ConsentLine:
     )
 
 
-def _refresh_consent_line(state: StateReader, line: ConsentLine) -> ConsentLine:
+def _refresh_consent_line(state: StateReader, consent_summary: ConsentLine) -> ConsentLine:
     """Update a consent summary from state if its parent was revoked or it has lapsed, which events may not show."""
-    if line.revoked_ms is not None:
-        return line
-    parent = None if line.parent is None else consent.CONSENTS.get(state, line.parent)
+    if consent_summary.revoked_ms is not None:
+        return consent_summary
+    parent = None if consent_summary.parent is None else consent.CONSENTS.get(state, consent_summary.parent)
     if parent is not None and parent.revoked_ms is not None:
-        return replace(line, revoked_ms=parent.revoked_ms)
-    consent_state = consent.CONSENTS.get(state, line.consent)
+        return replace(consent_summary, revoked_ms=parent.revoked_ms)
+    consent_state = consent.CONSENTS.get(state, consent_summary.consent)
     if consent_state is None:  # its block is not certified yet
-        return line
-    is_denial = line.effect == consent.DENY
+        return consent_summary
+    is_denial = consent_summary.effect == consent.DENY
     return replace(
-        line,
+        consent_summary,
         stands=consent.stands(state, consent_state) and (is_denial or consent.opens(state, consent_state)),
     )
 
@@ -501,49 +507,55 @@ async def accesses_of(rpc: RpcClient, subject: bytes) -> list[AccessLine]:
     Returns:
         One entry for each verdict.
     """
-    lines_by_verdict: dict[tuple[bytes, int, int], AccessLine] = {}
+    entries_by_verdict: dict[tuple[bytes, int, int], AccessLine] = {}
     async for event_entry in events_of(rpc, (accounting.DECIDED.name, accounting.RELEASED.name), subject):
         event, height = event_entry.event, event_entry.cursor.height
         if event.kind == accounting.RELEASED.name:
             release = codec.decode(event.data, accounting.RecordsReleased, EVENT_BYTES_MAX)
             verdict_key = (release.request, release.request_operation, release.verdict)
-            if verdict_key in lines_by_verdict:
-                lines_by_verdict[verdict_key] = _with_release(
-                    lines_by_verdict[verdict_key], release, event, height
+            if verdict_key in entries_by_verdict:
+                entries_by_verdict[verdict_key] = _with_release(
+                    entries_by_verdict[verdict_key], release, event, height
                 )
             continue
         decision = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
-        for line in decision.lines:
-            lines_by_verdict[(event.transaction, event.operation, line.verdict)] = AccessLine(
-                time_ms=event.time_ms,
-                height=height,
-                transaction=event.transaction,
-                patient=decision.patient,
-                reader=decision.reader,
-                institution=decision.institution,
-                purpose=decision.purpose,
-                allow=line.allow,
-                basis=line.basis,
-                ground=line.ground,
-                compartment=line.compartment,
-                records=line.records,
-                operation=event.operation,
-                verdict=line.verdict,
-                application=decision.application,
-                automated=decision.automated,
+        for compartment_verdict in decision.lines:
+            entries_by_verdict[(event.transaction, event.operation, compartment_verdict.verdict)] = (
+                AccessLine(
+                    time_ms=event.time_ms,
+                    height=height,
+                    transaction=event.transaction,
+                    patient=decision.patient,
+                    reader=decision.reader,
+                    institution=decision.institution,
+                    purpose=decision.purpose,
+                    allow=compartment_verdict.allow,
+                    basis=compartment_verdict.basis,
+                    ground=compartment_verdict.ground,
+                    compartment=compartment_verdict.compartment,
+                    records=compartment_verdict.records,
+                    operation=event.operation,
+                    verdict=compartment_verdict.verdict,
+                    application=decision.application,
+                    automated=decision.automated,
+                )
             )
-    return list(lines_by_verdict.values())
+    return list(entries_by_verdict.values())
 
 
 def _with_release(
-    line: AccessLine, release: accounting.RecordsReleased, event: Event, height: int
+    access_entry: AccessLine, release: accounting.RecordsReleased, event: Event, height: int
 ) -> AccessLine:
     """Add a custodian's release attestation.
 
     It replaces that custodian's earlier one, because the count is cumulative.
     """
-    released_line = ReleasedLine(
+    release_summary = ReleasedLine(
         release.custodian, release.records, release.released_ms, event.time_ms, height, event.transaction
     )
-    releases_by_custodian = {earlier_release.custodian: earlier_release for earlier_release in line.released}
-    return replace(line, released=tuple({**releases_by_custodian, release.custodian: released_line}.values()))
+    releases_by_custodian = {
+        earlier_release.custodian: earlier_release for earlier_release in access_entry.released
+    }
+    return replace(
+        access_entry, released=tuple({**releases_by_custodian, release.custodian: release_summary}.values())
+    )

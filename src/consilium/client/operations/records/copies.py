@@ -84,33 +84,37 @@ async def copies(session: Session, said: Mapping[bytes, bytes]) -> dict[bytes, b
         The original record's id for each duplicate's id.
     """
     records_by_digest: dict[bytes, list[bytes]] = {}
-    for record, digest in said.items():
-        records_by_digest.setdefault(digest, []).append(record)
+    for record_id, digest in said.items():
+        records_by_digest.setdefault(digest, []).append(record_id)
     duplicate_ids = [
         record_id for group in records_by_digest.values() if len(group) > 1 for record_id in group
     ]
 
-    async def load_record(record: bytes) -> records.Record | None:
-        return await session.state(records.RECORDS, record)
+    async def load_record(record_id: bytes) -> records.Record | None:
+        return await session.state(records.RECORDS, record_id)
 
     states_by_record = dict(zip(duplicate_ids, await in_parts(duplicate_ids, load_record), strict=True))
     originals_by_duplicate = {}
     for group in records_by_digest.values():
         anchored_records = [
-            (record_state.anchored_ms, record_state.author, record)
-            for record in group
-            if (record_state := states_by_record.get(record))
+            (record_state.anchored_ms, record_state.author, record_id)
+            for record_id in group
+            if (record_state := states_by_record.get(record_id))
         ]
         if not anchored_records:
             continue
-        _, author, original = min(anchored_records)
+        _, author, original_id = min(anchored_records)
         originals_by_duplicate.update(
-            {record: original for _, record_author, record in anchored_records if record_author != author}
+            {
+                record_id: original_id
+                for _, record_author, record_id in anchored_records
+                if record_author != author
+            }
         )
     return originals_by_duplicate
 
 
-def _without_reference(name: str, field_value: Any) -> Any:
-    if name not in _REFERENCE_FIELDS or not isinstance(field_value, dict):
+def _without_reference(field_name: str, field_value: Any) -> Any:
+    if field_name not in _REFERENCE_FIELDS or not isinstance(field_value, dict):
         return field_value
     return {key: value for key, value in field_value.items() if key not in ("display", "reference")}

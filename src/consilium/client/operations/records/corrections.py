@@ -77,11 +77,11 @@ async def correction_operations(session: Session, outdated: Mapping[bytes, bytes
 
 
 def _all_operations(
-    outdated: Mapping[bytes, bytes], readers: Mapping[bytes, Sequence[ReadBy]]
+    old_ids_by_new_id: Mapping[bytes, bytes], readers_by_record: Mapping[bytes, Sequence[ReadBy]]
 ) -> list[Operation]:
     operations_by_correction = [
-        _operations(new_record, old_record, readers[old_record])
-        for new_record, old_record in outdated.items()
+        _operations(new_record_id, old_record_id, readers_by_record[old_record_id])
+        for new_record_id, old_record_id in old_ids_by_new_id.items()
     ]
     return [
         *(linking_operation for linking_operation, *_ in operations_by_correction),
@@ -90,10 +90,10 @@ def _all_operations(
 
 
 async def _readers_by_record(
-    session: Session, outdated: Mapping[bytes, bytes]
+    session: Session, old_ids_by_new_id: Mapping[bytes, bytes]
 ) -> dict[bytes, tuple[ReadBy, ...]]:
     records_by_id: dict[bytes, records.Record] = {}
-    for old_id in outdated.values():
+    for old_id in old_ids_by_new_id.values():
         record = await session.state(records.RECORDS, old_id)
         if record is None:
             raise Refused("corrections.unknown_record", old_id.hex())
@@ -114,7 +114,7 @@ async def newest(session: Session, named: Sequence[bytes]) -> list[bytes]:
         The ids of the current versions, in the same order.
     """
     state = CertifiedState(session.rpc)
-    return await in_parts(named, lambda record: state.judge(partial(_newest, record=record)))
+    return await in_parts(named, lambda record_id: state.judge(partial(_newest, record_id=record_id)))
 
 
 def newest_lines(lines: Sequence[RecordLine], shown: Sequence[RecordLine]) -> list[RecordLine]:
@@ -127,9 +127,13 @@ def newest_lines(lines: Sequence[RecordLine], shown: Sequence[RecordLine]) -> li
     Returns:
         The remaining entries, in their original order.
     """
-    ranks_by_record = {line.record: writing.confirmation_rank(line.written) for line in shown}
-    newest_ids = newest_of(ranks_by_record, {line.record: line.later for line in lines})
-    return [line for line in shown if line.record in newest_ids]
+    ranks_by_record = {
+        record_summary.record: writing.confirmation_rank(record_summary.written) for record_summary in shown
+    }
+    newest_ids = newest_of(
+        ranks_by_record, {record_summary.record: record_summary.later for record_summary in lines}
+    )
+    return [record_summary for record_summary in shown if record_summary.record in newest_ids]
 
 
 def newest_of(shown: Mapping[bytes, int], later: Mapping[bytes, bytes | None]) -> set[bytes]:
@@ -145,38 +149,42 @@ def newest_of(shown: Mapping[bytes, int], later: Mapping[bytes, bytes | None]) -
         The ids of the remaining records.
     """
 
-    def is_corrected(record: bytes) -> bool:
-        successor = later.get(record)
-        while successor is not None and shown.get(successor, HIDDEN_RANK) > shown[record]:
-            successor = later.get(successor)
-        return successor is not None
+    def is_corrected(record_id: bytes) -> bool:
+        successor_id = later.get(record_id)
+        while successor_id is not None and shown.get(successor_id, HIDDEN_RANK) > shown[record_id]:
+            successor_id = later.get(successor_id)
+        return successor_id is not None
 
-    return {record for record in shown if not is_corrected(record)}
+    return {record_id for record_id in shown if not is_corrected(record_id)}
 
 
-def _newest(state: StateReader, record: bytes) -> bytes:
+def _newest(state: StateReader, record_id: bytes) -> bytes:
     """Return a record's newest visible version with the same or a better confirmation rank."""
-    versions = corrections.versions_of(state, record)
-    while (next_chain_start := next_chain(state, versions[-1], versions)) is not None:
-        versions += corrections.versions_of(state, next_chain_start)
-    if versions[-1] == record:
-        return record
-    own_rank = _confirmation_rank(state, record)
-    later_versions = versions[versions.index(record) + 1 :]
+    version_ids = corrections.versions_of(state, record_id)
+    while (next_chain_start := next_chain(state, version_ids[-1], version_ids)) is not None:
+        version_ids += corrections.versions_of(state, next_chain_start)
+    if version_ids[-1] == record_id:
+        return record_id
+    own_rank = _confirmation_rank(state, record_id)
+    later_versions = version_ids[version_ids.index(record_id) + 1 :]
     return next(
-        (version for version in reversed(later_versions) if _confirmation_rank(state, version) <= own_rank),
-        record,
+        (
+            version_id
+            for version_id in reversed(later_versions)
+            if _confirmation_rank(state, version_id) <= own_rank
+        ),
+        record_id,
     )
 
 
-def _confirmation_rank(state: StateReader, record: bytes) -> int:
-    record_state = records.visible_record(state, record)
+def _confirmation_rank(state: StateReader, record_id: bytes) -> int:
+    record_state = records.visible_record(state, record_id)
     if record_state is None:
         return HIDDEN_RANK
     return writing.confirmation_rank(writing.WRITTEN.get(state, record_state.author, record_state.bundle))
 
 
-def _operations(new_record: bytes, old_record: bytes, readers: Sequence[ReadBy]) -> list[Operation]:
+def _operations(new_record_id: bytes, old_record_id: bytes, readers: Sequence[ReadBy]) -> list[Operation]:
     """Build the correction operations that notify each reader once, split if one operation cannot list them all."""
     last_read_by_reader = {read.reader: read for read in readers}
     readings = [
@@ -186,6 +194,6 @@ def _operations(new_record: bytes, old_record: bytes, readers: Sequence[ReadBy])
     batch_size = corrections.READINGS_MAX
     batches = [readings[start : start + batch_size] for start in range(0, len(readings), batch_size)] or [[]]
     return [
-        operation("corrections.correct", corrections.Correct(new_record, old_record, batch))
+        operation("corrections.correct", corrections.Correct(new_record_id, old_record_id, batch))
         for batch in batches
     ]

@@ -39,7 +39,7 @@ async def durability_of(rpc: RpcClient, records: Sequence[bytes]) -> list[Record
     """
     statuses: list[RecordDurability] = []
     for start in range(0, len(records), RECORDS_PER_CALL_MAX):
-        record_ids_hex = [record.hex() for record in records[start : start + RECORDS_PER_CALL_MAX]]
+        record_ids_hex = [record_id.hex() for record_id in records[start : start + RECORDS_PER_CALL_MAX]]
         statuses += (
             await rpc.ask("records.durability", {"records": record_ids_hex}, DurabilityResult)
         ).records
@@ -47,7 +47,7 @@ async def durability_of(rpc: RpcClient, records: Sequence[bytes]) -> list[Record
 
 
 async def wait_until_durable(rpc: RpcClient, records: Sequence[bytes], timeout_s: float = WAIT_S) -> None:
-    """Wait until each record has been durable, or erased.
+    """Wait until each record has been reported as durable or erased at least once.
 
     Args:
         rpc: The client for any node.

@@ -88,17 +88,19 @@ async def request(
         epoch=epoch,
         basis=basis,
     )
-    for further_erasure, first_record in (
+    for further_erasure_id, first_record_id in (
         await _further_chains(session, body.erasure, body.patient, body.records)
     ).items():
-        if await session.state(erasure_types.ERASURES, further_erasure) is None:
-            further_body = msgspec.structs.replace(body, erasure=further_erasure, records=[first_record])
+        if await session.state(erasure_types.ERASURES, further_erasure_id) is None:
+            further_body = msgspec.structs.replace(
+                body, erasure=further_erasure_id, records=[first_record_id]
+            )
             await session.submit([operation("erasure.request", further_body)])
     return _verdict(await session.submit([operation("erasure.request", body)], certified=True))
 
 
 async def _further_chains(
-    session: Session, erasure: bytes, patient: bytes, record_ids: Sequence[bytes] | None
+    session: Session, erasure_id: bytes, patient: bytes, record_ids: Sequence[bytes] | None
 ) -> dict[bytes, bytes]:
     """Return an erasure id and a record for each chain of the records' versions that contains none of `record_ids`."""
     if not record_ids or not any(
@@ -106,7 +108,9 @@ async def _further_chains(
     ):
         return {}
     corrections_by_record = {
-        line.record: line.later for line in await records_of(session.rpc, patient) if line.later
+        record_summary.record: record_summary.later
+        for record_summary in await records_of(session.rpc, patient)
+        if record_summary.later
     }
     records_by_erasure: dict[bytes, bytes] = {}
     for oldest_version in sorted(corrections_by_record.keys() - set(corrections_by_record.values())):
@@ -115,19 +119,19 @@ async def _further_chains(
         unlisted_chain_starts = [chain[0] for chain in chains if set(record_ids).isdisjoint(chain)]
         if len(unlisted_chain_starts) < len(chains):
             records_by_erasure |= {
-                hashlib.sha256(erasure + chain_start).digest()[: len(erasure)]: chain_start
+                hashlib.sha256(erasure_id + chain_start).digest()[: len(erasure_id)]: chain_start
                 for chain_start in unlisted_chain_starts
             }
     return records_by_erasure
 
 
-async def _further_pending(session: Session, erasure: bytes) -> list[bytes]:
+async def _further_pending(session: Session, erasure_id: bytes) -> list[bytes]:
     """Return the pending erasures that `request` created for the further version chains of this erasure's records."""
-    erasure_state = await session.state(erasure_types.ERASURES, erasure)
+    erasure_state = await session.state(erasure_types.ERASURES, erasure_id)
     further_ids = (
         []
         if erasure_state is None
-        else list(await _further_chains(session, erasure, erasure_state.patient, erasure_state.records))
+        else list(await _further_chains(session, erasure_id, erasure_state.patient, erasure_state.records))
     )
     further_states = await session.states(erasure_types.ERASURES, further_ids) if further_ids else []
     return [
@@ -149,8 +153,8 @@ async def contest(session: Session, erasure: bytes) -> Committed:
     Raises:
         Refused: `erasure.unknown`, `erasure.not_pending`, `erasure.not_yours`, and as `Session.submit`.
     """
-    for further_erasure in await _further_pending(session, erasure):
-        await session.submit([operation("erasure.contest", erasure_types.ContestErasure(further_erasure))])
+    for further_erasure_id in await _further_pending(session, erasure):
+        await session.submit([operation("erasure.contest", erasure_types.ContestErasure(further_erasure_id))])
     return await session.submit([operation("erasure.contest", erasure_types.ContestErasure(erasure))])
 
 
@@ -166,8 +170,10 @@ async def carry_out(session: Session, erasure: bytes) -> tuple[erasure_types.Era
     Raises:
         Refused: `erasure.not_yours`, `erasure.contestable`, `erasure.too_large`, and as `Session.submit`.
     """
-    for further_erasure in await _further_pending(session, erasure):
-        await session.submit([operation("erasure.carry_out", erasure_types.CarryOutErasure(further_erasure))])
+    for further_erasure_id in await _further_pending(session, erasure):
+        await session.submit(
+            [operation("erasure.carry_out", erasure_types.CarryOutErasure(further_erasure_id))]
+        )
     body = erasure_types.CarryOutErasure(erasure)
     return _verdict(await session.submit([operation("erasure.carry_out", body)], certified=True))
 
@@ -385,15 +391,15 @@ async def erasures_of(session: Session, patient: bytes) -> list[tuple[bytes, era
     return erasures
 
 
-async def _receipt(session: Session, transaction: bytes) -> bytes:
+async def _receipt(session: Session, transaction_id: bytes) -> bytes:
     """Fetch a transaction's receipt, waiting for the next header if it is not yet certified."""
     try:
-        return await session.rpc.verdict_receipt(transaction)
+        return await session.rpc.verdict_receipt(transaction_id)
     except Refused as refusal:
         if refusal.code != "receipt.not_certified":
             raise
-    await session.rpc.wait(transaction, timeout_s=CERTIFIED_S, certified=True)
-    return await session.rpc.verdict_receipt(transaction)
+    await session.rpc.wait(transaction_id, timeout_s=CERTIFIED_S, certified=True)
+    return await session.rpc.verdict_receipt(transaction_id)
 
 
 async def certificate(session: Session, erasure: bytes) -> bytes:
@@ -464,12 +470,12 @@ async def _epoch_state_keys(session: Session, erasure_state: erasure_types.Erasu
     if erasure_state.carried_out_ms is None:
         return []
     state_keys = []
-    for compartment, last_epoch in (await _affected_compartments(session, erasure_state)).items():
+    for compartment_id, last_epoch in (await _affected_compartments(session, erasure_state)).items():
         for epoch_key in map(records.epoch_bytes, range(0 if last_epoch is None else last_epoch + 1)):
-            state_keys.append(records.EPOCHS.key(compartment, epoch_key))
-            history = await session.state(sharings.SHARINGS, compartment, epoch_key)
+            state_keys.append(records.EPOCHS.key(compartment_id, epoch_key))
+            history = await session.state(sharings.SHARINGS, compartment_id, epoch_key)
             if history is not None and history.former:
-                state_keys.append(sharings.SHARINGS.key(compartment, epoch_key))
+                state_keys.append(sharings.SHARINGS.key(compartment_id, epoch_key))
     return state_keys
 
 
@@ -478,9 +484,13 @@ async def _recipients(session: Session, erasure_state: erasure_types.Erasure) ->
     affected_compartments = await _affected_compartments(session, erasure_state)
     until_ms = erasure_state.carried_out_ms or erasure_state.requested_ms
     recipients = [
-        Recipient(line.reader, line.institution, 1, line.time_ms, line.transaction)
-        for line in await accesses_of(session.rpc, erasure_state.patient)
-        if line.allow and line.compartment in affected_compartments and line.time_ms <= until_ms
+        Recipient(
+            access_entry.reader, access_entry.institution, 1, access_entry.time_ms, access_entry.transaction
+        )
+        for access_entry in await accesses_of(session.rpc, erasure_state.patient)
+        if access_entry.allow
+        and access_entry.compartment in affected_compartments
+        and access_entry.time_ms <= until_ms
     ]
     return recipients_of(recipients)
 

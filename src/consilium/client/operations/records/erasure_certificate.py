@@ -260,18 +260,20 @@ def verify_certificate(raw: bytes, genesis: Genesis, trusted: bytes | None = Non
 
 
 def _operation(
-    receipt: Proved, name: str, body_type: type[_W], result_type: type[ErasureVerdict] | None
+    receipt: Proved, operation_name: str, body_type: type[_W], result_type: type[ErasureVerdict] | None
 ) -> tuple[_W, ErasureVerdict]:
     """Return the body and, if `result_type` is given, the result of the named operation in a successful transaction."""
     if receipt.transaction is None or receipt.leaf is None or receipt.leaf.code != OK:
-        raise Refused("erasure.bad_certificate", f"the receipt does not prove a successful {name}")
+        raise Refused("erasure.bad_certificate", f"the receipt does not prove a successful {operation_name}")
     for operation, raw in zip(receipt.transaction.operations, receipt.leaf.results, strict=True):
-        if operation.name == name:
+        if operation.name == operation_name:
             decoded_body = codec.decode(operation.body, body_type, OPERATION_BODY_BYTES_MAX)
             if result_type is None:
                 return decoded_body, ErasureVerdict(bytes(16), "pending", 0, [], [])
             return decoded_body, codec.decode(raw, result_type, RESULT_BYTES_MAX)
-    raise Refused("erasure.bad_certificate", f"the receipt's transaction contains no {name} operation")
+    raise Refused(
+        "erasure.bad_certificate", f"the receipt's transaction contains no {operation_name} operation"
+    )
 
 
 def _sender(receipt: Proved) -> bytes:
@@ -324,10 +326,10 @@ def recipients_of(lines: Sequence[Recipient]) -> list[Recipient]:
         At most the last RECIPIENTS_MAX readers, each with their request count and latest request.
     """
     recipients_by_reader: dict[bytes, Recipient] = {}
-    for line in lines:
-        earlier_entry = recipients_by_reader.get(line.reader)
-        count = line.requests + (earlier_entry.requests if earlier_entry is not None else 0)
-        recipients_by_reader[line.reader] = msgspec.structs.replace(line, requests=count)
+    for recipient in lines:
+        earlier_entry = recipients_by_reader.get(recipient.reader)
+        count = recipient.requests + (earlier_entry.requests if earlier_entry is not None else 0)
+        recipients_by_reader[recipient.reader] = msgspec.structs.replace(recipient, requests=count)
     return list(recipients_by_reader.values())[-RECIPIENTS_MAX:]
 
 

@@ -46,33 +46,33 @@ async def readers_of(
         The decisions by record id, with an empty tuple if no decision allowed the record.
     """
     compartments = {record_state.compartment for record_state in wanted.values()}
-    lines = [
-        line
-        for line in await accesses_of(session.rpc, patient)
-        if line.allow and line.compartment in compartments
+    access_entries = [
+        access_entry
+        for access_entry in await accesses_of(session.rpc, patient)
+        if access_entry.allow and access_entry.compartment in compartments
     ]
 
-    async def verdict_of(line: AccessLine) -> access.Verdict | None:
+    async def verdict_of(access_entry: AccessLine) -> access.Verdict | None:
         decision = await session.state(
-            access.DECISIONS, line.transaction, access.operation_bytes(line.operation)
+            access.DECISIONS, access_entry.transaction, access.operation_bytes(access_entry.operation)
         )
-        return None if decision is None else decision.verdicts[line.verdict]
+        return None if decision is None else decision.verdicts[access_entry.verdict]
 
-    verdicts = await in_parts(lines, verdict_of)
+    verdicts = await in_parts(access_entries, verdict_of)
     return {
         record_id: tuple(
             ReadBy(
-                line.reader,
-                line.institution,
-                line.purpose,
-                line.basis,
-                line.time_ms,
-                line.transaction,
-                any(release.records for release in line.released),
-                line.operation,
-                line.verdict,
+                access_entry.reader,
+                access_entry.institution,
+                access_entry.purpose,
+                access_entry.basis,
+                access_entry.time_ms,
+                access_entry.transaction,
+                any(release.records for release in access_entry.released),
+                access_entry.operation,
+                access_entry.verdict,
             )
-            for line, verdict in zip(lines, verdicts, strict=True)
+            for access_entry, verdict in zip(access_entries, verdicts, strict=True)
             if verdict is not None and corrections.was_read(record_state, record_id, verdict)
         )
         for record_id, record_state in wanted.items()

@@ -56,7 +56,7 @@ ENVELOPES_PER_CALL_MAX: Final = 128
 ENVELOPE_CALL_BYTES: Final = 4 * 1024 * 1024
 ANCHORING_MAX: Final = 4
 """The maximum number of an import's transactions in flight."""
-SIGNED: Final = ("key", "encryption_key", "proof")
+SIGNED_ENROLMENT_FIELDS: Final = ("key", "encryption_key", "proof")
 """The fields of an enrolment request that was signed elsewhere."""
 UNSORTED_PER_TRANSACTION: Final = 100
 """The maximum number of records per transaction that are filed under all sensitive categories. Each lists all sensitive
@@ -180,24 +180,27 @@ async def enrol_signed(
         Refused: `codec.malformed`, `identity.bad_proof`.
     """
     try:
-        key, encryption_key, proof = (bytes.fromhex(signed[name]) for name in SIGNED)
+        key, encryption_key, proof = (bytes.fromhex(signed[name]) for name in SIGNED_ENROLMENT_FIELDS)
     except (KeyError, TypeError, ValueError):
         raise Refused(
-            "codec.malformed", f"an enrolment must have {', '.join(SIGNED)}, in hexadecimal"
+            "codec.malformed", f"an enrolment must have {', '.join(SIGNED_ENROLMENT_FIELDS)}, in hexadecimal"
         ) from None
     enrol_operation = operation("identity.enrol", identities.Enrol(kind, key, encryption_key, proof))
     return await _enrol(session, kind, identity_of(key), enrol_operation)
 
 
 async def _enrol(
-    session: Session, kind: identities.EnrolledKind, new_identity: bytes, enrol_operation: Operation
+    session: Session,
+    identity_kind: identities.EnrolledKind,
+    new_identity_id: bytes,
+    enrol_operation: Operation,
 ) -> bytes:
-    existing_identity = await session.state(identities.IDENTITIES, new_identity)
+    existing_identity = await session.state(identities.IDENTITIES, new_identity_id)
     if existing_identity is None:
         await session.submit([enrol_operation], certified=True)
-    elif (existing_identity.kind, existing_identity.sponsor) != (kind, session.identity):
-        raise Refused("identity.key_taken", new_identity.hex())
-    return new_identity
+    elif (existing_identity.kind, existing_identity.sponsor) != (identity_kind, session.identity):
+        raise Refused("identity.key_taken", new_identity_id.hex())
+    return new_identity_id
 
 
 async def open_compartments(
@@ -287,7 +290,7 @@ async def deliver_shares(
 
 async def _deliver_shares(
     session: Session,
-    patient: Wallet,
+    patient_wallet: Wallet,
     custodian_clients: Mapping[bytes, RpcClient],
     after_transaction: bytes | None,
     *,
@@ -304,7 +307,7 @@ async def _deliver_shares(
     for compartment_id, (epoch_number, epoch) in (
         current_epochs or await _current_epochs(session, session.identity)
     ).items():
-        secret = patient.compartment_secret(compartment_id, epoch_number)
+        secret = patient_wallet.compartment_secret(compartment_id, epoch_number)
         if secret is None:
             continue
         # A sharing with a threshold of 1 keeps its commitments when it gets other custodians.
@@ -434,11 +437,13 @@ async def import_records(
                 bundle=bundle,
                 position=position,
                 count=len(payloads),
-                anchor=record.anchor,
-                envelope=record.digest,
+                anchor=sealed_record.anchor,
+                envelope=sealed_record.digest,
             ),
         )
-        for position, ((record_id, record), payload) in enumerate(zip(sealed_records, payloads, strict=True))
+        for position, ((record_id, sealed_record), payload) in enumerate(
+            zip(sealed_records, payloads, strict=True)
+        )
         if record_id not in anchored
     ]
     *earlier_batches, last_batch = _transactions(operations, is_heavy=unsorted)
@@ -733,10 +738,10 @@ async def _encrypt_and_store(
     )
     async with aclosing(group_stream):
         async for group, sealed_group in group_stream:
-            await session.rpc.put_envelopes([record.envelope for _, record in sealed_group])
+            await session.rpc.put_envelopes([sealed_record.envelope for _, sealed_record in sealed_group])
             pending_envelopes += [
-                record.envelope
-                for (_, record), payload in zip(sealed_group, group, strict=True)
+                sealed_record.envelope
+                for (_, sealed_record), payload in zip(sealed_group, group, strict=True)
                 if targets_by_classes[payload.classes].custodians != (own_key,)
             ]
             if (
@@ -746,7 +751,7 @@ async def _encrypt_and_store(
                 await other_vaults.put(pending_envelopes)
                 pending_envelopes = []
             sealed_records.extend(
-                (record_id, record._replace(envelope=b"")) for record_id, record in sealed_group
+                (record_id, sealed_record._replace(envelope=b"")) for record_id, sealed_record in sealed_group
             )
             progress(len(sealed_records))
     if pending_envelopes:
@@ -807,14 +812,16 @@ def _seal_group(
     group: Sequence[Payload],
     targets_by_classes: Mapping[tuple[int, ...], Place],
 ) -> list[tuple[bytes, SealedRecord]]:
-    for point, count in Counter(targets_by_classes[payload.classes].point for payload in group).items():
-        expect_multiplications(point, count)
+    for compartment_public_key, record_count in Counter(
+        targets_by_classes[payload.classes].point for payload in group
+    ).items():
+        expect_multiplications(compartment_public_key, record_count)
     sealed_records = []
     for payload in group:
         target = targets_by_classes[payload.classes]
         record_id = payload.record or new_id()
         context = Context(session.chain_id, record_id, target.compartment, target.epoch, author.institution)
         header = part2_notice.labelled(payload.header, payload.classes)
-        record = seal(payload.raw, context, target.point, author.keys, target.custodians, header)
-        sealed_records.append((record_id, record))
+        sealed_record = seal(payload.raw, context, target.point, author.keys, target.custodians, header)
+        sealed_records.append((record_id, sealed_record))
     return sealed_records

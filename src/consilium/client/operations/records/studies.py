@@ -59,11 +59,11 @@ async def record_study(
         Refused: `vault.*`, `rpc.*`, and as `import_records`.
         OSError: if a file cannot be read or written.
     """
-    compartment, epoch_number, epoch = await general_compartment(session, patient)
+    compartment_id, epoch_number, epoch = await general_compartment(session, patient)
     custodian_keys = [(await session.identity_of(custodian)).encryption_key for custodian in epoch.custodians]
     record_id = new_id()
     author = await author_of(session)
-    context = Context(session.chain_id, record_id, compartment, epoch_number, author.institution)
+    context = Context(session.chain_id, record_id, compartment_id, epoch_number, author.institution)
     with TemporaryDirectory(dir=scratch) as temporary_folder:
         sealed_path = Path(temporary_folder) / "sealed"
         seals = await asyncio.to_thread(
@@ -74,7 +74,7 @@ async def record_study(
         )
     body = records.AnchorRecord(
         record=record_id,
-        compartment=compartment,
+        compartment=compartment_id,
         also=[],
         epoch=epoch_number,
         bundle=new_id(),
@@ -127,17 +127,19 @@ async def read_study(session: Session, token: str | None, record: bytes, target:
 
 
 def _encrypt_file(
-    author: AuthorKeys,
+    author_keys: AuthorKeys,
     source: Path,
     target: Path,
     context: Context,
-    point: bytes,
+    compartment_public_key: bytes,
     custodian_keys: list[bytes],
     header: HeaderFields,
 ) -> Seals:
     with source.open("rb") as file, target.open("xb") as encrypted_file:
         size = os.fstat(file.fileno()).st_size
-        pieces, seals = seal_pieces(_pieces(file), size, context, point, author, custodian_keys, header)
+        pieces, seals = seal_pieces(
+            _pieces(file), size, context, compartment_public_key, author_keys, custodian_keys, header
+        )
         encrypted_file.writelines(pieces)
     return seals()
 

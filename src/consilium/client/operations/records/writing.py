@@ -161,7 +161,7 @@ async def unfounded(rpc: RpcClient) -> list[UnfoundedLine]:
         event_entry.event.subjects[0 if event_entry.event.kind == writing.STOPPED.name else 1]: None
         async for event_entry in events_of(rpc, kinds, None)
     }
-    lines = []
+    institution_counts = []
     for institution in institutions:
         raw, _ = await rpc.state(writing.UNFOUNDED.key(institution))
         counts = None if raw is None else writing.UNFOUNDED.decode(raw)
@@ -171,7 +171,7 @@ async def unfounded(rpc: RpcClient) -> list[UnfoundedLine]:
         if counts.period != time_ms // writing.COUNTED_MS:
             counts = writing.Unfounded(counts.period, 0, 0, 0, [], until_ms)
         if counts.written or until_ms:
-            lines.append(
+            institution_counts.append(
                 UnfoundedLine(
                     institution,
                     counts.written,
@@ -181,11 +181,14 @@ async def unfounded(rpc: RpcClient) -> list[UnfoundedLine]:
                     until_ms,
                 )
             )
-    return sorted(lines, key=lambda line: (-line.written, line.institution))
+    return sorted(
+        institution_counts,
+        key=lambda institution_count: (-institution_count.written, institution_count.institution),
+    )
 
 
-async def _require_record(session: Session, record: bytes) -> records.Record:
-    record_state = await session.state(records.RECORDS, record)
+async def _require_record(session: Session, record_id: bytes) -> records.Record:
+    record_state = await session.state(records.RECORDS, record_id)
     if record_state is None:
-        raise Refused("writing.unknown", record.hex())
+        raise Refused("writing.unknown", record_id.hex())
     return record_state

@@ -59,13 +59,13 @@ class Baseline(NamedTuple):
 
 
 class ExportSeries:
-    """One requester's exports of the patient list `group`."""
+    """One requester's exports of the patient list `group_id`."""
 
-    def __init__(self, database: Database, requester: FhirRequester, group: str) -> None:
+    def __init__(self, database: Database, requester: FhirRequester, group_id: str) -> None:
         self._database = database
         identity, purpose, application = requester.cache_key
         self._key = database.lookup(
-            "exports.series", identity, purpose, application or b"", requester.client, group
+            "exports.series", identity, purpose, application or b"", requester.client, group_id
         )
 
     async def next_transaction_time(self, now_ms: int) -> int:

@@ -85,13 +85,13 @@ class ExportPolicy:
         return copies
 
     async def _load_consented_records(self, decision: tuple[bytes, int]) -> dict[bytes, _ConsentPeriod]:
-        """Return the records that a decision allowed on the basis of consent."""
+        """Return the consent period of each record that an access decision allowed on the basis of consent."""
         periods_by_record = self._consents_by_decision.get(decision)
         if periods_by_record is None:
             periods_by_record = self._consents_by_decision[decision] = {}
-            transaction, operation = decision
+            transaction_id, operation_index = decision
             stored_decision = await self._session.state(
-                access.DECISIONS, transaction, access.operation_bytes(operation)
+                access.DECISIONS, transaction_id, access.operation_bytes(operation_index)
             )
             for verdict in () if stored_decision is None else stored_decision.verdicts:
                 if verdict.allow and verdict.basis == BY_CONSENT and verdict.ground is not None:

@@ -110,8 +110,8 @@ class DeletionTracker:
         """
         gone_references, absent_records = [], {}
         for resource_reference, copy in copies.items():
-            resource_type, _, identifier = resource_reference.partition("/")
-            newest_version = next(iter(chart.versions(resource_type, identifier)), None) if chart else None
+            resource_type, _, resource_id = resource_reference.partition("/")
+            newest_version = next(iter(chart.versions(resource_type, resource_id)), None) if chart else None
             if newest_version is None:
                 absent_records[resource_reference] = copy.record
             elif newest_version.deleted or (
@@ -139,9 +139,9 @@ class DeletionTracker:
 
         return gone_references + [
             resource_reference
-            for resource_reference, record in absent_records.items()
-            if record in successor_by_record
-            and (successor_by_record[record] not in awaited_records or has_left_scope(resource_reference))
+            for resource_reference, record_id in absent_records.items()
+            if record_id in successor_by_record
+            and (successor_by_record[record_id] not in awaited_records or has_left_scope(resource_reference))
         ]
 
     def _gone_ms(self) -> int:

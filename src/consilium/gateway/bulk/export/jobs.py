@@ -115,7 +115,7 @@ class Exports:
         self._start(_Run(export.run, requester, export_request, export.begun_ms))
         return export
 
-    async def find(self, requester: FhirRequester, identifier: str, gate: Gate) -> Export:
+    async def find(self, requester: FhirRequester, export_id: str, gate: Gate) -> Export:
         """Return one of the requester's exports, and restart it if it is abandoned.
 
         If an erasure or a personal denial has changed what the requester may read, this deletes the export.
@@ -124,12 +124,12 @@ class Exports:
         """
         await self._save_evictions()
         await self._database.run(self._store.expire)
-        export = await self._database.query(self._store.find, identifier)
+        export = await self._database.query(self._store.find, export_id)
         is_limited = requester.patient is not None or bool(requester.scopes.restrictions)
         is_too_narrow = export is not None and is_limited and export.reach != self._scope_digest(requester)
         if export is None or export.requester != requester.cache_key or is_too_narrow:
             raise Refused("gateway.not_found", "the export does not exist or has expired")
-        patients = await self._database.query(self._store.patients_of, identifier)
+        patients = await self._database.query(self._store.patients_of, export_id)
         if export.limits != await gate.fingerprint(requester, patients):
             await self.remove(export)
             raise Refused("gateway.not_found", "the export does not exist or has expired")
@@ -138,7 +138,7 @@ class Exports:
         may_restart = (
             export.is_abandoned and not is_running_here and export.reach == self._scope_digest(requester)
         )
-        if may_restart and (restarted_job := await self._database.run(self._store.restart, identifier)):
+        if may_restart and (restarted_job := await self._database.run(self._store.restart, export_id)):
             export, export_request = restarted_job
             self._start(_Run(export.run, requester, export_request, export.begun_ms))
         return export

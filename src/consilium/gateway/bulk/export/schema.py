@@ -65,11 +65,11 @@ VERSIONS: Final = SCHEMA.table(
 """The resource versions that each export series has seen for each patient. They make `_since` exact."""
 
 
-def delete_job(transaction: DatabaseTransaction, identifier: str, run: str) -> None:
+def delete_job(transaction: DatabaseTransaction, job_id: str, run_id: str) -> None:
     """Delete a job, and discard its files."""
-    transaction.execute(JOBS.delete().where(JOBS.c.id == identifier))
-    transaction.execute(PATIENTS.delete().where(PATIENTS.c.job == identifier))
-    transaction.upsert(DISCARDED, {"run": run, "only_others": False})
+    transaction.execute(JOBS.delete().where(JOBS.c.id == job_id))
+    transaction.execute(PATIENTS.delete().where(PATIENTS.c.job == job_id))
+    transaction.upsert(DISCARDED, {"run": run_id, "only_others": False})
 
 
 @SCHEMA.before_erasure

@@ -29,11 +29,11 @@ def split_filters(values: Iterable[str]) -> list[str]:
     return [search for value in values for search in _NEXT_FILTER.split(value)]
 
 
-def is_root_element(text: str) -> bool:
+def is_root_element(element_path: str) -> bool:
     """Return whether a value of `_elements` names a root element, as `Patient.gender` and `gender` do."""
-    type_prefix, _, name = text.rpartition(".")
+    type_prefix, _, element_name = element_path.rpartition(".")
     return any(
-        member.name.removesuffix("[x]") == name
+        member.name.removesuffix("[x]") == element_name
         for resource_type in definitions.resource_types()
         if type_prefix in ("", resource_type)
         for member in definitions.types()[resource_type].members.values()

@@ -91,19 +91,19 @@ class Export(msgspec.Struct):
 
     @property
     def has_others(self) -> bool:
-        """Whether it holds other institutions' records."""
+        """Whether the export holds other institutions' records."""
         return self.others_until_ms is not None and not self.others_ended
 
     @property
     def is_abandoned(self) -> bool:
-        """Whether it is unfinished and its gateway has stopped working on it."""
+        """Whether the export is unfinished and its gateway has stopped working on it."""
         return self.done_ms is None and self.lease_until_ms <= wall_ms()
 
 
 class ExportStore:
     """The export jobs and their files. The constructor and all methods block, and raise Refused `database.*`.
 
-    Methods that take a job's `run` raise Refused `gateway.not_found` if the job has been deleted or restarted.
+    Methods that take a job's `run_id` raise Refused `gateway.not_found` if the job has been deleted or restarted.
     """
 
     def __init__(self, database: Database, clock_ms: Callable[[], int]) -> None:
@@ -114,19 +114,17 @@ class ExportStore:
     def all(self) -> list[Export]:
         """Return all jobs."""
         with self._database.read() as transaction:
-            return _jobs(transaction)
+            return _read_jobs(transaction)
 
-    def find(self, identifier: str) -> Export | None:
+    def find(self, job_id: str) -> Export | None:
         """Return a job, or None."""
         with self._database.read() as transaction:
-            return next(iter(_jobs(transaction, JOBS.c.id == identifier)), None)
+            return next(iter(_read_jobs(transaction, JOBS.c.id == job_id)), None)
 
-    def patients_of(self, identifier: str) -> list[bytes]:
+    def patients_of(self, job_id: str) -> list[bytes]:
         """Return a job's patients, or an empty list if it has been deleted."""
         with self._database.read() as transaction:
-            packed_request = transaction.execute(
-                sa.select(JOBS.c.order).where(JOBS.c.id == identifier)
-            ).scalar()
+            packed_request = transaction.execute(sa.select(JOBS.c.order).where(JOBS.c.id == job_id)).scalar()
             return (
                 [] if packed_request is None else transaction.unpack(packed_request, ExportRequest).patients
             )
@@ -153,10 +151,10 @@ class ExportStore:
                 ],
             )
 
-    def restart(self, identifier: str) -> tuple[Export, ExportRequest] | None:
+    def restart(self, job_id: str) -> tuple[Export, ExportRequest] | None:
         """Begin a new run of an abandoned job. Return None if another gateway was faster, or the job has failed."""
         with self._database.write() as transaction:
-            if (export := self.find(identifier)) is None or not export.is_abandoned:
+            if (export := self.find(job_id)) is None or not export.is_abandoned:
                 return None
             if export.runs >= RUNS_MAX:
                 self.fail(
@@ -164,38 +162,36 @@ class ExportStore:
                 )
                 return None
             transaction.upsert(DISCARDED, {"run": export.run, "only_others": False})
-            transaction.execute(
-                PATIENTS.update().where(PATIENTS.c.job == identifier).values(has_others=False)
-            )
+            transaction.execute(PATIENTS.update().where(PATIENTS.c.job == job_id).values(has_others=False))
             export.run, export.runs, export.processed = new_holder(), export.runs + 1, 0
             export.others_until_ms, export.others_ended = None, False
-            self._extend(transaction, export)
+            self._extend_lease(transaction, export)
             packed_request = transaction.execute(
-                sa.select(JOBS.c.order).where(JOBS.c.id == identifier)
+                sa.select(JOBS.c.order).where(JOBS.c.id == job_id)
             ).scalar_one()
             return export, transaction.unpack(packed_request, ExportRequest)
 
-    def remove(self, identifier: str) -> None:
+    def remove(self, job_id: str) -> None:
         """Delete a job if it exists."""
         with self._database.write() as transaction:
-            if (export := self.find(identifier)) is not None:
+            if (export := self.find(job_id)) is not None:
                 delete_job(transaction, export.id, export.run)
 
     # --- running ------------------------------------------------------------------------------------------------------
 
-    def renew(self, run: str, *, release: bool = False) -> None:
+    def renew(self, run_id: str, *, release: bool = False) -> None:
         """Extend a run's lease, or release it so that another gateway can restart the job at once."""
         with self._database.write() as transaction:
-            export = _export_of_run(transaction, run)
+            export = _export_of_run(transaction, run_id)
             if release:
                 export.lease_until_ms = 0
                 _save(transaction, export)
             elif export.done_ms is None:
-                self._extend(transaction, export)
+                self._extend_lease(transaction, export)
 
     def advance(
         self,
-        run: str,
+        run_id: str,
         processed_count: int,
         external_patients: Collection[bytes],
         others_until_ms: int | None,
@@ -206,25 +202,25 @@ class ExportStore:
         """
         patient_refs = [self._database.patient_ref(patient_id) for patient_id in external_patients]
         with self._database.write() as transaction:
-            export = _export_of_run(transaction, run)
+            export = _export_of_run(transaction, run_id)
             export.processed, export.others_until_ms = processed_count, others_until_ms
             update_statement = PATIENTS.update().where(
                 PATIENTS.c.job == export.id, PATIENTS.c.patient.in_(patient_refs)
             )
             transaction.execute(update_statement.values(has_others=True))
-            self._extend(transaction, export)
+            self._extend_lease(transaction, export)
         return not export.others_ended
 
-    def append(self, run: str, chunks: Sequence[Chunk]) -> None:
+    def append(self, run_id: str, chunks: Sequence[Chunk]) -> None:
         """Store parts of a run's files."""
         for batch in rows.batches(chunks, CHUNKS_PER_TRANSACTION):
             with self._database.write() as transaction:
-                _export_of_run(transaction, run)
+                _export_of_run(transaction, run_id)
                 for chunk in batch:
                     patient_ref = None if chunk.patient is None else self._database.patient_ref(chunk.patient)
                     row = {
-                        "run": run,
-                        "file": self._file_key(run, chunk.name),
+                        "run": run_id,
+                        "file": self._file_key(run_id, chunk.name),
                         "start": chunk.start,
                         "patient": patient_ref,
                         "others": chunk.is_external,
@@ -233,11 +229,11 @@ class ExportStore:
                     transaction.insert(CHUNKS, row)
 
     def finish(
-        self, run: str, files: dict[str, File], *, others_ended: bool, is_incomplete: bool = False
+        self, run_id: str, files: dict[str, File], *, others_ended: bool, is_incomplete: bool = False
     ) -> None:
         """Mark a job as finished, and publish its files."""
         with self._database.write() as transaction:
-            export = _export_of_run(transaction, run)
+            export = _export_of_run(transaction, run_id)
             export.files, export.done_ms = files, self._clock_ms()
             export.ends_ms, export.is_incomplete = export.done_ms + RETENTION_MS, is_incomplete
             if others_ended or export.others_ended:
@@ -246,26 +242,28 @@ class ExportStore:
                 export.others_until_ms = None
             _save(transaction, export)
 
-    def fail(self, run: str, refusal: Refused) -> None:
+    def fail(self, run_id: str, refusal: Refused) -> None:
         """Mark a job as failed, and discard its files."""
         with self._database.write() as transaction:
-            export = _export_of_run(transaction, run)
+            export = _export_of_run(transaction, run_id)
             export.done_ms, export.error, export.others_until_ms = (
                 self._clock_ms(),
                 (refusal.code, refusal.detail),
                 None,
             )
-            transaction.upsert(DISCARDED, {"run": run, "only_others": False})
+            transaction.upsert(DISCARDED, {"run": run_id, "only_others": False})
             _save(transaction, export)
 
-    def read(self, run: str, name: str, offset: int) -> bytes:
+    def read(self, run_id: str, file_name: str, offset: int) -> bytes:
         """Return a file's bytes from an offset to the end of its chunk, or nothing if the file has been discarded."""
         chunks_query = CHUNKS.select().where(
-            CHUNKS.c.run == run, CHUNKS.c.file == self._file_key(run, name), CHUNKS.c.start <= offset
+            CHUNKS.c.run == run_id,
+            CHUNKS.c.file == self._file_key(run_id, file_name),
+            CHUNKS.c.start <= offset,
         )
         with self._database.read() as transaction:
             row = transaction.execute(chunks_query.order_by(CHUNKS.c.start.desc()).limit(1)).first()
-            discard_row = rows.first(transaction, DISCARDED, DISCARDED.c.run == run)
+            discard_row = rows.first(transaction, DISCARDED, DISCARDED.c.run == run_id)
             if row is None or (discard_row is not None and (row.others or not discard_row.only_others)):
                 return b""
             return transaction.decrypt(row.data)[offset - row.start :]
@@ -301,7 +299,7 @@ class ExportStore:
         if not any(export.ends_ms <= now_ms or has_expired_others(export) for export in self.all()):
             return
         with self._database.write() as transaction:
-            for export in _jobs(transaction):
+            for export in _read_jobs(transaction):
                 if export.ends_ms <= now_ms:
                     delete_job(transaction, export.id, export.run)
                 elif has_expired_others(export):
@@ -333,27 +331,27 @@ class ExportStore:
     def _affected_exports(
         self, transaction: DatabaseTransaction, evicted_ids: Collection[bytes] | None
     ) -> list[Export]:
-        exports = [export for export in _jobs(transaction) if export.has_others]
+        exports = [export for export in _read_jobs(transaction) if export.has_others]
         if evicted_ids is None or not exports:
             return exports
         job_ids = _jobs_including(transaction, evicted_ids, PATIENTS.c.has_others)
         return [export for export in exports if export.id in job_ids or export.requester[0] in evicted_ids]
 
-    def _extend(self, transaction: DatabaseTransaction, export: Export) -> None:
+    def _extend_lease(self, transaction: DatabaseTransaction, export: Export) -> None:
         export.lease_until_ms, export.ends_ms = wall_ms() + LEASE_MS, self._clock_ms() + RETENTION_MS
         _save(transaction, export)
 
-    def _file_key(self, run: str, name: str) -> bytes:
-        return self._database.lookup("exports.file", run, name)
+    def _file_key(self, run_id: str, file_name: str) -> bytes:
+        return self._database.lookup("exports.file", run_id, file_name)
 
 
-def _jobs(transaction: DatabaseTransaction, *conditions: sa.ColumnElement[bool]) -> list[Export]:
+def _read_jobs(transaction: DatabaseTransaction, *conditions: sa.ColumnElement[bool]) -> list[Export]:
     packed_states = transaction.execute(sa.select(JOBS.c.state).where(*conditions)).scalars().all()
     return [transaction.unpack(state, Export) for state in packed_states]
 
 
-def _export_of_run(transaction: DatabaseTransaction, run: str) -> Export:
-    if not (exports := _jobs(transaction, JOBS.c.run == run)):
+def _export_of_run(transaction: DatabaseTransaction, run_id: str) -> Export:
+    if not (exports := _read_jobs(transaction, JOBS.c.run == run_id)):
         raise Refused("gateway.not_found", "the export has been deleted, or restarted by another gateway")
     return exports[0]
 

@@ -115,9 +115,9 @@ FORMATS: Final = {
 """The accepted values of `_outputFormat`."""
 
 
-def format_of(name: str | None) -> Format:
+def format_of(format_name: str | None) -> Format:
     """Return the named format. Raises Refused `gateway.no_format` if it is unknown or not installed."""
-    export_format = FORMATS.get((name or NDJSON.media_type).replace(" ", "+"))
+    export_format = FORMATS.get((format_name or NDJSON.media_type).replace(" ", "+"))
     if export_format is None:
         raise Refused("gateway.no_format", f"_outputFormat must be one of {', '.join(FORMATS)}")
     if export_format is PARQUET:

@@ -82,18 +82,18 @@ class Files:
 
     def _add(self, copy: ExportableEntry, patient: bytes) -> None:
         is_external = copy.entry.decision is not None
-        name = ".".join((copy.entry.type, *([OTHERS] if is_external else []), self._format.suffix))
-        if name not in self._writers_by_name:
+        file_name = ".".join((copy.entry.type, *([OTHERS] if is_external else []), self._format.suffix))
+        if file_name not in self._writers_by_name:
             buffer = BytesIO()
-            self._writers_by_name[name] = (self._format.open(buffer), buffer)
-            self.files_by_name[name] = File(copy.entry.type, is_external)
-        self._total_bytes += self._writers_by_name[name][0].add(copy, patient)
-        file = self.files_by_name[name]
+            self._writers_by_name[file_name] = (self._format.open(buffer), buffer)
+            self.files_by_name[file_name] = File(copy.entry.type, is_external)
+        self._total_bytes += self._writers_by_name[file_name][0].add(copy, patient)
+        file = self.files_by_name[file_name]
         file.count += 1
         if copy.delete_by_ms is not None:
             file.delete_by_ms = min(copy.delete_by_ms, file.delete_by_ms or copy.delete_by_ms)
         if self._total_bytes > EXPORT_BYTES_MAX:
-            raise Refused("gateway.too_costly", f"over {EXPORT_BYTES_MAX} bytes")
+            raise Refused("gateway.too_costly", f"the export is larger than {EXPORT_BYTES_MAX} bytes")
 
     def _drain(self, patient: bytes | None) -> list[Chunk]:
         chunks = []

@@ -20,19 +20,22 @@ Hidden = Callable[[Collection[bytes]], Awaitable[set[bytes]]]
 
 
 async def find_local(
-    patient: Mapping[str, Any], known_patients: KnownPatients, systems: Sequence[str], find_hidden: Hidden
+    patient_resource: Mapping[str, Any],
+    known_patients: KnownPatients,
+    systems: Sequence[str],
+    find_hidden: Hidden,
 ) -> bytes | None:
     """Return the account of a valid Patient, or None without exactly one certain match.
 
     `systems` are the institution's medical record number systems. A hidden account has no effect on the result.
     """
-    identifiers = await asyncio.to_thread(says_who, patient, systems=systems)
+    identifiers = await asyncio.to_thread(says_who, patient_resource, systems=systems)
     for numbers in (identifiers.numbers, identifiers.former):
         people_by_account = await asyncio.to_thread(_people_with_numbers, known_patients, numbers)
         if visible_accounts := people_by_account.keys() - await find_hidden(people_by_account.keys()):
             account = visible_accounts.pop()
             is_certain = not visible_accounts and await asyncio.to_thread(
-                _is_certain_match, people_by_account[account], patient
+                _is_certain_match, people_by_account[account], patient_resource
             )
             return account if is_certain else None
     return None
@@ -49,10 +52,10 @@ def _people_with_numbers(
     }
 
 
-def _is_certain_match(person: Person, patient: Mapping[str, Any]) -> bool:
+def _is_certain_match(person: Person, patient_resource: Mapping[str, Any]) -> bool:
     if person.traits is None:
         return False
-    submitted_traits = read_traits(patient, person.traits.salt)
+    submitted_traits = read_traits(patient_resource, person.traits.salt)
     return not differences(person.traits, submitted_traits) and something_agrees(
         person.traits, submitted_traits
     )

@@ -58,7 +58,7 @@ class NetworkMatchResult:
 
 
 async def find_on_network(
-    patient: Mapping[str, Any], session: Session, members: Members, find_hidden: Hidden
+    patient_resource: Mapping[str, Any], session: Session, fetch_members: Members, find_hidden: Hidden
 ) -> NetworkMatchResult:
     """Find a patient by the identifiers of a valid Patient. A search by national identifier omits hidden accounts.
 
@@ -66,12 +66,12 @@ async def find_on_network(
         Refused: `patients.*` or `genesis.wrong_network`.
     """
     numbers = []
-    for identifier in parts(patient.get("identifier")):
+    for identifier in parts(patient_resource.get("identifier")):
         system, value = text(identifier.get("system")), text(identifier.get("value"))
         if system == CARD_SYSTEM:
             return _card_match(await patients.read_card(session, value))
         if system == KEY_SYSTEM:
-            return _card_match(await patients.take_card(session, value, (await members()).members))
+            return _card_match(await patients.take_card(session, value, (await fetch_members()).members))
         number = number_of_identifier(system, value) if value else None
         if number is not None:
             numbers.append(number)
@@ -81,7 +81,7 @@ async def find_on_network(
         )
     warnings: dict[str, None] = {}
     matched_accounts: set[bytes] = set()
-    reachable = await members() if numbers else ReachableInstitutions(())
+    reachable = await fetch_members() if numbers else ReachableInstitutions(())
     for number in numbers:
         lookup_result = await patients.find(session, number, reachable.members, partial=True)
         matched_accounts |= {match.patient for match in lookup_result.matches}

@@ -103,7 +103,7 @@ async def read_kick_off(
     return ExportRequest(
         request=self_of(request),
         patients=[member for member in members if not patients_by_reference or member in requested_members],
-        format=format_of(parameters.one("_outputFormat")).media_type,
+        format=format_of(parameters.single_value("_outputFormat")).media_type,
         types=frozenset(types),
         since_ms=0 if since is None else since.start_ms or 0,
         group=request.match_info["id"],

@@ -95,7 +95,7 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
             for patient, display_name in names_by_patient.items():
                 if (patient_entry := entries_by_patient.get(patient)) is not None:
                     declare_entry(patient_entry)
-                person = _person(
+                person = _member_resource(
                     patient, display_name, None if patient_entry is None else patient_entry.resource
                 )
                 entries.append(
@@ -112,11 +112,13 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
     return [web.get(f"{ROOT}/$lists", all_lists), *map(members_route, KINDS)]
 
 
-def _person(patient: bytes, display_name: str, patient_resource: Mapping[str, Any] | None) -> dict[str, Any]:
-    person = dict(placeholder_patient(patient).resource)
+def _member_resource(
+    patient: bytes, display_name: str, patient_resource: Mapping[str, Any] | None
+) -> dict[str, Any]:
+    member_resource = dict(placeholder_patient(patient).resource)
     if display_name:
-        person["name"] = [{"text": display_name}]
-    return person | {
+        member_resource["name"] = [{"text": display_name}]
+    return member_resource | {
         name: patient_resource[name]
         for name in DEMOGRAPHIC_ELEMENTS
         if patient_resource is not None and name in patient_resource

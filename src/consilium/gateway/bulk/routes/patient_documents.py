@@ -73,7 +73,7 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
             request, {"patient", "start", "end", "type", "on-demand", "profile"}
         )
         _require_supported_profile(parameters)
-        patient = (parameters.one("patient") or "").removeprefix("Patient/")
+        patient = (parameters.single_value("patient") or "").removeprefix("Patient/")
         if not patient:
             raise Refused("gateway.bad_request", "`patient` is missing: give the id of a Patient")
         if SENDER in request:

@@ -47,13 +47,13 @@ SERVED: Final = DeclaredCapabilities(
 
 
 async def patients_on(
-    dependencies: RouteDependencies, lists: PatientListStore, list_type: str, identifier: str
+    dependencies: RouteDependencies, lists: PatientListStore, list_type: str, list_id: str
 ) -> list[bytes]:
     """Return the patients on a list. Raises Refused `gateway.not_found`."""
 
     def read() -> list[bytes]:
         return members(
-            lists.read(list_type, identifier),
+            lists.read(list_type, list_id),
             dependencies.known_patients,
             dependencies.systems,
             dependencies.clock_ms(),
@@ -87,12 +87,12 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
 
         async def write(request: web.Request) -> web.StreamResponse:
             await dependencies.authenticate(request, "u", list_type)
-            identifier, resource = request.match_info["id"], await read_resource(request)
+            list_id, resource = request.match_info["id"], await read_resource(request)
             require_list(resource, list_type)
-            await asyncio.to_thread(_require_valid, resource, identifier)
-            resource = {**resource, "id": identifier}
-            is_new = await lists.database.run(lists.write, list_type, identifier, resource)
-            headers: dict[str, str] = {hdrs.LOCATION: f"{base_of(request)}/{list_type}/{identifier}"}
+            await asyncio.to_thread(_require_valid, resource, list_id)
+            resource = {**resource, "id": list_id}
+            is_new = await lists.database.run(lists.write, list_type, list_id, resource)
+            headers: dict[str, str] = {hdrs.LOCATION: f"{base_of(request)}/{list_type}/{list_id}"}
             return await fhir_response(request, resource, status=201 if is_new else 200, headers=headers)
 
         async def remove(request: web.Request) -> web.StreamResponse:
@@ -133,8 +133,8 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
     return [route for list_type in KINDS for route in routes_for(list_type)]
 
 
-def _require_valid(resource: Mapping[str, Any], identifier: str) -> None:
-    if resource.get("id", identifier) != identifier:
+def _require_valid(resource: Mapping[str, Any], list_id: str) -> None:
+    if resource.get("id", list_id) != list_id:
         raise Refused("gateway.bad_request", "the id in the body differs from the id in the URL")
     faults = check_resource(resource).faults
     if faults:

@@ -222,9 +222,9 @@ def _with_referenced(chart: OpenChart, shown_entries: Iterable[Entry]) -> list[E
     return list(entries_by_key.values())
 
 
-def _uuid(patient: bytes, generated_ms: int, shown_entries: Iterable[Entry]) -> str:
+def _uuid(patient_id: bytes, generated_ms: int, shown_entries: Iterable[Entry]) -> str:
     """Derive a deterministic UUID from the patient, time and contents."""
-    digest = blake2b(patient + generated_ms.to_bytes(8, "big"), digest_size=16)
+    digest = blake2b(patient_id + generated_ms.to_bytes(8, "big"), digest_size=16)
     for shown_entry in shown_entries:
         digest.update(shown_entry.record)
     return f"urn:uuid:{UUID(bytes=digest.digest(), version=4)}"

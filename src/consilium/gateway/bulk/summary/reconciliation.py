@@ -165,31 +165,33 @@ def medications(records: Sequence[Record], now: ClinicalDate) -> Reconciled:
             reconciled.contradictions.append(_dispute_text(shown_records, denial, _stop_date(denial)))
     reconciled.contradictions += _overlaps(reconciled.lines)
     # Another strength has another code, so an order not to give a medication is also matched by its first word.
-    for order, own_line in prohibitions:
+    for order, own_group in prohibitions:
         substance = set(_words(order.name)[:1])
-        matching_lines = (
-            line
-            for line in reconciled.lines
-            if line is own_line or substance.intersection(_words(_title(line)))
+        matching_groups = (
+            group
+            for group in reconciled.lines
+            if group is own_group or substance.intersection(_words(_title(group)))
         )
-        reconciled.contradictions += [_prohibition_text(line, order) for line in matching_lines]
-    reconciled.lines.sort(key=lambda line: fold(_title(line)))
+        reconciled.contradictions += [_prohibition_text(group, order) for group in matching_groups]
+    reconciled.lines.sort(key=lambda group: fold(_title(group)))
     return _with_absences(reconciled, records)
 
 
 def allergies(records: Sequence[Record], now: ClinicalDate) -> Reconciled:
     """Reconcile allergies. Each group is ranked by its worst recorded reaction, ignoring refuted records."""
     reconciled = Reconciled()
-    ranked_lines = []
+    ranked_groups = []
     for group in _group_records(records):
         unrefuted_records = sorted(
             (record for record in group if not record.has("refuted")), key=_risk, reverse=True
         )
         if active_records := [record for record in unrefuted_records if not record.has(*_ENDED_STATUSES)]:
-            ranked_lines.append((_risk(unrefuted_records[0]), active_records))
+            ranked_groups.append((_risk(unrefuted_records[0]), active_records))
             if denial := next((record for record in group if record.has(*_ENDED_STATUSES)), None):
                 reconciled.contradictions.append(_dispute_text(active_records, denial, denial.date))
-    reconciled.lines = [line for _, line in sorted(ranked_lines, key=lambda ranked_line: -ranked_line[0])]
+    reconciled.lines = [
+        current_group for _, current_group in sorted(ranked_groups, key=lambda ranked_group: -ranked_group[0])
+    ]
     return _with_absences(reconciled, records, _is_covered)
 
 
@@ -253,9 +255,9 @@ def _group_records(
     return list(groups.values())
 
 
-def _title(line: Iterable[Record]) -> str:
+def _title(group: Iterable[Record]) -> str:
     titles_by_folded: dict[str, str] = {}
-    for record in line:
+    for record in group:
         titles_by_folded.setdefault(fold(record.title), record.title)
     return join(titles_by_folded.values(), " / ")
 
@@ -279,15 +281,15 @@ def _strength(record: Record) -> float:
     return float(match[1].replace(",", ".")) if match else 0
 
 
-def _overlaps(lines: Sequence[list[Record]]) -> Iterator[str]:
+def _overlaps(groups: Sequence[list[Record]]) -> Iterator[str]:
     """Report medications with different codes and the same substance, and orders that a later order replaces."""
     titles_by_substance: dict[str, list[str]] = {}
-    for line in lines:
-        titles_by_substance.setdefault(_substance(line[0]), []).append(_title(line))
+    for group in groups:
+        titles_by_substance.setdefault(_substance(group[0]), []).append(_title(group))
     for substance, titles in titles_by_substance.items():
         if substance and len(titles) > 1:
             yield f"These current medications may contain the same substance: {join(titles, '; ')}."
-    current_by_resource = {id(record.resource): record for line in lines for record in line}
+    current_by_resource = {id(record.resource): record for group in groups for record in group}
     for order in current_by_resource.values():
         replaced_order = current_by_resource.get(id(order.prior))
         # A renewal with the same name and dosage changes nothing.
@@ -361,27 +363,27 @@ def _end_of(record: Record) -> ClinicalDate:
     return next(filter(None, dates), record.date)
 
 
-def _prohibition_text(line: Sequence[Record], order: Record) -> str:
-    return f"{_title(line)} is recorded as current, but an order of {order.date.day} says not to give {order.title}."
+def _prohibition_text(group: Sequence[Record], order: Record) -> str:
+    return f"{_title(group)} is recorded as current, but an order of {order.date.day} says not to give {order.title}."
 
 
-def _dispute_text(line: Sequence[Record], denial: Record, date: ClinicalDate) -> str:
+def _dispute_text(group: Sequence[Record], denial: Record, date: ClinicalDate) -> str:
     status = status_text("refuted" if denial.has("refuted") else next(iter(denial.statuses), ""))
-    return f'{_title(line)} is recorded as current, but a record of {date.day} says "{status}".'
+    return f'{_title(group)} is recorded as current, but a record of {date.day} says "{status}".'
 
 
-def _is_covered(statement: Record, line: Sequence[Record]) -> bool:
-    scope = absence_scope(statement)
-    categories = {category for record in line for category in map(text, select(record.resource, "category"))}
+def _is_covered(absence_statement: Record, group: Sequence[Record]) -> bool:
+    scope = absence_scope(absence_statement)
+    categories = {category for record in group for category in map(text, select(record.resource, "category"))}
     if scope == "latex":
-        return scope in fold(_title(line))
+        return scope in fold(_title(group))
     return scope == "all" or not categories or scope in categories
 
 
 def _with_absences(
     reconciled: Reconciled,
     records: Sequence[Record],
-    conflicts: Conflicts = lambda statement, line: not statement.date.is_before(line[0].date),
+    conflicts: Conflicts = lambda statement, group: not statement.date.is_before(group[0].date),
 ) -> Reconciled:
     newest_by_scope: dict[str, Record] = {}
     for record in records:
@@ -393,7 +395,7 @@ def _with_absences(
             newest_by_scope.setdefault(absence_scope(record), record)
     for scope, statement in newest_by_scope.items():
         if titles := join(
-            dict.fromkeys(_title(line) for line in reconciled.lines if conflicts(statement, line))
+            dict.fromkeys(_title(group) for group in reconciled.lines if conflicts(statement, group))
         ):
             reconciled.contradictions.append(
                 f'A record of {statement.date.day} says "{statement.title}", but the chart lists: {titles}.'

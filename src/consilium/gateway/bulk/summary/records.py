@@ -120,7 +120,7 @@ class Record:
 
     @property
     def resource(self) -> Resource:
-        """The FHIR resource."""
+        """The record's FHIR resource."""
         return self.entry.resource
 
     @property
@@ -135,32 +135,32 @@ class Record:
 
     @property
     def is_prohibition(self) -> bool:
-        """Whether it is an order not to give a medication."""
+        """Whether the record is an order not to give a medication."""
         is_negated = self.resource.get("doNotPerform") not in (None, False, "false")
         return self.entry.type == "MedicationRequest" and is_negated
 
     @property
     def codes(self) -> set[tuple[str, str]]:
-        """The systems and codes of its subject."""
+        """The systems and codes of the record's subject, such as its medication or allergen."""
         return codes(list(self.concepts))
 
     @property
     def keys(self) -> set[str]:
-        """Its codes and names. Records that share one of them are about the same thing."""
+        """The record's codes and names. Records that share one of them are about the same thing."""
         return _identity_keys(self.concepts)
 
     @property
     def is_coded(self) -> bool:
-        """Whether one of its codes identifies its subject."""
+        """Whether one of the record's codes identifies its subject."""
         return any(value and not _NO_IDENTITY.search(f"{system}|{value}") for system, value in self.codes)
 
     def has(self, *status_codes: str) -> bool:
-        """Return whether one of the codes is among its statuses or is its intent."""
+        """Return whether one of the codes is among the record's statuses or is its intent."""
         return not {*self.statuses, text(self.resource.get("intent"))}.isdisjoint(status_codes)
 
 
 def read_record(entry: Entry, chart: OpenChart, now: ClinicalDate) -> Record:
-    """Read an entry of a chart at a given time."""
+    """Extract the name, clinical date and statuses of a chart entry, as they apply at the time `now`."""
     resource = entry.resource
     name, concepts = _with_substances(resource, *_name_and_concepts(resource, resource, chart, 0))
     paths = ("recordedDate", *_DATE_PATHS) if entry.type == "AllergyIntolerance" else _DATE_PATHS

@@ -96,13 +96,15 @@ _FLAG_NAMES: Final = {
 
 def value_text(observation: Resource) -> str:
     """Format the value[x] of an observation or component, or the reason for its absence."""
-    name = next(
+    value_field = next(
         (name for name in observation if name.startswith("value") and observation[name] is not None), ""
     )
     reason = concept_text(observation.get("dataAbsentReason"))
-    if not name or (name == "valueQuantity" and mapping(observation[name]).get("value") is None):
-        return qualified("no value", reason) if name or reason else ""
-    return _VALUES.get(name, text)(observation[name]) or _UNREADABLE
+    if not value_field or (
+        value_field == "valueQuantity" and mapping(observation[value_field]).get("value") is None
+    ):
+        return qualified("no value", reason) if value_field or reason else ""
+    return _VALUES.get(value_field, text)(observation[value_field]) or _UNREADABLE
 
 
 def reference_range_text(observation: Resource) -> str:

@@ -243,7 +243,7 @@ def _populate_section(section: Section, records: Sequence[Record], now: Clinical
     contradictions: Sequence[str] = ()
     if section.reconcile is not None:
         reconciled = section.reconcile(accepted_records, now)
-        current_records = [record for line in reconciled.lines for record in line]
+        current_records = [record for group in reconciled.lines for record in group]
         # A past allergy stays in its section with its status, because its reaction may be the worst.
         past_allergies = [
             record for record in section_records if section is _ALLERGIES and record not in current_records

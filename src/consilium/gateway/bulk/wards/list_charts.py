@@ -52,5 +52,7 @@ async def entries_of(
         is_incomplete |= any(chart.is_incomplete for chart in chart_batch)
         size_bytes += sum(len(chart_entry.body or chart_entry.original) for chart_entry in batch_entries)
         if len(entries) > ENTRIES_MAX or size_bytes > BYTES_MAX:
-            raise Refused("gateway.too_costly", f"over {ENTRIES_MAX} resources, or {BYTES_MAX} bytes")
+            raise Refused(
+                "gateway.too_costly", f"the response exceeds {ENTRIES_MAX} resources or {BYTES_MAX} bytes"
+            )
     return entries, is_incomplete

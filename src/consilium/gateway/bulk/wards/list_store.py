@@ -30,13 +30,13 @@ class PatientListStore:
         self._known_patients = known_patients or NoKnownPatients()
         self._systems = systems
 
-    def read(self, list_type: str, identifier: str) -> Mapping[str, Any]:
+    def read(self, list_type: str, list_id: str) -> Mapping[str, Any]:
         """Return a stored list. Raises Refused `gateway.not_found`."""
-        key = _key(self.database, list_type, identifier)
+        key = _key(self.database, list_type, list_id)
         with self.database.read() as transaction:
             if (row := rows.first(transaction, LISTS, LISTS.c.id == key)) is None:
                 raise Refused(
-                    "gateway.not_found", f"{list_type}/{identifier} is not a patient list of this hospital"
+                    "gateway.not_found", f"{list_type}/{list_id} is not a patient list of this hospital"
                 )
             resource: dict[str, Any] = decode(transaction.unpack(row.value, tuple[str, str, bytes])[2])
             for page in transaction.pages(MEMBERS, MEMBERS.c.list == key):
@@ -61,24 +61,23 @@ class PatientListStore:
             for _, _, raw in sorted(stored_lists)
         ]
 
-    def write(self, list_type: str, identifier: str, resource: Mapping[str, Any]) -> bool:
+    def write(self, list_type: str, list_id: str, resource: Mapping[str, Any]) -> bool:
         """Create or replace a list, and return whether it is new. Raises Refused `gateway.bad_request`."""
         if (size := len(encode(resource))) > LIST_BYTES_MAX:
             raise Refused("gateway.bad_request", f"{size} bytes; a list has at most {LIST_BYTES_MAX}")
         members = member_rows(self.database, resource, self._known_patients, self._systems)
         with self.database.write() as transaction:
             is_new = (
-                rows.first(transaction, LISTS, LISTS.c.id == _key(self.database, list_type, identifier))
-                is None
+                rows.first(transaction, LISTS, LISTS.c.id == _key(self.database, list_type, list_id)) is None
             )
             if is_new and rows.count(transaction, LISTS) >= LISTS_MAX:
                 raise Refused("gateway.bad_request", f"there are {LISTS_MAX} lists already: delete one")
-            save_list(transaction, list_type, identifier, resource, members)
+            save_list(transaction, list_type, list_id, resource, members)
         return is_new
 
-    def remove(self, list_type: str, identifier: str) -> None:
+    def remove(self, list_type: str, list_id: str) -> None:
         """Delete a list if it exists."""
-        key = _key(self.database, list_type, identifier)
+        key = _key(self.database, list_type, list_id)
         with self.database.write() as transaction:
             transaction.execute(LISTS.delete().where(LISTS.c.id == key))
             transaction.execute(MEMBERS.delete().where(MEMBERS.c.list == key))
@@ -105,16 +104,16 @@ def member_rows(
 def save_list(
     transaction: DatabaseTransaction,
     list_type: str,
-    identifier: str,
+    list_id: str,
     resource: Mapping[str, Any],
     members: Sequence[dict[str, Any]],
 ) -> None:
     """Write a list's rows. `members` is the result of `member_rows`."""
-    key = _key(transaction.database, list_type, identifier)
+    key = _key(transaction.database, list_type, list_id)
     list_without_members = {name: [] if name in MEMBER_FIELDS else value for name, value in resource.items()}
     transaction.upsert(
         LISTS,
-        {"id": key, "value": transaction.pack(None, (list_type, identifier, encode(list_without_members)))},
+        {"id": key, "value": transaction.pack(None, (list_type, list_id, encode(list_without_members)))},
     )
     transaction.execute(MEMBERS.delete().where(MEMBERS.c.list == key))
     for batch in rows.batches(members):
@@ -127,5 +126,5 @@ def save_list(
         )
 
 
-def _key(database: Database, list_type: str, identifier: str) -> bytes:
-    return database.lookup("lists.id", list_type, identifier)
+def _key(database: Database, list_type: str, list_id: str) -> bytes:
+    return database.lookup("lists.id", list_type, list_id)

@@ -127,7 +127,7 @@ def without_members(
     known_patients: KnownPatients,
     systems: Sequence[str],
 ) -> dict[str, Any]:
-    """Return a list without the members who have one of the `hidden_accounts` accounts. This blocks."""
+    """Return a list without the members whose account is in `hidden_accounts`. This blocks."""
     visible_members = {
         field: [
             member

@@ -50,7 +50,7 @@ class Applications:
         self,
         server: Server,
         clients: Clients,
-        shifts: SessionKeyManager,
+        session_keys: SessionKeyManager,
         patients: Patients,
         fetcher: Fetcher,
         patient_apps: PatientApps,
@@ -59,7 +59,7 @@ class Applications:
         self._institution = institution
         self._server = server
         self._clients = clients
-        self._shifts = shifts
+        self._session_keys = session_keys
         self._patients = patients
         self._fetcher = fetcher
         self._patient_apps = patient_apps
@@ -90,13 +90,13 @@ class Applications:
         form = parameters(await request.post())
         require_plain(form)
         require_one_method(request.headers, form)
-        client, header = _claimed_client(request.headers, form)
+        client_id, header = _claimed_client(request.headers, form)
         if (
-            not client and endpoint == TOKEN
+            not client_id and endpoint == TOKEN
         ):  # Otherwise all public clients that refresh would share one limit.
             stored_token = await self._find_token(form.get("refresh_token", ""))
-            client = "" if stored_token is None else stored_token.grant.client
-        wait_s = math.ceil(self._rate_limiter.take((request.remote, client)))
+            client_id = "" if stored_token is None else stored_token.grant.client
+        wait_s = math.ceil(self._rate_limiter.take((request.remote, client_id)))
         if wait_s:
             description = f"The limit is {TOKENS_PER_MINUTE_MAX} requests a minute. Try again later."
             return OAuthResponse(
@@ -109,7 +109,7 @@ class Applications:
             f"{self._server.place.issuer}/{endpoint}",
             request.headers,
             form,
-            await self._keys_of(client, header) if "client_assertion" in form else None,
+            await self._keys_of(client_id, header) if "client_assertion" in form else None,
             await self._patients.find(form.get("patient", "")) if endpoint == LAUNCH else None,
         )
         revoked_practitioner = (
@@ -124,7 +124,7 @@ class Applications:
                 partial(self._server.create_endpoint_response, endpoint, oauth_request)
             )
         if revoked_practitioner is not None:
-            await self._shifts.end(revoked_practitioner)
+            await self._session_keys.end(revoked_practitioner)
         return response
 
     async def _revoke_if_ended(self, token: str) -> None:
@@ -139,7 +139,7 @@ class Applications:
             await self._patient_apps.session(grant)
         elif grant.is_offline and await has_left(self._institution, grant.practitioner):
             await self._database.run(self._server.store.end, grant)
-            await self._shifts.end(grant.practitioner)
+            await self._session_keys.end(grant.practitioner)
 
     async def _find_token(self, token: str) -> Token | None:
         return await self._database.query(self._server.store.token, token) if token else None
@@ -148,8 +148,8 @@ class Applications:
         stored_token = await self._find_token(token)
         return None if stored_token is None else stored_token.grant.practitioner
 
-    async def _keys_of(self, identifier: str, header: Mapping[str, object]) -> KeySet | None:
-        client = await self._database.query(self._clients.find, identifier)
+    async def _keys_of(self, client_id: str, header: Mapping[str, object]) -> KeySet | None:
+        client = await self._database.query(self._clients.find, client_id)
         if client is None or not client.has_keys:
             return None
         if "jku" in header and (not client.jwks_url or header["jku"] != client.jwks_url):
@@ -169,12 +169,12 @@ class Applications:
 
 def _claimed_client(headers: Mapping[str, str], form: Mapping[str, str]) -> tuple[str, Mapping[str, object]]:
     """Return the client id that a request claims and the header of its assertion, without verifying them."""
-    raw = form.get("client_assertion")
-    if raw is None:
+    encoded_assertion = form.get("client_assertion")
+    if encoded_assertion is None:
         credentials = basic_credentials(headers)
         return (form.get("client_id", "") if credentials is None else credentials[0]), {}
     try:
-        assertion = jws.extract_compact(raw.encode())
+        assertion = jws.extract_compact(encoded_assertion.encode())
         claims = msgspec.json.decode(assertion.payload)
         client_id, header = claims["sub"], assertion.headers()
     except (JoseError, ValueError, TypeError, KeyError, RecursionError):

@@ -66,15 +66,15 @@ class _Browsers:
         request_parameters = parameters(
             await request.post() if request.method == hdrs.METH_POST else request.query
         )
-        browser = browser_cookie(request) or secrets.token_urlsafe(BROWSER_BYTES)
-        response = to_http_response(await self._logins.begin(request_parameters, browser))
+        cookie_value = browser_cookie(request) or secrets.token_urlsafe(BROWSER_BYTES)
+        response = to_http_response(await self._logins.begin(request_parameters, cookie_value))
         location = response.headers.get(hdrs.LOCATION, "")
         is_demo_page = location.startswith(f"{self._server.place.issuer}/{demo.PATH}?")
-        if self._follows_hints and is_demo_page and (hint := request_parameters.get("login_hint")):
-            response.headers[hdrs.LOCATION] = f"{location}&{urlencode({'subject': hint})}"
+        if self._follows_hints and is_demo_page and (login_hint := request_parameters.get("login_hint")):
+            response.headers[hdrs.LOCATION] = f"{location}&{urlencode({'subject': login_hint})}"
         response.set_cookie(
             COOKIE,
-            browser,
+            cookie_value,
             max_age=LOGIN_S,
             path=urlsplit(self._server.place.issuer).path,
             httponly=True,

@@ -141,12 +141,12 @@ def _from_header(builder: Builder, resource: Json, visit: Node) -> Json:
         }
     used_count = len(visit.source.used)
     entry_period, header_period = resource["period"], builder.times.period(visit.child("effectiveTime"))
-    pairs = {
+    times_by_bound = {
         name: sorted((entry_period.get(name) or "", header_period.get(name) or ""), key=len)
         for name in ("start", "end")
     }
-    if all(precise_time.startswith(rough_time) for rough_time, precise_time in pairs.values()):
-        merged_fields["period"] = {name: precise_time for name, (_, precise_time) in pairs.items()}
+    if all(precise_time.startswith(rough_time) for rough_time, precise_time in times_by_bound.values()):
+        merged_fields["period"] = {name: precise_time for name, (_, precise_time) in times_by_bound.items()}
     else:
         visit.source.forget_since(used_count)
         visit.child("effectiveTime").explain("the entry for the same encounter has another time")
@@ -154,8 +154,8 @@ def _from_header(builder: Builder, resource: Json, visit: Node) -> Json:
 
 
 def _encounter_class(node: Node) -> Json:
-    kind = min(codes(node.child("code")) & _ENCOUNTER_CLASSES, default=None)
-    return {"system": f"{HL7}v3-ActCode", "code": kind} if kind else {}
+    class_code = min(codes(node.child("code")) & _ENCOUNTER_CLASSES, default=None)
+    return {"system": f"{HL7}v3-ActCode", "code": class_code} if class_code else {}
 
 
 def _participants(node: Node) -> list[Json]:

@@ -60,21 +60,24 @@ class Builder:
         identifiers, the id also comes from the content that a change of status leaves alone. The members in `extra`
         replace those of `fields` and do not affect the id.
         """
-        kind, fields = fields["resourceType"], _pruned(fields)
+        resource_type, fields = fields["resourceType"], _pruned(fields)
         key = (fields.get("identifier") or _pruned(_without_changing_fields(fields)), _pruned(list(identity)))
-        name = f"{kind} {msgspec.json.encode(key).decode()}"
+        name = f"{resource_type} {msgspec.json.encode(key).decode()}"
         first_urn = resource_urn(self._namespace, name, 1)
         self._repeats[first_urn] += 1
         url = resource_urn(self._namespace, name, self._repeats[first_urn])
         # The Patient stays unlabelled, because every chart needs it.
-        meta = {"lastUpdated": self._written_at, "security": [] if kind == "Patient" else list(self._labels)}
-        head = _pruned({"resourceType": kind, "id": url.removeprefix("urn:uuid:"), "meta": meta})
-        new_resource = resource(head | fields | _pruned(extra or {}), kind, url)
+        meta = {
+            "lastUpdated": self._written_at,
+            "security": [] if resource_type == "Patient" else list(self._labels),
+        }
+        head = _pruned({"resourceType": resource_type, "id": url.removeprefix("urn:uuid:"), "meta": meta})
+        new_resource = resource(head | fields | _pruned(extra or {}), resource_type, url)
         validation = check(new_resource)
         if validation.faults:
             raise NotConvertedError(f"{validation.faults[0].path}: {validation.faults[0].reason}")
         # The parsed form takes ten times the memory, so only the bytes are kept.
-        self.resources.append(Resource(new_resource.raw, kind, url))
+        self.resources.append(Resource(new_resource.raw, resource_type, url))
         return {"reference": url}
 
     @contextmanager

@@ -124,10 +124,10 @@ def allergy(builder: Builder, node: Node, concern: Node) -> Json:
     """Add an AllergyIntolerance and return a Reference to it."""
     statements.require_event(node)
     entry_text, code = text(node.child("text")), _substance(node)
-    kind, category = None, None
+    allergy_type, category = None, None
     for code_node in (node.child("value"), node.child("code")):  # Older templates have the kind in `code`.
         if kind_codes := sorted(codes(code_node) & _ALLERGY_KINDS.keys()):
-            kind, category = _ALLERGY_KINDS[kind_codes[0]]
+            allergy_type, category = _ALLERGY_KINDS[kind_codes[0]]
             statements.approximate(code_node)
         elif code_node.name == "value" and not code:
             code = concept(code_node)
@@ -166,7 +166,7 @@ def allergy(builder: Builder, node: Node, concern: Node) -> Json:
             node,
             concern,
         ),
-        "type": kind,
+        "type": allergy_type,
         "category": [category],
         "criticality": _criticality(node),
         "code": code,
@@ -193,7 +193,7 @@ def _reactions(builder: Builder, node: Node) -> tuple[list[Json], str]:
     """Return the reactions, and the allergy's own severity as text if no reaction can carry it."""
     overall_severity, overall_text = _severity(node)
     reactions = []
-    is_carried = False
+    is_severity_in_reaction = False
     for observation in related(node, _REACTION, link_type="MFST"):
         if observation.templates & _SEVERITY or "SEV" in codes(observation.child("code")):
             continue
@@ -204,7 +204,9 @@ def _reactions(builder: Builder, node: Node) -> tuple[list[Json], str]:
             continue
         take_frame(observation)
         severity, severity_text = _severity(observation)
-        is_carried |= bool(overall_severity) and (severity == overall_severity or not severity_text)
+        is_severity_in_reaction |= bool(overall_severity) and (
+            severity == overall_severity or not severity_text
+        )
         reactions.append(
             {
                 "manifestation": [manifestation],
@@ -214,7 +216,7 @@ def _reactions(builder: Builder, node: Node) -> tuple[list[Json], str]:
                 "note": [{"text": f"Severity: {severity_text}"}] if severity_text and not severity else [],
             }
         )
-    return reactions, "" if is_carried else overall_text
+    return reactions, "" if is_severity_in_reaction else overall_text
 
 
 def _severity(node: Node) -> tuple[str | None, str]:

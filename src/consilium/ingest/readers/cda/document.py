@@ -39,17 +39,19 @@ class Conversion(NamedTuple):
     unconverted: list[Unconverted]
 
 
-def convert(text: bytes, labels: Sequence[Json], local_zone: tzinfo | None) -> Conversion:
+def convert(document_xml: bytes, labels: Sequence[Json], local_zone: tzinfo | None) -> Conversion:
     """Convert a UTF-8 document that has passed `scan`. Every resource but the Patient gets the security `labels`.
 
     Raises:
         Refused: `bundle.invalid_resource` if the patient is not valid, or `bundle.oversized`.
     """
-    source = Source(text)
+    source = Source(document_xml)
     root = Node(source, source.root)
     role = root.child("recordTarget/patientRole")
     times = Times(root.child("effectiveTime"), local_zone)
-    builder = Builder(times, _namespace(role, text), times.instant(root.child("effectiveTime")), labels)
+    builder = Builder(
+        times, _namespace(role, document_xml), times.instant(root.child("effectiveTime")), labels
+    )
     if not role:
         root.child("component").explain("the document has no patient")
         return Conversion([], leftovers(source))
@@ -74,7 +76,7 @@ def convert(text: bytes, labels: Sequence[Json], local_zone: tzinfo | None) -> C
     return Conversion(builder.resources, leftovers(source))
 
 
-def _namespace(role: Node, text: bytes) -> uuid.UUID:
+def _namespace(role: Node, document_xml: bytes) -> uuid.UUID:
     """Return the same namespace for all documents that give the patient the same first identifier and birth date."""
     patient_id = next(
         (
@@ -85,7 +87,7 @@ def _namespace(role: Node, text: bytes) -> uuid.UUID:
         None,
     )
     if patient_id is None:
-        return document_namespace(hashlib.sha256(text).digest())
+        return document_namespace(hashlib.sha256(document_xml).digest())
     key = (
         patient_id.peek("root"),
         patient_id.peek("extension"),
@@ -109,7 +111,7 @@ def _section(builder: Builder, node: Node, *, is_about_another: bool = False) ->
 
 def _composition(builder: Builder, root: Node, sections: Sequence[_Section]) -> None:
     with builder.attempt(root.child("component")):
-        kind = concepts.concept(root.child("code"))
+        document_type = concepts.concept(root.child("code"))
         date = builder.times.point(root.child("effectiveTime"))
         authors = [
             author
@@ -117,13 +119,13 @@ def _composition(builder: Builder, root: Node, sections: Sequence[_Section]) -> 
             if (author := concepts.party(author_node))
         ]
         absent_value = concepts.absent(root.child("absent"))
-        title = root.child("title").take_text() or kind.get("text")
+        title = root.child("title").take_text() or document_type.get("text")
         resource = {
             "resourceType": "Composition",
             "identifier": next(iter(concepts.identifiers(root)), None),
             # CDA has no draft documents, except through this extension.
             "status": "preliminary" if root.child("statusCode").take("code") == "active" else "final",
-            "type": kind or absent_value,
+            "type": document_type or absent_value,
             "subject": builder.patient,
             "encounter": builder.encounter,
             **({"date": date} if date else {"_date": absent_value}),
@@ -132,7 +134,7 @@ def _composition(builder: Builder, root: Node, sections: Sequence[_Section]) -> 
             "custodian": {"display": root.child(_CUSTODIAN).take_text()},
             "section": [_composed(section) for section in sections],
         }
-        builder.add(resource, root.child("effectiveTime").peek("value"), kind)
+        builder.add(resource, root.child("effectiveTime").peek("value"), document_type)
 
 
 def _composed(section: _Section) -> Json:

@@ -30,12 +30,16 @@ def span(node: Node) -> Node:
     return next(time_nodes, node.child("absent"))
 
 
-def dosage(node: Node, name: str) -> Json:
-    """Return a Dosage for a substance administration of the medication called `name`."""
+def dosage(node: Node, medication_name: str) -> Json:
+    """Return a Dosage for a substance administration of the medication called `medication_name`."""
     sigs = related(node, _FREE_TEXT_SIG)
     for sig in sigs:
         take_frame(sig)
-    texts = [sig_text for sig in (*sigs, node) if (sig_text := text(sig.child("text"))) and sig_text != name]
+    texts = [
+        sig_text
+        for sig in (*sigs, node)
+        if (sig_text := text(sig.child("text"))) and sig_text != medication_name
+    ]
     return {
         "text": "; ".join(dict.fromkeys(texts)),
         "patientInstruction": instructions(node),

@@ -40,17 +40,17 @@ def collapsed(text: str) -> str:
 class Source:
     """A parsed document, with the values that were used and the reasons why elements were not."""
 
-    def __init__(self, text: bytes) -> None:
+    def __init__(self, document_xml: bytes) -> None:
         """Parse a UTF-8 document that has passed `scan`, which refuses entities and limits its size."""
-        self.root = ElementTree.fromstring(text, ElementTree.XMLParser(encoding="utf-8"))
+        self.root = ElementTree.fromstring(document_xml, ElementTree.XMLParser(encoding="utf-8"))
         self.targets = {
             element.attrib["ID"]: element for element in self.root.iter() if "ID" in element.attrib
         }
         self.used: dict[tuple[Element, str], None] = {}
         self.reasons: dict[Element, tuple[str, bool]] = {}
-        self.copyable_chars = COPIED_CHARS_ALWAYS_ALLOWED + len(text)
+        self.copyable_chars = COPIED_CHARS_ALWAYS_ALLOWED + len(document_xml)
         """How much more narrative the entries may reference. Many entries can reference one long text."""
-        self.narrative_chars = ESCAPED_CHARS_ALWAYS_ALLOWED + len(text)
+        self.narrative_chars = ESCAPED_CHARS_ALWAYS_ALLOWED + len(document_xml)
         """How much more text the sections' narrative may have. XHTML escapes make a text up to five times as long."""
         self._indexes: dict[Element, dict[str, list[Element]]] = {}
 

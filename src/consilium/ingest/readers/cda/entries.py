@@ -66,40 +66,42 @@ _CATEGORIES: Final = frozenset({"laboratory", "vital-signs", "social-history", "
 
 def convert_section(builder: Builder, section: Node) -> list[Json]:
     """Convert a section's own entries, and return References to their resources."""
-    kind = _BY_SECTION.get(section.child("code").peek("code"))
+    section_kind = _BY_SECTION.get(section.child("code").peek("code"))
     absent_node = section.child("absent")
     return [
         reference
         for entry in section.children("entry")
         for statement in entry
         if statement.name in STATEMENTS
-        for reference in _attempt(builder, statement, kind, absent_node)
+        for reference in _attempt(builder, statement, section_kind, absent_node)
     ]
 
 
-def _attempt(builder: Builder, node: Node, context: str | None, parent: Node) -> list[Json]:
+def _attempt(builder: Builder, node: Node, suggested_kind: str | None, parent: Node) -> list[Json]:
     references: list[Json] = []
     with builder.attempt(node):
-        references += _convert(builder, node, context, parent)
+        references += _convert(builder, node, suggested_kind, parent)
     return references
 
 
-def _convert(builder: Builder, node: Node, context: str | None, parent: Node) -> list[Json]:
-    """Convert a statement. `context` is the kind that its section or parent suggests."""
-    kind = next((name for name, roots in _BY_TEMPLATE.items() if node.templates & roots), context)
+def _convert(builder: Builder, node: Node, suggested_kind: str | None, parent: Node) -> list[Json]:
+    """Convert a statement. `suggested_kind` is the kind that its section or parent suggests."""
+    entry_kind = next(
+        (name for name, roots in _BY_TEMPLATE.items() if node.templates & roots), suggested_kind
+    )
     mood = node.peek("moodCode") or "EVN"
-    if kind == "family" and node.name == "organizer":
+    if entry_kind == "family" and node.name == "organizer":
         return [activities.family_history(builder, node)]
     statements.require_own(node)
-    if "family" in (kind, context) or kind in ("directive", "instruction"):
+    if "family" in (entry_kind, suggested_kind) or entry_kind in ("directive", "instruction"):
         raise NotConvertedError("this kind of entry is kept only as its section's text")
     if node.name == "substanceAdministration":
-        is_given_vaccine = kind == "immunization" and mood == "EVN"
+        is_given_vaccine = entry_kind == "immunization" and mood == "EVN"
         return [(medications.immunization if is_given_vaccine else medications.medication)(builder, node)]
     if node.name == "supply":
         return [medications.dispense(builder, node, {})]
     if node.templates & (_CONCERNS | _DIAGNOSES | _MEDICATION_LISTS):
-        return _wrapped(builder, node, context)
+        return _wrapped(builder, node, suggested_kind)
     if mood != "EVN":
         return [_intended(builder, node, mood)]
     if node.name == "encounter":
@@ -111,14 +113,14 @@ def _convert(builder: Builder, node: Node, context: str | None, parent: Node) ->
         ]
         return [activities.encounter(builder, node, diagnoses)]
     if node.name == "organizer":
-        return _organizer(builder, node, kind)
-    if node.name == "procedure" or kind == "procedure":
+        return _organizer(builder, node, entry_kind)
+    if node.name == "procedure" or entry_kind == "procedure":
         return [activities.procedure(builder, node)]
     if node.name == "act":
-        if kind not in ("problem", "diagnosis", "allergy"):
+        if entry_kind not in ("problem", "diagnosis", "allergy"):
             raise NotConvertedError("this kind of entry is kept only as its section's text")
-        return _wrapped(builder, node, context)
-    return [_observation(builder, node, kind, context, parent)]
+        return _wrapped(builder, node, suggested_kind)
+    return [_observation(builder, node, entry_kind, suggested_kind, parent)]
 
 
 def _intended(builder: Builder, node: Node, mood: str) -> Json:
@@ -129,28 +131,30 @@ def _intended(builder: Builder, node: Node, mood: str) -> Json:
     return activities.plan(builder, node)
 
 
-def _observation(builder: Builder, node: Node, kind: str | None, context: str | None, parent: Node) -> Json:
+def _observation(
+    builder: Builder, node: Node, entry_kind: str | None, suggested_kind: str | None, parent: Node
+) -> Json:
     concern = parent if parent.name == "act" else parent.child("absent")
-    if kind == "allergy" or (kind == "problem" and context == "allergy"):
+    if entry_kind == "allergy" or (entry_kind == "problem" and suggested_kind == "allergy"):
         return concerns.allergy(builder, node, concern)
     # A problem list can also hold other observations, whose code says what they measure.
     is_problem = (
         concern or node.templates & _BY_TEMPLATE["problem"] or codes(node.child("code")) <= _PROBLEM_TYPES
     )
-    if kind in ("problem", "diagnosis") and is_problem:
-        category = "encounter-diagnosis" if context == "diagnosis" else "problem-list-item"
+    if entry_kind in ("problem", "diagnosis") and is_problem:
+        category = "encounter-diagnosis" if suggested_kind == "diagnosis" else "problem-list-item"
         return concerns.problem(builder, node, concern, category)
     organizer = parent if parent.name == "organizer" else parent.child("absent")
-    return results.observation(builder, node, kind if kind in _CATEGORIES else None, organizer)
+    return results.observation(builder, node, entry_kind if entry_kind in _CATEGORIES else None, organizer)
 
 
-def _wrapped(builder: Builder, node: Node, context: str | None) -> list[Json]:
+def _wrapped(builder: Builder, node: Node, suggested_kind: str | None) -> list[Json]:
     """Convert the problems, allergies or medications that an act only groups."""
     statements.require_event(node)
     if node.peek("negationInd") == "true":
         raise NotConvertedError("the whole group is negated")
     if node.templates & _DIAGNOSES:
-        context = "diagnosis"
+        suggested_kind = "diagnosis"
         node.child("statusCode").take_all()
     inner_nodes = inner_statements(node)
     if len(inner_nodes) > WRAPPED_MAX:
@@ -163,12 +167,15 @@ def _wrapped(builder: Builder, node: Node, context: str | None) -> list[Json]:
         and (statement.name != "observation" or _is_subject(node, statement))
     ]
     references = [
-        reference for statement in subjects for reference in _attempt(builder, statement, context, node)
+        reference
+        for statement in subjects
+        for reference in _attempt(builder, statement, suggested_kind, node)
     ]
     if not references:
         raise NotConvertedError(
             next(
-                (reason for statement in subjects if (reason := _reason(statement))), "it has no entry inside"
+                (reason for statement in subjects if (reason := _reason(statement))),
+                "the group contains no entry",
             )
         )
     node.child("code").take_all()
@@ -189,7 +196,7 @@ def _reason(node: Node) -> str:
     return "" if node.element is None else node.source.reasons.get(node.element, ("", False))[0]
 
 
-def _organizer(builder: Builder, node: Node, kind: str | None) -> list[Json]:
+def _organizer(builder: Builder, node: Node, entry_kind: str | None) -> list[Json]:
     if node.child("statusCode").peek("code") == "nullified":
         raise NotConvertedError("the sender has withdrawn the whole group")
     inner_nodes = [
@@ -197,9 +204,9 @@ def _organizer(builder: Builder, node: Node, kind: str | None) -> list[Json]:
     ]
     start_index = len(builder.resources)
     references = [
-        reference for statement in inner_nodes for reference in _attempt(builder, statement, kind, node)
+        reference for statement in inner_nodes for reference in _attempt(builder, statement, entry_kind, node)
     ]
-    if kind != "laboratory":
+    if entry_kind != "laboratory":
         if references:
             node.child("code").explain("the observations have their own codes", is_clinical=False)
             node.child("effectiveTime").explain("the observations have their own times", is_clinical=False)
@@ -212,5 +219,5 @@ def _organizer(builder: Builder, node: Node, kind: str | None) -> list[Json]:
         reference for reference in references if reference["reference"] not in observation_urls
     ]
     if not members and not node.child("code").peek("code"):
-        raise NotConvertedError("it has neither a code nor a result")
+        raise NotConvertedError("the organizer has neither a code nor a result")
     return [results.report(builder, node, members), *other_references]

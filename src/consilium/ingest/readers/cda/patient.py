@@ -80,19 +80,19 @@ def _numbers(role: Node) -> list[Json]:
         if identifier["system"] and not _NATIONAL.fullmatch(identifier["system"])
     ]
     for identifier in patient_identifiers:
-        kind = (
+        identifier_type = (
             "MR"
             if local_identifiers and identifier is local_identifiers[0]
             else "SS"
             if identifier["system"] == _SSN
             else None
         )
-        identifier["type"] = coded(f"{HL7}v2-0203", kind)
+        identifier["type"] = coded(f"{HL7}v2-0203", identifier_type)
     return patient_identifiers
 
 
-def _origin(person: Node, name: str, element: str) -> Json:
-    origin_concepts = [origin for origin in map(concept, person.children(element)) if origin]
+def _origin(person: Node, extension_name: str, element_name: str) -> Json:
+    origin_concepts = [origin for origin in map(concept, person.children(element_name)) if origin]
     if not origin_concepts:
         return {}
     codings = [coding for origin in origin_concepts for coding in origin["coding"]]
@@ -101,7 +101,10 @@ def _origin(person: Node, name: str, element: str) -> Json:
         {"url": "detailed" if index else "ombCategory", "valueCoding": coding}
         for index, coding in enumerate(codings)
     ]
-    return {"url": _US_CORE + name, "extension": [*parts, {"url": "text", "valueString": origin_text}]}
+    return {
+        "url": _US_CORE + extension_name,
+        "extension": [*parts, {"url": "text", "valueString": origin_text}],
+    }
 
 
 def _telecom(node: Node) -> Json:

@@ -97,20 +97,20 @@ def ratio(node: Node) -> Json:
 
 def observed_value(node: Node, times: Times) -> Json:
     """Return an Observation's `value[x]`, or nothing if the element is null or of another type."""
-    kind, value_text = node.type, node.peek("value")
-    if kind in _CODED or node.peek("code"):
+    data_type, value_text = node.type, node.peek("value")
+    if data_type in _CODED or node.peek("code"):
         value_fields: Json = {"valueCodeableConcept": concept(node)}
-    elif kind.startswith("RTO"):
+    elif data_type.startswith("RTO"):
         value_fields = {"valueRatio": ratio(node)}
-    elif kind == "TS":
+    elif data_type == "TS":
         value_fields = {"valueDateTime": times.point(node)}
-    elif kind == "IVL_TS":
+    elif data_type == "IVL_TS":
         value_fields = {"valuePeriod": times.period(node)}
-    elif kind == "BL":
+    elif data_type == "BL":
         return {"valueBoolean": node.take("value") == "true"} if value_text in ("true", "false") else {}
-    elif kind == "INT" and (integer := count(node)) is not None:
+    elif data_type == "INT" and (integer := count(node)) is not None:
         return {"valueInteger": integer}
-    elif kind.startswith("IVL") and not value_text:
+    elif data_type.startswith("IVL") and not value_text:
         value_fields = _interval(node)
     elif value_text and not _NUMBER.fullmatch(value_text):
         value_fields = {"valueString": f"{node.take('value')} {node.take('unit')}".strip()}

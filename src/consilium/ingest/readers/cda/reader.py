@@ -39,14 +39,14 @@ class ClinicalDocuments:
     def read(self, content: Content) -> Iterator[Document]:
         """Yield the file's single document."""
         raw = content.whole(ORIGINAL_BYTES_MAX)
-        text = xml_text(content)
-        scan_result = scan(text)
+        document_xml = xml_text(content)
+        scan_result = scan(document_xml)
         if scan_result.patients > 1:
             raise Refused(
                 "bundle.several_patients", f"the document has {scan_result.patients} patients (recordTarget)"
             )
-        resources, unconverted = convert(text, _labels(scan_result), self._local_zone)
-        patient = resources[0].full_url if resources else None
+        resources, unconverted = convert(document_xml, _labels(scan_result), self._local_zone)
+        patient_url = resources[0].full_url if resources else None
         remarks = []
         if unconverted_count := sum(part.is_clinical for part in unconverted):
             message = (
@@ -54,7 +54,7 @@ class ClinicalDocuments:
                 "`consilium convert` lists them"
             )
             remarks.append(Problem("bundle.bad_message", "ClinicalDocument", message))
-        original = original_document(raw, MEDIA_TYPE, "the original", patient, references(resources[1:]))
+        original = original_document(raw, MEDIA_TYPE, "the original", patient_url, references(resources[1:]))
         yield Document([*resources, original], remarks=remarks, unconverted=unconverted)
 
 

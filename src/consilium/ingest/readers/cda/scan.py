@@ -56,11 +56,11 @@ class CdaScanResult:
     patients: int = 0
 
 
-def scan(text: bytes) -> CdaScanResult:
+def scan(document_xml: bytes) -> CdaScanResult:
     """Scan a UTF-8 document. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
-    scanner = _Scanner(len(text))
+    scanner = _Scanner(len(document_xml))
     try:
-        parse(parser_for(scanner.begin, scanner.end), text)
+        parse(parser_for(scanner.begin, scanner.end), document_xml)
     except Refused as refusal:
         if not scanner.path:
             raise

@@ -61,7 +61,7 @@ def inner_statements(node: Node) -> list[Node]:
     ]
 
 
-def related(node: Node, roots: frozenset[str], *kinds: str, link_type: str = "") -> list[Node]:
+def related(node: Node, template_roots: frozenset[str], *kinds: str, link_type: str = "") -> list[Node]:
     """Return the inner statements with one of these templates or codes, or with this type of relationship.
 
     A statement that is negated, withdrawn or about another person is left out, so that it is reported instead.
@@ -76,7 +76,7 @@ def related(node: Node, roots: frozenset[str], *kinds: str, link_type: str = "")
         statement
         for statement in inner_statements(node)
         if (
-            statement.templates & roots
+            statement.templates & template_roots
             or codes(statement.child("code")) & {*kinds}
             or (link_type and statement.element in linked_elements)
         )
@@ -87,15 +87,15 @@ def related(node: Node, roots: frozenset[str], *kinds: str, link_type: str = "")
 
 
 def take_frame(node: Node) -> None:
-    """Mark the parts of an inner statement that only identify its kind as used."""
+    """Mark a nested statement's code, status and mood as converted, because they only identify its kind."""
     for name in ("code", "statusCode"):
         node.child(name).take_all()
     node.take("moodCode")
 
 
-def approximate(value: Node) -> None:
+def approximate(code_node: Node) -> None:
     """Note that a code was replaced by the nearest one in a short list that FHIR prescribes."""
-    value.explain("the resource has FHIR's nearest equivalent instead", is_clinical=False)
+    code_node.explain("the resource has FHIR's nearest equivalent instead", is_clinical=False)
 
 
 def is_negated(node: Node) -> bool:

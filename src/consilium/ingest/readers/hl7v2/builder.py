@@ -98,40 +98,42 @@ class ResourceBuilder:
         """Return a draft's resource, or the reason why it has none."""
         if draft.value is None:
             return "it lacks the code, time or content that its FHIR resource requires"
-        kind = draft.value["resourceType"]
+        resource_type = draft.value["resourceType"]
         fields = self._with_patient(draft.value)
         if "contained" in fields:
             fields["contained"] = [
                 self._with_patient(contained_resource) for contained_resource in fields["contained"]
             ]
-        if self._pv1 is not None and kind in _VISIT_ELEMENTS:
+        if self._pv1 is not None and resource_type in _VISIT_ELEMENTS:
             visit = without_empty(reference=self._encounter, identifier=identifier(self._pv1, 19))
-            fields |= without_empty(**{_VISIT_ELEMENTS[kind]: visit})
+            fields |= without_empty(**{_VISIT_ELEMENTS[resource_type]: visit})
         labels = self._labels | draft.labels | confidentiality.of_segments(draft.sources)
-        key = self._key(kind, draft.key)
-        fields, name = self._naming(confidentiality.labelled(fields, labels), key)
-        built_resource = resource(fields, self._location, name)
+        key = self._key(resource_type, draft.key)
+        fields, full_url = self._naming(confidentiality.labelled(fields, labels), key)
+        built_resource = resource(fields, self._location, full_url)
         validated = check(built_resource)
         if validated.faults:
             return f"its resource would be invalid: {validated.faults[0].path} {validated.faults[0].reason}"
-        if kind == "Encounter":
-            self._encounter = name
-        return replace(built_resource, checked=validated, version=resource_version(self._message, kind, key))
+        if resource_type == "Encounter":
+            self._encounter = full_url
+        return replace(
+            built_resource, checked=validated, version=resource_version(self._message, resource_type, key)
+        )
 
-    def _with_patient(self, value: Json) -> Json:
-        element = _PATIENT_ELEMENTS.get(value["resourceType"], "subject")
-        return {**value, element: {"reference": self._patient}} if element else {**value}
+    def _with_patient(self, resource_json: Json) -> Json:
+        element = _PATIENT_ELEMENTS.get(resource_json["resourceType"], "subject")
+        return {**resource_json, element: {"reference": self._patient}} if element else {**resource_json}
 
-    def _key(self, kind: str, key: ResourceKey) -> ResourceKey:
+    def _key(self, resource_type: str, key: ResourceKey) -> ResourceKey:
         """Return a key that is unique in the message, with the time of its version."""
-        self._key_counts[kind, key] += 1
-        if (count := self._key_counts[kind, key]) > 1:
+        self._key_counts[resource_type, key] += 1
+        if (count := self._key_counts[resource_type, key]) > 1:
             key = replace(key, name=(*key.name, f"occurrence {count}"), former=None)
         return replace(key, version_ms=key.version_ms or self._issued_ms)
 
-    def _name_by_location(self, value: Json, key: ResourceKey) -> tuple[Json, str]:
-        return value, resource_urn(
-            self._namespace, self._location, self._patient, value["resourceType"], key.topic, key.name
+    def _name_by_location(self, resource_json: Json, key: ResourceKey) -> tuple[Json, str]:
+        return resource_json, resource_urn(
+            self._namespace, self._location, self._patient, resource_json["resourceType"], key.topic, key.name
         )
 
 

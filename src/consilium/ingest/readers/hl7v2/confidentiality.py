@@ -120,15 +120,15 @@ def of_visit(segments: Sequence[Segment]) -> Labels:
     return frozenset("R" for code in codes if code in ("N", "F"))
 
 
-def labelled(value: Json, labels: Labels) -> Json:
+def labelled(resource: Json, labels: Labels) -> Json:
     """Return a resource with its security labels, if there are any."""
     if not labels:
-        return value
+        return resource
     level = {"system": f"{TERMINOLOGY}/v3-Confidentiality", "code": "V" if "V" in labels else "R"}
     sensitivities = [
         {"system": f"{TERMINOLOGY}/v3-ActCode", "code": code} for code in sorted(labels - {"R", "V"})
     ]
-    return {**value, "meta": {"security": [level, *sensitivities]}}
+    return {**resource, "meta": {"security": [level, *sensitivities]}}
 
 
 def _is_lifted(segment: Segment) -> bool:

@@ -70,10 +70,10 @@ class Conversion:
         ):
             yield from self._order(order)
 
-    def _current_segments(self, name: str, is_latest: Callable[[str], bool]) -> list[Segment]:
+    def _current_segments(self, segment_name: str, is_latest: Callable[[str], bool]) -> list[Segment]:
         """Return the segments with this name, unless they are a snapshot that a later ADT message replaces."""
-        segments = self._message.all(name)
-        if self._message.kind != "ADT" or not segments or is_latest(name):
+        segments = self._message.all(segment_name)
+        if self._message.kind != "ADT" or not segments or is_latest(segment_name):
             return segments
         for segment in segments:
             segment.drop(_SUPERSEDED, is_clinical=False)
@@ -145,18 +145,18 @@ class Conversion:
             yield Draft(resource, key, [sch, *details], confidentiality.of_visit(message.segments))
 
     def _order(self, order: Order) -> Iterator[Draft]:
-        kind, obr = self._message.kind, order.request
-        if kind in message_types.ORDERS and status_changes.new_status(order):
+        message_type, obr = self._message.kind, order.request
+        if message_type in message_types.ORDERS and status_changes.new_status(order):
             status_changes.report_rest(order)
             yield from self._results.observations(order, self._order_key(order), {})
         elif order.treatments:
             yield from self._treatments(order)
         elif obr is None:
-            if order.common is not None and kind in message_types.ORDERS:
+            if order.common is not None and message_type in message_types.ORDERS:
                 order.common.drop("the order names no service or medication, so no record was changed")
             yield from self._unordered(order)
-        elif kind in message_types.RESULTS or (
-            order.results and (kind not in message_types.ORDERS or obr.peek(25).upper() in _REPORTED)
+        elif message_type in message_types.RESULTS or (
+            order.results and (message_type not in message_types.ORDERS or obr.peek(25).upper() in _REPORTED)
         ):
             yield from self._results.report(order, obr)
         else:

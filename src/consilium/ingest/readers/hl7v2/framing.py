@@ -105,19 +105,19 @@ class Message:
             return False
         separator = self.segments[0][3:4]
         last_fields = self.segments[-1].split(separator, max(_FIELDS_MIN.values()) + 1)
-        kind = (self.segments[0].split(separator, 9) + [b""] * 9)[8][:3]
-        names = {segment[:3] for segment in self.segments}
+        message_type = (self.segments[0].split(separator, 9) + [b""] * 9)[8][:3]
+        segment_names = {segment[:3] for segment in self.segments}
         return (
             len(last_fields) <= _FIELDS_MIN.get(last_fields[0], 1)
-            or _SEGMENTS_MIN.get(kind, b"MSH") not in names
+            or _SEGMENTS_MIN.get(message_type, b"MSH") not in segment_names
         )
 
 
-def messages(text: IO[bytes]) -> Iterator[Message]:
+def messages(stream: IO[bytes]) -> Iterator[Message]:
     """Yield the messages in a stream. Raises Refused `bundle.oversized` if one is too large."""
     line_number = 1
     headers: dict[bytes, bytes] = {}
-    for raw in _pieces(text):
+    for raw in _pieces(stream):
         line_count = raw.count(b"\r") + raw.count(b"\n") - raw.count(b"\r\n")
         if line_count > LINES_MAX:
             raise Refused(
@@ -127,13 +127,13 @@ def messages(text: IO[bytes]) -> Iterator[Message]:
         line_number += line_count
 
 
-def _pieces(text: IO[bytes]) -> Iterator[bytes]:
+def _pieces(stream: IO[bytes]) -> Iterator[bytes]:
     """Yield the raw bytes of each message. The first piece includes any leading bytes."""
     buffer = bytearray()
     search_start = 0
     is_first = True
     while True:
-        chunk = text.read(CHUNK_BYTES)
+        chunk = stream.read(CHUNK_BYTES)
         buffer += chunk
         message_start = 0
         for match in _START.finditer(buffer, search_start):

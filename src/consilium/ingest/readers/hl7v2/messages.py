@@ -101,11 +101,11 @@ class ParsedMessage:
         return next((segment for segment in self.segments if segment.name == name), None)
 
     def labels(self) -> confidentiality.Labels:
-        """Return the security labels that cover all of its clinical content."""
+        """Return the security labels that cover all of the message's clinical content."""
         return confidentiality.of_message([*self.batch, *self.segments])
 
     def patient(self, numbers: Sequence[Json]) -> Json:
-        """Convert its first PID segment, which must exist, to a Patient with these identifiers."""
+        """Convert the message's first PID segment, which must exist, to a Patient with these identifiers."""
         resource = patients.patient(self.all("PID")[0], numbers)
         return confidentiality.labelled(resource, confidentiality.of_demographics(self.segments))
 

@@ -106,7 +106,7 @@ class Isolates:
         obx.report(3, "the message does not show which organism was tested, so the result has no link to one")
         return None
 
-    def _possible_organisms(self, order: Order, level: str) -> list[_Organism]:
+    def _possible_organisms(self, order: Order, sub_id_prefix: str) -> list[_Organism]:
         """Return the organisms that a susceptibility with this sub-ID may belong to."""
         if self._untested_count:
             self._preceding, self._untested_count = self._organisms[-self._untested_count :], 0
@@ -117,7 +117,9 @@ class Isolates:
             organisms = [
                 organism for organism in self._organisms if _collected(organism.order) == _collected(order)
             ]
-        return [organism for organism in organisms if not level or organism.level in (level, "")]
+        return [
+            organism for organism in organisms if not sub_id_prefix or organism.level in (sub_id_prefix, "")
+        ]
 
     def add(self, order: Order, obx: Segment, observation: Json, reference: str, labels: Labels) -> None:
         """Remember a converted result."""

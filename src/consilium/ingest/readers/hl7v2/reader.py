@@ -150,8 +150,8 @@ class _File:
             )
         chosen_patient = message_patient if key is None else survey.patients.get(key, message_patient)
 
-        def is_latest(name: str) -> bool:
-            return key is None or survey.is_latest_snapshot(key, part, message_index, name)
+        def is_latest(segment_name: str) -> bool:
+            return key is None or survey.is_latest_snapshot(key, part, message_index, segment_name)
 
         resources = [
             built_resource
@@ -207,6 +207,6 @@ class _File:
 
 def _text(content: Content) -> IO[bytes]:
     """Return the text from byte 0, because the byte order mark is part of the original."""
-    text = content.text()
-    text.seek(0)
-    return text
+    stream = content.text()
+    stream.seek(0)
+    return stream

@@ -78,7 +78,7 @@ class ResultConverter:
             labels = confidentiality.of_segments([order.common])
             yield Draft(documents.attached_files(group), self._key(group[0], key), group, labels)
 
-    def specimens(self, order: Order, owner: ResourceKey) -> Iterator[Draft]:
+    def specimens(self, order: Order, report_key: ResourceKey) -> Iterator[Draft]:
         """Yield the specimens of an order that no earlier order has yielded."""
         labels = confidentiality.of_segments([order.common])
         for segment in order.specimens or present(order.request):
@@ -87,55 +87,57 @@ class ResultConverter:
             )
             if resource is not None and len(resource) > 1 and segment not in self._specimens:
                 name = ("specimen", segment.peek(2, 0) if segment.name == "SPM" else "")
-                key = replace(owner, name=name, series=(), former=None)
+                key = replace(report_key, name=name, series=(), former=None)
                 draft = Draft(resource, key, [segment], labels)
                 yield draft
                 self._specimens[segment] = draft.reference
 
     def specimen_references(self, order: Order) -> list[Json]:
         """Return References to an order's specimens, after `specimens` has yielded them."""
-        names = (self._specimens.get(segment) for segment in order.specimens or present(order.request))
-        return [{"reference": reference} for reference in names if reference]
+        specimen_urls = (
+            self._specimens.get(segment) for segment in order.specimens or present(order.request)
+        )
+        return [{"reference": reference} for reference in specimen_urls if reference]
 
     def _observations(
         self,
         order: Order,
         results: Sequence[Segment],
-        owner: ResourceKey | None,
+        report_key: ResourceKey | None,
         common_fields: Json,
         parent: Parent | None,
     ) -> Iterator[Draft]:
         specimen_references = self.specimen_references(order)
         order_labels = confidentiality.of_segments([order.common])
         is_result = self._message.kind in message_types.RESULTS or "issued" in common_fields
-        for lines in self._texts(results):
-            obx = lines[0]
+        for obx_segments in self._texts(results):
+            obx = obx_segments[0]
             if obx.peek(11).upper() == "U" and not obx.has_content(obx.source(5)):
                 obx.drop("it makes an earlier result final without repeating its value")
                 continue
             resource, parent_result = (
-                observations.observation(lines),
+                observations.observation(obx_segments),
                 parent or self._isolates.parent_of(order, obx),
             )
             if resource is not None:
-                kind = category(obx, order, self._message.application, is_result=is_result)
+                category_code = category(obx, order, self._message.application, is_result=is_result)
                 resource = _with_shared(resource, common_fields) | without_empty(
-                    category=present(coded("observation-category", kind)),
+                    category=present(coded("observation-category", category_code)),
                     specimen=specimen_references[0] if len(specimen_references) == 1 else None,
                     derivedFrom=[parent_result.reference] if parent_result else [],
                 )
             labels = (
                 order_labels
-                | confidentiality.of_segments(lines)
+                | confidentiality.of_segments(obx_segments)
                 | (parent_result.labels if parent_result else frozenset())
             )
-            draft = Draft(resource, self._key(obx, owner), lines, labels)
+            draft = Draft(resource, self._key(obx, report_key), obx_segments, labels)
             yield draft
             if resource is not None and draft.reference is not None:
                 self._isolates.add(order, obx, resource, draft.reference, labels)
 
-    def _key(self, obx: Segment, owner: ResourceKey | None) -> ResourceKey:
-        return identity.result(obx, owner or ResourceKey(("measured", *self._visit_key)))
+    def _key(self, obx: Segment, report_key: ResourceKey | None) -> ResourceKey:
+        return identity.result(obx, report_key or ResourceKey(("measured", *self._visit_key)))
 
     def _texts(self, results: Sequence[Segment]) -> list[list[Segment]]:
         """Group the consecutive lines of each text."""

@@ -67,19 +67,22 @@ class Survey:
     """The record numbers that appear to belong to two different people."""
     claims: list[MergeAssertion] = field(default_factory=list)
 
-    def is_latest_snapshot(self, key: Key, message: ParsedMessage, message_index: int, name: str) -> bool:
+    def is_latest_snapshot(
+        self, patient_key: Key, message: ParsedMessage, message_index: int, segment_name: str
+    ) -> bool:
         """Return whether this message is the last snapshot of a segment type for its patient or visit."""
         return (
-            self.latest_snapshots.get(_snapshot(key, message, name), (0, message_index))[1] == message_index
+            self.latest_snapshots.get(_snapshot(patient_key, message, segment_name), (0, message_index))[1]
+            == message_index
         )
 
 
-def survey_file(text: IO[bytes], encoding: str, senders: SenderProfiles) -> Survey:
+def survey_file(stream: IO[bytes], encoding: str, senders: SenderProfiles) -> Survey:
     """Run the first pass over a file. Raises Refused `bundle.oversized`."""
     digest = hashlib.sha256()
     survey = Survey(uuid.UUID(int=0))
     trailers = Trailers()
-    for message_index, message in enumerate(messages(text)):
+    for message_index, message in enumerate(messages(stream)):
         if message_index == MESSAGES_MAX:
             raise Refused(
                 "bundle.oversized", f"more than {MESSAGES_MAX} messages: export them in several files"
@@ -119,37 +122,50 @@ def _is_known(survey: Survey, message: Message) -> bool:
 
 def _record_patient(survey: Survey, message: ParsedMessage, message_index: int) -> None:
     numbers = people.numbers(message.all("PID")[0], message.authority)
-    key = people.key(numbers)
-    if key is None:
+    patient_key = people.key(numbers)
+    if patient_key is None:
         return
-    if key not in survey.patients and len(survey.patients) == PATIENTS_MAX:
+    if patient_key not in survey.patients and len(survey.patients) == PATIENTS_MAX:
         raise Refused("bundle.oversized", f"more than {PATIENTS_MAX} patients: export them in several files")
     # A merge message has little more than identifiers.
     is_admission = message.kind == "ADT" and not is_about_merge(message)
     patient = message.patient(numbers)
     message_traits = read_traits(patient, _SALT)
-    earlier_traits = survey.traits.setdefault(key, message_traits)
+    earlier_traits = survey.traits.setdefault(patient_key, message_traits)
     if len(differences(earlier_traits, message_traits)) > DIFFERENCES_MAX or is_another_name(
         earlier_traits, message_traits
     ):
-        survey.ambiguous_keys.add(key)
-    survey.traits[key] = joined(earlier_traits, message_traits)
-    new_version = patient_version(message, key)
-    old_version = survey.versions.get(key, new_version)
+        survey.ambiguous_keys.add(patient_key)
+    survey.traits[patient_key] = joined(earlier_traits, message_traits)
+    new_version = patient_version(message, patient_key)
+    old_version = survey.versions.get(patient_key, new_version)
     if not new_version.sent_ms or (
         old_version.sent_ms
         and (new_version.sent_ms, new_version.message_ms) >= (old_version.sent_ms, old_version.message_ms)
     ):
-        survey.patients[key], survey.versions[key] = patient, new_version
+        survey.patients[patient_key], survey.versions[patient_key] = patient, new_version
     if is_admission:
-        for name in _SNAPSHOTS.keys() & {segment.name for segment in message.segments}:
-            snapshot, version = _snapshot(key, message, name), (message.issued_ms or 0, message_index)
-            survey.latest_snapshots[snapshot] = max(survey.latest_snapshots.get(snapshot, version), version)
+        for segment_name in _SNAPSHOTS.keys() & {segment.name for segment in message.segments}:
+            snapshot_hash, version = (
+                _snapshot(patient_key, message, segment_name),
+                (message.issued_ms or 0, message_index),
+            )
+            survey.latest_snapshots[snapshot_hash] = max(
+                survey.latest_snapshots.get(snapshot_hash, version), version
+            )
 
 
-def _snapshot(key: Key, message: ParsedMessage, name: str) -> int:
-    visit_key = identity.visit(message.segments) if _SNAPSHOTS[name] else ()
-    return hash((key, name, message.sender, "" if name == "PV1" else message.application, visit_key))
+def _snapshot(patient_key: Key, message: ParsedMessage, segment_name: str) -> int:
+    visit_key = identity.visit(message.segments) if _SNAPSHOTS[segment_name] else ()
+    return hash(
+        (
+            patient_key,
+            segment_name,
+            message.sender,
+            "" if segment_name == "PV1" else message.application,
+            visit_key,
+        )
+    )
 
 
 class Trailers:
@@ -174,7 +190,7 @@ class Trailers:
             else:
                 self._end(segment, name[:1] + b"HS", message.line)
 
-    def _end(self, trailer: bytes, header_name: bytes, line: int) -> None:
+    def _end(self, trailer: bytes, header_name: bytes, line_number: int) -> None:
         while self._open_headers:
             name, start_count = self._open_headers.pop()
             if name != header_name:
@@ -188,7 +204,7 @@ class Trailers:
                 reason = (
                     f"the batch declares {int(declared_count)} messages, but has {self._count - start_count}"
                 )
-                self._faults.append(Problem("bundle.bad_message", "", reason, place=f"line {line}"))
+                self._faults.append(Problem("bundle.bad_message", "", reason, place=f"line {line_number}"))
             return
 
     def faults(self) -> list[Problem]:

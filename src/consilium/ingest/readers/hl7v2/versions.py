@@ -17,24 +17,27 @@ _BEFORE_ANY_ADT_MS: Final = 1
 """The timestamp for demographics outside ADT messages. Any ADT message overrides them, however old it is."""
 
 
-def resource_version(message: ParsedMessage, kind: str, key: ResourceKey) -> SourceVersion:
+def resource_version(message: ParsedMessage, resource_type: str, key: ResourceKey) -> SourceVersion:
     """Return the version of the resource with this type and key."""
     group = _group(message, key.topic)
-    series = (key.series,) if kind == "DiagnosticReport" else (key.topic, key.series)
+    series = (key.series,) if resource_type == "DiagnosticReport" else (key.topic, key.series)
     return SourceVersion(
-        _name(message.sender, kind, key.topic, key.name),
+        _name(message.sender, resource_type, key.topic, key.name),
         group,
         key.version_ms or message.issued_ms or 0,
         message.sent_ms or 0,
         tuple(_group(message, topic) for topic in (key.topic, key.alias) if topic and key.is_list),
-        series=_name(message.sender, kind, *series) if key.series else "",
-        alias=_name(message.sender, kind, key.alias, key.name) if key.alias else "",
+        series=_name(message.sender, resource_type, *series) if key.series else "",
+        alias=_name(message.sender, resource_type, key.alias, key.name) if key.alias else "",
         alias_group=_group(message, key.alias) if key.alias else "",
     )
 
 
 def message_version(message: ParsedMessage) -> SourceVersion:
-    """Return the version of the message itself. It replaces its lists, even empty ones, and what it retracts.
+    """Return the version of the message as a whole.
+
+    The version names the groups that the message replaces: the lists that it carries, even empty ones, and the topics
+    that it retracts.
 
     Raises:
         Refused: as `retractions.retracted_topics`.
@@ -52,12 +55,12 @@ def message_version(message: ParsedMessage) -> SourceVersion:
     )
 
 
-def patient_version(message: ParsedMessage, number: tuple[str, str]) -> SourceVersion:
+def patient_version(message: ParsedMessage, record_number: tuple[str, str]) -> SourceVersion:
     """Return the version of the Patient with this record number, as the message describes them."""
     # A merge message has little more than identifiers.
     is_authoritative = message.kind == "ADT" and not is_about_merge(message)
     sent_ms = (message.issued_ms or 0) if is_authoritative else _BEFORE_ANY_ADT_MS
-    return SourceVersion(_name("Patient", number), "", sent_ms, message.sent_ms or 0)
+    return SourceVersion(_name("Patient", record_number), "", sent_ms, message.sent_ms or 0)
 
 
 def _group(message: ParsedMessage, topic: KeyParts) -> str:

@@ -15,7 +15,7 @@ from consilium.client.operations.records import erasure, records
 from consilium.client.rpc.private_data_calls import TRIES_MAX
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import GENERAL, HIV
-from consilium.contracts.people.guests import GUESTS, door_id
+from consilium.contracts.people.guests import GUESTS, share_link_id
 from consilium.gateway.consent.actors import reference_of_identity
 from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, code_of, later, network, note
 from tests.unit.contracts.care import QUARTER_DAY
@@ -105,7 +105,7 @@ async def test_a_cancelled_link_is_rejected_before_the_cancellation_is_certified
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     link = await invite(care)
-    place = door_id(share_link.link_key_of(share_link.secret_in(link.token)).public)
+    place = share_link_id(share_link.link_key_of(share_link.secret_in(link.token)).public)
     before = await care.south.state(GUESTS, place)
     await guests.dismiss(care.patient, link.guest)
     await care.tick()

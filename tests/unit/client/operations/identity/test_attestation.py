@@ -42,7 +42,7 @@ class Told(Session):
         self.acts.append((name, body))
 
 
-def test_fields_lists_every_operation_that_takes_a_co_signature() -> None:
+def test_the_fields_table_lists_every_operation_that_takes_a_co_signature() -> None:
     found = {
         name: [field.name for field in msgspec.structs.fields(spec.body) if "Attestation" in str(field.type)]
         for name, spec in Registry(CONTRACTS).operations.items()

@@ -122,7 +122,7 @@ async def test_only_the_named_relayer_on_the_same_network_can_submit() -> None:
         assert submitted.pop() == ("slips.claim", own.body)
 
 
-def test_a_body_without_an_act_cannot_be_signed() -> None:
+def test_a_body_without_an_authorisation_field_cannot_be_signed() -> None:
     with pytest.raises(TypeError, match="a Release has no `act`"):
         carried.sign(KEY, CHAIN, "slips.release", Release(SLIP), not_after_ms=END_MS)
 

@@ -128,7 +128,7 @@ async def test_a_directory_cannot_forge_a_match(three: Founders, monkeypatch: py
     assert [one.refusal.code for one in found.faults] == ["sealing.damaged"]
 
 
-async def test_each_use_gives_a_different_tag(three: Founders) -> None:
+async def test_a_national_identifier_has_a_different_tag_for_each_use(three: Founders) -> None:
     south = three.sessions[SOUTH]
     one, _ = await patients.tag(south, NUMBER, three.members, "patients")
     again, _ = await patients.tag(three.sessions[WEST], NUMBER, three.members[::-1], "patients")
@@ -150,7 +150,7 @@ async def test_patients_are_still_found_after_the_key_members_change(three: Foun
     )
 
 
-async def test_a_key_with_another_secret_is_installed_only_with_replace(three: Founders) -> None:
+async def test_an_oprf_key_with_another_secret_is_installed_only_with_replace(three: Founders) -> None:
     await registered(three)
     names = [one.institution for one in three.members]
     deals = [await patients.deal(session, names, 2, fresh=True) for session in three.sessions]

@@ -131,7 +131,7 @@ async def test_invalid_evidence_from_a_node_is_refused() -> None:
         await node.read()
 
 
-async def test_the_status_follows_the_removal_proposals() -> None:
+async def test_an_equivocations_status_follows_the_proposals_to_remove_the_validator() -> None:
     node = Told()
     node.proved(sealed_twice(1))
 

@@ -78,7 +78,7 @@ async def test_an_old_version_is_refused_before_anything_is_sent() -> None:
         assert care.rpc.calls.count("submit") == sent
 
 
-async def test_repeating_the_call_completes_an_interrupted_upload() -> None:
+async def test_publishing_a_document_again_completes_an_interrupted_upload() -> None:
     async with network() as care:
         long = RULES * 3
         care.rpc.fail["wait"] = [Refused("rpc.unreachable", "")]

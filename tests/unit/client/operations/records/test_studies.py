@@ -103,7 +103,7 @@ async def test_a_study_that_fails_verification_leaves_no_output_file(study: Path
         assert names(tmp_path) == ["study"]
 
 
-async def test_without_the_token_nothing_is_anchored(study: Path, tmp_path: Path) -> None:
+async def test_a_study_is_not_anchored_without_the_nodes_token(study: Path, tmp_path: Path) -> None:
     async with network() as care, recorder(care) as (session, vault):
         small(study)
         refused = studies.record_study(session, None, care.petra.identity, study, HEADER, tmp_path)

@@ -43,7 +43,7 @@ def ids(entry, code, zone=None):
     ],
     ids=["problem", "allergy", "medication", "order", "vaccine", "result", "visit"],
 )
-def test_neither_the_status_nor_the_time_zone_changes_the_id_of_an_entry_without_one(entry, code):
+def test_an_entry_without_identifiers_keeps_its_id_if_its_status_or_time_zone_changes(entry, code):
     ended = re.sub(r'<statusCode code="\w+"/>', '<statusCode code="aborted"/>', entry)
     ended = re.sub(r'(<low value="\d+"/>)</', r'\1<high value="20230101"/></', ended)
     assert ids(entry, code)
@@ -87,7 +87,7 @@ def test_the_headers_encounter_and_its_entry_are_one_resource(identifier):
     assert found["id"] == alone[1]["id"]
 
 
-def test_the_entrys_time_prevails_over_the_headers():
+def test_an_encounter_entrys_time_overrides_the_document_headers_time():
     (found,), _ = encounters(start="202201050700+0100")
     assert found["period"] == {"start": "2022-01-05T08:30:00+01:00"}
 

@@ -129,7 +129,7 @@ def test_every_value_of_generated_messages_is_converted_or_reported(kind):
     assert (resources > 0) == (kind != "QRY^A19")
 
 
-def test_the_oracle_notices_a_lost_value_and_an_invented_one():
+def test_the_completeness_check_detects_lost_and_invented_values():
     raw = f"{header('ORU^R01')}\rPID|1||4711\rOBX|1|NM|2823-3^Potassium^LN||4.1|mmol/L|||||F\r".encode()
     found = Converted(raw)
     listed = [one.value for one in found.unconverted]

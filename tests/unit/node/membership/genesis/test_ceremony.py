@@ -90,7 +90,7 @@ def test_conflicting_cards_cannot_form_a_genesis(tmp_path: Path, cards: list[Fou
         assert refused.value.code == "founding.bad_cards"
 
 
-def test_a_name_that_is_too_long_is_refused(cards: list[FoundingCard]) -> None:
+def test_an_institution_name_that_is_too_long_is_rejected(cards: list[FoundingCard]) -> None:
     with pytest.raises(Refused):
         ceremony.build_genesis("x" * 65, cards, TIME_MS)
 
@@ -112,7 +112,9 @@ def test_a_folder_belongs_to_one_network(tmp_path: Path, cards: list[FoundingCar
     assert refused.value.code == "founding.already_joined"
 
 
-def test_a_founder_whose_key_was_replaced_joins_again(tmp_path: Path, cards: list[FoundingCard]) -> None:
+def test_a_founder_can_rejoin_after_its_node_key_was_replaced(
+    tmp_path: Path, cards: list[FoundingCard]
+) -> None:
     genesis = ceremony.build_genesis("three", cards, TIME_MS)
     config = ceremony.join(tmp_path / "anna", genesis, cards, {})
     config.key_path.unlink()

@@ -142,7 +142,7 @@ def test_the_number_of_open_invitations_is_limited(host: Config, monkeypatch: py
     assert sorted(one.name for one in book.visitors() if not one.ending) == ["three", "two"]
 
 
-def test_a_name_takes_precedence_over_a_key_prefix(host: Config) -> None:
+def test_revoking_an_invitation_matches_a_name_before_a_key_prefix(host: Config) -> None:
     name = invited(host).key.public.hex()[:3]
     invited(host, name)
     assert [one.name for one in InvitationStore(host.folder).revoke(name)] == [name]

@@ -17,7 +17,7 @@ def path(tmp_path):
     return tmp_path / "wallets"
 
 
-def test_only_the_successor_reads_the_wallets(path):
+def test_only_the_successor_can_decrypt_the_wallets_in_a_handover_file(path):
     assert [one.root for one in read_handover(path, SUCCESSOR, **ORIGIN)] == [one.root for one in PATIENTS]
     assert not any(one.root in path.read_bytes() for one in PATIENTS)
     for reader, origin in ((PATIENTS[0], ORIGIN), (SUCCESSOR, {**ORIGIN, "institution": bytes(16)})):
@@ -25,7 +25,7 @@ def test_only_the_successor_reads_the_wallets(path):
             list(read_handover(path, reader, **origin))
 
 
-def test_a_damaged_file_is_refused(path):
+def test_a_damaged_handover_file_is_rejected(path):
     raw = path.read_bytes()
     second = len(MAGIC) + 4 + int.from_bytes(raw[len(MAGIC) : len(MAGIC) + 4], "big")
     for damaged in (b"", raw[:second], raw[:-1], MAGIC + raw[second:], MAGIC + b"\xff" * 64):

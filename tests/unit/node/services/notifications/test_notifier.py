@@ -263,16 +263,16 @@ def test_only_the_operators_push_hosts_are_allowed(endpoint, is_allowed):
     "address",
     ["", "ada", "a@b.example\r\nBcc: c@d.example", "a@b.example, c@d.example", "=?utf-8?q?a?=@b.example"],
 )
-def test_a_bad_address_is_refused(address):
+def test_an_invalid_email_address_is_rejected(address):
     assert code_of(mail.normalised, address) == "notifications.bad_address"
 
 
-def test_the_listed_events_exist():
-    assert {*events.NEWS, *events.URGENT} <= default_registry().events.keys()
+def test_every_event_kind_that_triggers_a_notification_exists():
+    assert {*events.NON_URGENT, *events.URGENT} <= default_registry().events.keys()
 
 
 @pytest.mark.filterwarnings("ignore:Session.login_data:DeprecationWarning")
-async def test_the_password_goes_only_to_a_verified_server(tmp_path):
+async def test_the_smtp_password_is_sent_only_to_a_verified_server(tmp_path):
     certificate, key = self_signed(tmp_path)
     tls, logins = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
     tls.load_cert_chain(certificate, key)

@@ -115,7 +115,7 @@ async def test_an_observer_fetches_private_data_stored_at_another_observer(nets:
 async def test_a_node_relays_wrong_passcode_responses_from_its_peers(nets: Any) -> None:
     world = ContractHarness().populate()
     right, door = bytes(32), actor("door").key
-    letter, place = check_of(right) + b"for the guest", guests.door_id(door.public)
+    letter, place = check_of(right) + b"for the guest", guests.share_link_id(door.public)
     world.ok(PETRA, care.inviting(world, letter=letter))
     net = nets({0: {1, 2}, 1: {0, 3}, 2: {0}, 3: {1}}, 2, world)
     await leave(net.nodes[2].session(PETRA), [], guests.LETTER, place, letter)

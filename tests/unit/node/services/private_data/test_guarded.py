@@ -21,7 +21,7 @@ from tests.unit.node.services.private_data.post import PostNode
 RIGHT = some("the right answer", 32)
 LETTER = check_of(RIGHT) + b"what only the passcode opens"
 DOOR = actor("door").key
-THING = guests.LETTER.key(guests.door_id(DOOR.public))
+THING = guests.LETTER.key(guests.share_link_id(DOOR.public))
 
 
 @pytest.fixture
@@ -95,7 +95,7 @@ async def test_guarded_data_cannot_be_fetched_through_another_state_object(node:
     await leave(node)
     thief = actor("another guest")
     node.world.ok(PAUL, care.inviting(node.world, thief, patient=PAUL, door="thief", letter=LETTER))
-    thing, digest = guests.LETTER.key(guests.door_id(actor("thief").key.public)), letter_digest(LETTER)
+    thing, digest = guests.LETTER.key(guests.share_link_id(actor("thief").key.public)), letter_digest(LETTER)
     for who in (PAUL, actor("thief").key):
         asker = node.correspondent(who)
         question = rpc.fetch(node, asker, thing, digest, node.world.time_ms, wrong(1))

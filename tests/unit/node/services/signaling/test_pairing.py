@@ -31,7 +31,7 @@ async def test_a_host_and_its_device_exchange_messages_and_others_are_refused():
         assert await code_of(device.relays()) == "rooms.unknown"
 
 
-def test_a_channel_expires():
+def test_a_pairing_channel_expires():
     pairings = pairing.Pairings(list)
     channel, _ = pairings.enter(NAME, b"host key", b"host", 0)
     assert pairings.enter(NAME, DEVICE.public, None, pairing.LIFETIME_MS - 1) == (channel, 1)

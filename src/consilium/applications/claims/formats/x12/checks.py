@@ -174,8 +174,8 @@ class Checker:
                         (element_number, position),
                         parts[position - 2] if value else "",
                     )
-        for letter, numbers in node.conditions:
-            self._check_condition(letter, numbers, segment)
+        for condition_type, element_numbers in node.conditions:
+            self._check_condition(condition_type, element_numbers, segment)
 
     def _check_value(
         self, rule: ElementRule, text: str, position: tuple[int, int], previous_value: str
@@ -194,18 +194,20 @@ class Checker:
                 if fault := _fault(rule, value.replace(self._delimiters.component, ":"), previous_value):
                     self._error(position, *fault, value)
 
-    def _check_condition(self, letter: str, numbers: tuple[int, ...], segment: Elements) -> None:
-        absent_numbers = [number for number in numbers if not element(segment, number)]
-        present_numbers = [number for number in numbers if number not in absent_numbers]
+    def _check_condition(
+        self, condition_type: str, element_numbers: tuple[int, ...], segment: Elements
+    ) -> None:
+        absent_numbers = [number for number in element_numbers if not element(segment, number)]
+        present_numbers = [number for number in element_numbers if number not in absent_numbers]
         is_broken = {
             "P": present_numbers and absent_numbers,
             "R": not present_numbers,
-            "C": numbers[0] in present_numbers and absent_numbers,
-            "L": present_numbers == [numbers[0]],
-        }.get(letter)
+            "C": element_numbers[0] in present_numbers and absent_numbers,
+            "L": present_numbers == [element_numbers[0]],
+        }.get(condition_type)
         if is_broken:
             self._error((absent_numbers[0], 0), "2", "is required by the other elements of the segment")
-        elif letter == "E" and len(present_numbers) > 1:
+        elif condition_type == "E" and len(present_numbers) > 1:
             self._error((present_numbers[1], 0), "10", f"excludes {segment[0]}{present_numbers[0]:02}")
 
     def _error(self, position: tuple[int, int], code: str, reason: str, value: str = "") -> None:
@@ -235,12 +237,12 @@ def _fault(rule: ElementRule, text: str, previous_value: str) -> tuple[str, str]
     return ("4", f"is shorter than {rule.shortest} characters") if length < rule.shortest else None
 
 
-def _is_period(form: str, text: str) -> bool:
-    if form == "RD8":
+def _is_period(date_format: str, text: str) -> bool:
+    if date_format == "RD8":
         start, end = day_of(text[:8]), day_of(text[9:])
         return start is not None and end is not None and text[8] == "-" and start <= end
-    if form == "DT":
+    if date_format == "DT":
         return day_of(text[:8]) is not None and _TIME.fullmatch(text[8:]) is not None
-    if form == "TM":
+    if date_format == "TM":
         return _TIME.fullmatch(text) is not None
-    return form != "D8" or day_of(text) is not None
+    return date_format != "D8" or day_of(text) is not None

@@ -123,17 +123,17 @@ def _data_elements() -> dict[str, tuple[str, int, int]]:
     }
 
 
-def _text(source: ElementTree.Element, name: str) -> str:
-    return (source.get(name) or source.findtext(name) or "").strip()
+def _text(xml_element: ElementTree.Element, name: str) -> str:
+    return (xml_element.get(name) or xml_element.findtext(name) or "").strip()
 
 
 def _limit(text: str) -> int:
     return int(text) if text.isdigit() else UNLIMITED
 
 
-def _members(source: ElementTree.Element, order: tuple[int, ...]) -> Iterator[Node]:
+def _members(loop_element: ElementTree.Element, order: tuple[int, ...]) -> Iterator[Node]:
     """Yield the segments and nested loops of a loop. A wrapper loop only groups them, so its members are yielded."""
-    for child in source:
+    for child in loop_element:
         if child.tag not in ("segment", "loop") or _text(child, "usage") == "N":
             continue
         child_order = (*order, int(_text(child, "pos")))
@@ -145,19 +145,19 @@ def _members(source: ElementTree.Element, order: tuple[int, ...]) -> Iterator[No
             yield _loop(child, child_order)
 
 
-def _loop(source: ElementTree.Element, order: tuple[int, ...]) -> Node:
-    loop, *members = _members(source, ())
+def _loop(loop_element: ElementTree.Element, order: tuple[int, ...]) -> Node:
+    loop, *members = _members(loop_element, ())
     loop.is_loop, loop.order = True, order
-    loop.required, loop.most = _text(source, "usage") == "R", _limit(_text(source, "repeat"))
+    loop.required, loop.most = _text(loop_element, "usage") == "R", _limit(_text(loop_element, "repeat"))
     for member in members:
         loop.children.setdefault(member.id, []).append(member)
     loop.required_children = [member for member in members if member.required and member.id != "SE"]
     return loop
 
 
-def _segment(source: ElementTree.Element, order: tuple[int, ...]) -> Node:
-    segment_id, rules = source.get("xid", ""), _rules(source, is_general=False)
-    notes = ((syntax_element.text or "").strip() for syntax_element in source.findall("syntax"))
+def _segment(segment_element: ElementTree.Element, order: tuple[int, ...]) -> Node:
+    segment_id, rules = segment_element.get("xid", ""), _rules(segment_element, is_general=False)
+    notes = ((syntax_element.text or "").strip() for syntax_element in segment_element.findall("syntax"))
     key_position = 3 if segment_id == "HL" else 1
     key_rule = (
         rules[key_position - 1].components[0]
@@ -166,10 +166,10 @@ def _segment(source: ElementTree.Element, order: tuple[int, ...]) -> Node:
     )
     return Node(
         id=segment_id,
-        name=_text(source, "name"),
+        name=_text(segment_element, "name"),
         order=order,
-        required=_text(source, "usage") == "R",
-        most=_limit(_text(source, "max_use")),
+        required=_text(segment_element, "usage") == "R",
+        most=_limit(_text(segment_element, "max_use")),
         elements=rules,
         conditions=tuple(
             (note[0], tuple(int(note[offset : offset + 2]) for offset in range(1, len(note), 2)))
@@ -179,23 +179,30 @@ def _segment(source: ElementTree.Element, order: tuple[int, ...]) -> Node:
     )
 
 
-def _rules(source: ElementTree.Element, *, is_general: bool) -> tuple[ElementRule, ...]:
-    members = {int(_text(child, "seq")): child for child in source if child.tag in ("element", "composite")}
+def _rules(parent_element: ElementTree.Element, *, is_general: bool) -> tuple[ElementRule, ...]:
+    members = {
+        int(_text(child, "seq")): child for child in parent_element if child.tag in ("element", "composite")
+    }
     return tuple(
         _rule(members[number], is_general=is_general) if number in members else ElementRule("S")
         for number in range(1, max(members, default=0) + 1)
     )
 
 
-def _rule(source: ElementTree.Element, *, is_general: bool) -> ElementRule:
-    usage = "S" if is_general else _text(source, "usage")
-    if source.tag == "composite":
-        return ElementRule(usage, components=_rules(source, is_general=is_general))
-    number = _text(source, "data_ele")
+def _rule(xml_element: ElementTree.Element, *, is_general: bool) -> ElementRule:
+    usage = "S" if is_general else _text(xml_element, "usage")
+    if xml_element.tag == "composite":
+        return ElementRule(usage, components=_rules(xml_element, is_general=is_general))
+    data_element_number = _text(xml_element, "data_ele")
     # External lists, such as remark codes, change several times a year. pyx12's copies are old, so they are not used.
     codes = (
         ()
         if is_general
-        else ((code_element.text or "").strip() for code_element in source.iterfind("valid_codes/code"))
+        else ((code_element.text or "").strip() for code_element in xml_element.iterfind("valid_codes/code"))
     )
-    return ElementRule(usage, number, *_data_elements().get(number, ("AN", 0, UNLIMITED)), frozenset(codes))
+    return ElementRule(
+        usage,
+        data_element_number,
+        *_data_elements().get(data_element_number, ("AN", 0, UNLIMITED)),
+        frozenset(codes),
+    )

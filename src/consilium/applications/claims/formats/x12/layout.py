@@ -92,11 +92,15 @@ def segment_ids(loop: type[Loop]) -> frozenset[str]:
     return frozenset(loop.ORDER.split()).union(*map(segment_ids, nested))
 
 
-def _add_field(layout: Layout, name: str, hint: Any, positions: str, *, required: bool, default: Any) -> None:
-    is_tuple = get_origin(hint) is tuple
-    item_type = hint
-    if is_tuple or isinstance(hint, UnionType):
-        item_type = next(type_argument for type_argument in get_args(hint) if type_argument is not NoneType)
+def _add_field(
+    layout: Layout, name: str, type_hint: Any, positions: str, *, required: bool, default: Any
+) -> None:
+    is_tuple = get_origin(type_hint) is tuple
+    item_type = type_hint
+    if is_tuple or isinstance(type_hint, UnionType):
+        item_type = next(
+            type_argument for type_argument in get_args(type_hint) if type_argument is not NoneType
+        )
     blank = () if is_tuple else "" if item_type is str else None
     if required or default != blank:
         layout.blank[name] = blank
@@ -111,11 +115,18 @@ def _add_field(layout: Layout, name: str, hint: Any, positions: str, *, required
             )
         elif position_match := _POSITION.fullmatch(position):
             segment_id = position_match[1]
-            element, last, component, last_component = (
+            element, last_element, component, last_component = (
                 int(group or 0) for group in position_match.groups()[1:5]
             )
             slot = Slot(
-                name, item_type, required, element, last, component, last_component, bool(position_match[6])
+                name,
+                item_type,
+                required,
+                element,
+                last_element,
+                component,
+                last_component,
+                bool(position_match[6]),
             )
             layout.slots.setdefault(segment_id, []).append(slot)
         else:

@@ -62,37 +62,42 @@ class Parser:
         model = STANDARDS[self._kind].body
         layout = layout_of(model)
         self._index = 1
-        values = dict(layout.blank)
-        self._read_rest(layout, values, frozenset())
-        if "levels" in values:
-            values["levels"] = self._nest(values["levels"])
-        return model(**values)
+        field_values = dict(layout.blank)
+        self._read_rest(layout, field_values, frozenset())
+        if "levels" in field_values:
+            field_values["levels"] = self._nest(field_values["levels"])
+        return model(**field_values)
 
     def _read_loop(self, child: Child, outer_ids: frozenset[str]) -> list[Loop]:
         layout, segment = layout_of(child.type), self._segments[self._index]
         if child.type.PACKED:
             return self._read_packed(child.type, child.type.PACKED)
-        values = dict(layout.blank)
+        field_values = dict(layout.blank)
         if segment[0] == "HL":
             self._level_starts.append(self._index)
-        self._fill(layout, segment, values)
+        self._fill(layout, segment, field_values)
         self._index += 1
         if layout.accepts:
-            self._read_rest(layout, values, outer_ids)
-        return [child.type(**values)]
+            self._read_rest(layout, field_values, outer_ids)
+        return [child.type(**field_values)]
 
     def _read_packed(self, model: type[Loop], packing: tuple[int, int, int]) -> list[Loop]:
-        layout, segment, (first, width, _) = layout_of(model), self._segments[self._index], packing
-        items = []
-        for start in range(first, max(len(segment), first + 1), width):
-            if start == first or any(segment[start : start + width]):
-                values = dict(layout.blank)
-                self._fill(layout, segment[:first] + segment[start : start + width], values, start - first)
-                items.append(model(**values))
+        layout, segment, (first_position, width, _) = layout_of(model), self._segments[self._index], packing
+        packed_loops = []
+        for start in range(first_position, max(len(segment), first_position + 1), width):
+            if start == first_position or any(segment[start : start + width]):
+                field_values = dict(layout.blank)
+                self._fill(
+                    layout,
+                    segment[:first_position] + segment[start : start + width],
+                    field_values,
+                    start - first_position,
+                )
+                packed_loops.append(model(**field_values))
         self._index += 1
-        return items
+        return packed_loops
 
-    def _read_rest(self, layout: Layout, values: dict[str, Any], outer_ids: frozenset[str]) -> None:
+    def _read_rest(self, layout: Layout, field_values: dict[str, Any], outer_ids: frozenset[str]) -> None:
         """Read segments until one belongs to an outer loop."""
         accepted_ids = _union(outer_ids, layout.accepts)
         seen_ids: set[str] = set()
@@ -105,7 +110,7 @@ class Parser:
                     break
                 self._skip(segment_id)
             elif segment_id in layout.children:
-                self._read_child(layout.children[segment_id], values, repeated_fields, accepted_ids)
+                self._read_child(layout.children[segment_id], field_values, repeated_fields, accepted_ids)
                 continue
             elif segment_id in layout.details:
                 parts = tuple(
@@ -113,16 +118,16 @@ class Parser:
                 )
                 repeated_fields.setdefault("details", []).append(Segment(segment_id, parts))
                 self._findings.note(f"Kept but not interpreted: {segment_id}")
-            elif segment_id in seen_ids or (segment_id in SERVICE_FORMS and "form" in values):
+            elif segment_id in seen_ids or (segment_id in SERVICE_FORMS and "form" in field_values):
                 self._findings.segment_error(self._index, segment_id, "5", "occurs too often")
             else:
                 seen_ids.add(segment_id)
-                self._fill(layout, segment, values)
+                self._fill(layout, segment, field_values)
             self._index += 1
         for name, items in repeated_fields.items():
-            values[name] = tuple(items)
+            field_values[name] = tuple(items)
         for segment_id, name in layout.required:
-            if segment_id not in seen_ids and not values[name] and not self._has_guide:
+            if segment_id not in seen_ids and not field_values[name] and not self._has_guide:
                 self._findings.segment_error(self._index, segment_id, "3", "is missing")
 
     @property
@@ -133,7 +138,7 @@ class Parser:
     def _read_child(
         self,
         children: list[Child],
-        values: dict[str, Any],
+        field_values: dict[str, Any],
         repeated_fields: dict[str, list[Any]],
         accepted_ids: frozenset[str],
     ) -> None:
@@ -153,8 +158,8 @@ class Parser:
             )
         elif child.many:
             repeated_fields.setdefault(child.name, []).extend(loops)
-        elif values.get(child.name) is None:
-            values[child.name] = loops[0]
+        elif field_values.get(child.name) is None:
+            field_values[child.name] = loops[0]
         else:
             self._findings.segment_error(index, segment[0], "5", "occurs too often")
 
@@ -166,11 +171,11 @@ class Parser:
         else:
             self._findings.segment_error(self._index, segment_id, "1", "is not a known segment")
 
-    def _fill(self, layout: Layout, segment: Elements, values: dict[str, Any], shift: int = 0) -> None:
+    def _fill(self, layout: Layout, segment: Elements, field_values: dict[str, Any], shift: int = 0) -> None:
         """Read the fields of one segment. `shift` is the distance of a packed item from the first one."""
         segment_id, size = segment[0], len(segment)
         if segment_id in SERVICE_FORMS:
-            values["form"] = segment_id
+            field_values["form"] = segment_id
         for slot in layout.slots[segment_id]:
             value = self._value(slot, segment) if slot.element < size else ""
             if not value:
@@ -179,11 +184,11 @@ class Parser:
                         self._index, (slot.element + shift, slot.component), "1", "is missing"
                     )
             elif slot.type is str or not isinstance(value, str):
-                values[slot.name] = value
+                field_values[slot.name] = value
             else:
                 convert, code, reason = _CONVERSIONS[slot.type]
-                values[slot.name] = convert(value)
-                if values[slot.name] is None:
+                field_values[slot.name] = convert(value)
+                if field_values[slot.name] is None:
                     self._findings.element_error(
                         self._index, (slot.element + shift, slot.component), code, reason, value
                     )
@@ -227,31 +232,36 @@ class Parser:
         path: list[int] = []
         for level_index, (level, segment_index) in enumerate(zip(levels, self._level_starts, strict=True)):
             number, parent_number = (element(self._segments[segment_index], position) for position in (1, 2))
-            parent = indexes_by_number.get(parent_number)
-            if parent is not None and level.level == levels[parent].level == "SS" and len(path) > 1:
+            parent_index = indexes_by_number.get(parent_number)
+            if (
+                parent_index is not None
+                and level.level == levels[parent_index].level == "SS"
+                and len(path) > 1
+            ):
                 self._findings.note(
                     "A service level names another service as its parent. It was read as a sibling."
                 )
-                parent = path[-2]
+                parent_index = path[-2]
             if not number or number in indexes_by_number:
                 self._findings.element_error(segment_index, (1, 0), "7", "must be a new number", number)
             if level.level not in allowed_parents:
                 self._findings.element_error(
                     segment_index, (3, 0), "7", "is not a level of this transaction", level.level
                 )
-                parent = None
+                parent_index = None
             elif (
-                (parent is None and parent_number)
-                or (parent is not None and parent not in path)
-                or ("" if parent is None else levels[parent].level) not in allowed_parents[level.level]
+                (parent_index is None and parent_number)
+                or (parent_index is not None and parent_index not in path)
+                or ("" if parent_index is None else levels[parent_index].level)
+                not in allowed_parents[level.level]
             ):
                 self._findings.element_error(
                     segment_index, (2, 0), "7", "does not name this level's parent", parent_number
                 )
-                parent = None
-            path = [*path[: 0 if parent is None else path.index(parent) + 1], level_index]
+                parent_index = None
+            path = [*path[: 0 if parent_index is None else path.index(parent_index) + 1], level_index]
             indexes_by_number[number] = level_index
-            children.setdefault(parent, []).append(level_index)
+            children.setdefault(parent_index, []).append(level_index)
 
         def build_level(level_index: int) -> Level:
             return replace(

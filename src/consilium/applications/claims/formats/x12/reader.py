@@ -60,18 +60,20 @@ def _number(text: str) -> int | None:
     return int(text) if text.isascii() and text.isdigit() and len(text) <= 10 else None
 
 
-def _sections(segments: Sequence[Elements], opening: str, closing: str) -> Iterator[list[Elements]]:
-    """Split segments into sections that run from `opening` to `closing`. A segment outside any section is yielded
+def _sections(segments: Sequence[Elements], opening_id: str, closing_id: str) -> Iterator[list[Elements]]:
+    """Split segments into sections that run from `opening_id` to `closing_id`. A segment outside any section is yielded
     alone.
     """
-    run: list[Elements] = []
+    section: list[Elements] = []
     for segment in segments:
-        if run and (segment[0] == opening or run[0][0] != opening or run[-1][0] == closing):
-            yield run
-            run = []
-        run.append(segment)
-    if run:
-        yield run
+        if section and (
+            segment[0] == opening_id or section[0][0] != opening_id or section[-1][0] == closing_id
+        ):
+            yield section
+            section = []
+        section.append(segment)
+    if section:
+        yield section
 
 
 def _interchange(raw: RawInterchange, is_strict: bool) -> Interchange:
@@ -80,12 +82,12 @@ def _interchange(raw: RawInterchange, is_strict: bool) -> Interchange:
     if sum(segment[0] in ("ST", "GS", "TA1") for segment in content) > TRANSACTIONS_MAX:
         raise BAD_X12(f"the interchange has more than {TRANSACTIONS_MAX} transactions")
     groups, results, stray_segment_id = [], [], ""
-    controls: set[str] = set()
+    group_control_numbers: set[str] = set()
     for section in _sections(content, "GS", "GE"):
         first_segment = section[0]
         if first_segment[0] == "GS":
-            groups.append(_group(section, raw.delimiters, controls, is_strict))
-            controls.add(groups[-1].control)
+            groups.append(_group(section, raw.delimiters, group_control_numbers, is_strict))
+            group_control_numbers.add(groups[-1].control)
         elif first_segment[0] == "TA1":
             control, day, time, verdict, code = (element(first_segment, number) for number in range(1, 6))
             results.append(
@@ -143,7 +145,7 @@ def is_party_id(text: str) -> bool:
 
 
 def _interchange_errors(header: Elements, trailer: Elements | None, group_count: int) -> Iterator[Problem]:
-    control = _number(element(header, 13))
+    control_number = _number(element(header, 13))
     rules = (
         (len(element(header, 5)) == 2, "005", "ISA05", "must have two characters"),
         (is_party_id(element(header, 6)), "006", "ISA06", "must have 2 to 15 ASCII characters"),
@@ -152,7 +154,7 @@ def _interchange_errors(header: Elements, trailer: Elements | None, group_count:
         (day_of(f"20{element(header, 9)}") is not None, "014", "ISA09", "is not a date in the form YYMMDD"),
         (element(header, 12) == "00501", "017", "ISA12", "must be 00501, because only X12 5010 is supported"),
         (
-            control is not None and len(element(header, 13)) <= 9,
+            control_number is not None and len(element(header, 13)) <= 9,
             "018",
             "ISA13",
             "is not a number of nine digits",
@@ -162,7 +164,7 @@ def _interchange_errors(header: Elements, trailer: Elements | None, group_count:
     yield from (_problem("TA1", *rule) for is_satisfied, *rule in rules if not is_satisfied)
     if trailer is None:
         yield _problem("TA1", "023", "IEA", "is missing, so the file may be truncated")
-    elif _number(element(trailer, 2)) != control:
+    elif _number(element(trailer, 2)) != control_number:
         yield _problem("TA1", "001", "IEA02", "differs from ISA13")
     elif _number(element(trailer, 1)) != group_count:
         yield _problem("TA1", "021", "IEA01", f"differs from the number of groups, which is {group_count}")
@@ -173,9 +175,9 @@ def _group(
 ) -> Group:
     header, *content = segments
     trailer = content.pop() if content and content[-1][0] == "GE" else None
-    control, version = element(header, 6), element(header, 8)
+    control_number, version = element(header, 6), element(header, 8)
     transactions: list[Transaction] = []
-    controls: set[str] = set()
+    transaction_control_numbers: set[str] = set()
     errors: dict[str, Problem] = {}
 
     def fail(code: str, location: str, reason: str) -> None:
@@ -183,8 +185,10 @@ def _group(
 
     for section in _sections(content, "ST", "SE"):
         if section[0][0] == "ST":
-            transactions.append(_transaction(section, header, delimiters, controls, is_strict))
-            controls.add(transactions[-1].control)
+            transactions.append(
+                _transaction(section, header, delimiters, transaction_control_numbers, is_strict)
+            )
+            transaction_control_numbers.add(transactions[-1].control)
         elif "5" not in errors:
             fail("5", printable_id(section[0][0]), "is outside a transaction")
     declared_count = None if trailer is None else _number(element(trailer, 1))
@@ -192,11 +196,11 @@ def _group(
         fail("1", "GS01", "names a functional group that is not supported")
     elif not any(standard.version[:GUIDE_CHARS] == version[:GUIDE_CHARS] for standard in STANDARDS.values()):
         fail("2", "GS08", "names a version that is not supported")
-    if control in earlier_controls:
+    if control_number in earlier_controls:
         fail("19", "GS06", "repeats the control number of another group")
     if trailer is None:
         fail("3", "GE", "is missing")
-    elif _number(element(trailer, 2)) != _number(control):
+    elif _number(element(trailer, 2)) != _number(control_number):
         fail("4", "GE02", "differs from GS06")
     elif declared_count != len(transactions) or not transactions:
         fail(
@@ -208,7 +212,7 @@ def _group(
         function=element(header, 1),
         sender=element(header, 2),
         receiver=element(header, 3),
-        control=control,
+        control=control_number,
         version=version,
         declared_transactions=declared_count,
         transactions=tuple(transactions),
@@ -280,21 +284,21 @@ def _transaction_errors(
     segment_count: int,
     earlier_controls: set[str],
 ) -> Iterator[Problem]:
-    control = element(header, 2)
+    control_number = element(header, 2)
     if not any(standard.set_id == element(header, 1) for standard in STANDARDS.values()):
         yield _problem("IK5", "1", "ST01", "names a transaction that is not supported")
     elif kind is None:
         yield _problem("IK5", "I6", "ST03", "names an implementation guide that is not supported")
     elif STANDARDS[kind].function != element(group_header, 1):
         yield _problem("IK5", "18", "ST01", "does not belong in the functional group that GS01 names")
-    if not 4 <= len(control) <= 9:
+    if not 4 <= len(control_number) <= 9:
         yield _problem("IK5", "7", "ST02", "must have 4 to 9 characters")
-    elif control in earlier_controls:
+    elif control_number in earlier_controls:
         yield _problem("IK5", "23", "ST02", "repeats the control number of another transaction")
     if trailer is None:
         yield _problem("IK5", "2", "SE", "is missing")
         return
-    if element(trailer, 2) != control:
+    if element(trailer, 2) != control_number:
         yield _problem("IK5", "3", "SE02", "differs from ST02")
     if _number(element(trailer, 1)) != segment_count:
         yield _problem("IK5", "4", "SE01", f"differs from the number of segments, which is {segment_count}")

@@ -204,14 +204,16 @@ def _provider(provider: Party) -> Party:
     return name if name.id else replace(name, id_type="FI", id=tax_id or "UNKNOWN")
 
 
-def _provider_level(provider: Party, pairs: list[_Result], number: str, day: date) -> StatusLevel:
-    totals = _totals(Tracking("1", number), pairs, ("QA", "QC"), None)
-    patients = tuple(_patient_level(*pair, day) for pair in pairs)
+def _provider_level(
+    provider: Party, claim_outcomes: list[_Result], trace_number: str, day: date
+) -> StatusLevel:
+    totals = _totals(Tracking("1", trace_number), claim_outcomes, ("QA", "QC"), None)
+    patients = tuple(_patient_level(*pair, day) for pair in claim_outcomes)
     return StatusLevel(level="19", party=provider, tracking=(totals,), children=patients)
 
 
 def _totals(
-    trace: Tracking, pairs: list[_Result], count_qualifiers: tuple[str, str], day: date | None
+    trace: Tracking, claim_outcomes: list[_Result], count_qualifiers: tuple[str, str], day: date | None
 ) -> Tracking:
     """Add up the accepted and the rejected claims. `count_qualifiers` holds the qualifiers of the two numbers."""
     quantities, amounts = [], []
@@ -219,7 +221,9 @@ def _totals(
         (True, count_qualifiers[0], "YU"),
         (False, count_qualifiers[1], "YY"),
     ):
-        if charges := [billed.claim.charge for billed, outcome in pairs if outcome.accepted == accepted]:
+        if charges := [
+            billed.claim.charge for billed, outcome in claim_outcomes if outcome.accepted == accepted
+        ]:
             quantities.append(Quantity(count_code, Decimal(len(charges))))
             amounts.append(Amount(amount_code, sum(charges, Decimal(0))))
     total = sum((amount.value for amount in amounts), Decimal(0))

@@ -58,7 +58,7 @@ class Serializer:
         self._write(body)
         return self._segments
 
-    def _write(self, loop: Loop, parent: str = "") -> None:
+    def _write(self, loop: Loop, parent_number: str = "") -> None:
         layout = layout_of(type(loop))
         order = ((self._kind.startswith("837") and loop.ORDER_837) or loop.ORDER).split()
         for segment_id in layout.accepts.difference(order):
@@ -83,7 +83,7 @@ class Serializer:
             self._segments[start] = [
                 "HL",
                 number,
-                parent,
+                parent_number,
                 *self._segments[start][3:],
                 *self._child_code(loop),
             ]
@@ -133,17 +133,19 @@ class Serializer:
 
     def _write_packed(self, items: Iterable[Loop], layout: Layout, packing: tuple[int, int, int]) -> None:
         """Write consecutive items that belong together in one segment."""
-        first, width, items_max = packing
+        first_position, width, items_max = packing
         item_segments = ((item, _segment(item, layout, layout.starts[0])) for item in items)
-        for _, group in groupby(item_segments, lambda pair: (pair[1][:first], self._code_list(pair[0]))):
-            segments = [segment + [""] * (first + width - len(segment)) for _, segment in group]
+        for _, group in groupby(
+            item_segments, lambda pair: (pair[1][:first_position], self._code_list(pair[0]))
+        ):
+            segments = [segment + [""] * (first_position + width - len(segment)) for _, segment in group]
             for start in range(0, len(segments), items_max):
                 tails = (
                     element_text
                     for segment in segments[start : start + items_max]
-                    for element_text in segment[first:]
+                    for element_text in segment[first_position:]
                 )
-                self._segments.append(_without_trailing([*segments[0][:first], *tails]))
+                self._segments.append(_without_trailing([*segments[0][:first_position], *tails]))
 
     def _code_list(self, item: Loop) -> str:
         """Return the key that groups codes into HI segments. Only codes with the same key can share a segment."""

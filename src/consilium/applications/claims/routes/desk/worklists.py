@@ -58,11 +58,11 @@ async def worklist(context: Context, request: Request) -> Response:
     return presenter.response(await (_provider_list if is_provider else _payer_list)(presenter, view))
 
 
-async def _provider_list(presenter: Presenter, view: str) -> DeskWorklist:
+async def _provider_list(presenter: Presenter, worklist_name: str) -> DeskWorklist:
     claims_context = presenter.office
-    ids = (await claims_context.book.ids("provider", claims_context.session.identity))[::-1]
-    states = await _states(claims_context, ids)
-    if view == "denials":
+    claim_ids = (await claims_context.book.ids("provider", claims_context.session.identity))[::-1]
+    states = await _states(claims_context, claim_ids)
+    if worklist_name == "denials":
         denied_ids = [
             claim_id for claim_id, state in states.items() if status_of(state) in ("denied", "failed")
         ]
@@ -75,7 +75,7 @@ async def _provider_list(presenter: Presenter, view: str) -> DeskWorklist:
     queue_counts = await claims_context.book.queue_counts()
     return DeskWorklist(
         rows=await presenter.claims(await _load_statuses(claims_context, selected_ids[:ROWS_MAX], states)),
-        is_truncated=len(selected_ids) > ROWS_MAX or len(ids) > len(states),
+        is_truncated=len(selected_ids) > ROWS_MAX or len(claim_ids) > len(states),
         counts=dict(
             Counter(
                 status_of(claim_state)
@@ -115,22 +115,24 @@ async def _rejected(presenter: Presenter) -> list[DeskFailure]:
     ]
 
 
-async def _payer_list(presenter: Presenter, view: str) -> DeskWorklist:
+async def _payer_list(presenter: Presenter, worklist_name: str) -> DeskWorklist:
     claims_context = presenter.office
-    ids = await claims_context.book.open_ids("payer", claims_context.session.identity)
-    states = await _states(claims_context, ids)
+    claim_ids = await claims_context.book.open_ids("payer", claims_context.session.identity)
+    states = await _states(claims_context, claim_ids)
     undecided_states = {
         claim_id: state for claim_id, state in states.items() if state and status_of(state) in _WAITING
     }
     selected_ids = [
         claim_id
         for claim_id, state in undecided_states.items()
-        if (state.use != "claim") == (view == "authorisations")
+        if (state.use != "claim") == (worklist_name == "authorisations")
     ]
     selected_ids.sort(
         key=lambda claim_id: undecided_states[claim_id].appealed or undecided_states[claim_id].answer_by
     )
-    if view == "duplicates":  # Adjudication has already pended some of them, and those must not be cut off.
+    if (
+        worklist_name == "duplicates"
+    ):  # Adjudication has already pended some of them, and those must not be cut off.
         selected_ids.sort(key=lambda claim_id: undecided_states[claim_id].state != "pended")
     statuses = await _load_statuses(claims_context, selected_ids[:ROWS_MAX], states)
     suspicions = await in_parts(statuses, lambda status: _suspicion(claims_context, status))
@@ -142,7 +144,7 @@ async def _payer_list(presenter: Presenter, view: str) -> DeskWorklist:
     statuses = [
         status
         for status in statuses
-        if (status.claim.id.hex() in hold_reasons_by_id) == (view == "duplicates")
+        if (status.claim.id.hex() in hold_reasons_by_id) == (worklist_name == "duplicates")
     ]
     rows = [
         replace(row, reasons=[hold_reasons_by_id[row.id]]) if row.id in hold_reasons_by_id else row
@@ -152,7 +154,7 @@ async def _payer_list(presenter: Presenter, view: str) -> DeskWorklist:
     payment_claims = [claim_state for claim_state in undecided_states.values() if claim_state.use == "claim"]
     return DeskWorklist(
         rows=rows,
-        is_truncated=len(selected_ids) > ROWS_MAX or len(ids) > len(states),
+        is_truncated=len(selected_ids) > ROWS_MAX or len(claim_ids) > len(states),
         counts={
             "claims": len(payment_claims) - len(hold_reasons_by_id),
             "duplicates": len(hold_reasons_by_id),
@@ -169,8 +171,8 @@ def _error_text(error: Refused) -> str:
     return f"{error.entry.cause} ({error.detail})" if error.detail else error.entry.cause
 
 
-async def _states(claims_context: ClaimsContext, ids: Sequence[bytes]) -> dict[bytes, Claim | None]:
-    scanned_ids = ids[:SCANNED_CLAIMS_MAX]
+async def _states(claims_context: ClaimsContext, claim_ids: Sequence[bytes]) -> dict[bytes, Claim | None]:
+    scanned_ids = claim_ids[:SCANNED_CLAIMS_MAX]
     return dict(
         zip(
             scanned_ids,

@@ -89,9 +89,9 @@ def x12_claims(kind: x12.Kind, batch: x12.ClaimBatch) -> Iterator[KeptClaim]:
             yield from (KeptClaim(kind, levels, claim) for claim in path[-1].claims)
 
 
-def control_of(source: bytes) -> str:
+def control_of(encoded_content: bytes) -> str:
     """Derive a control number from the encoded content of a claim or a request."""
-    return hashlib.sha256(source).hexdigest()[:CONTROL_CHARS].upper()
+    return hashlib.sha256(encoded_content).hexdigest()[:CONTROL_CHARS].upper()
 
 
 def attached_x12_claim(bill: Bill) -> KeptClaim | None:
@@ -113,7 +113,7 @@ def attached_x12_claim(bill: Bill) -> KeptClaim | None:
     return None
 
 
-def claim_document(x12_claim: KeptClaim, source: bytes, card: KnownCover, created: date) -> bytes:
+def claim_document(x12_claim: KeptClaim, source: bytes, known_cover: KnownCover, created: date) -> bytes:
     """Build the FHIR Claim for an X12 claim, whose encoded form is `source`. Raises Refused `claims.bad_member`."""
     claim, policy = x12_claim.claim, x12_claim.policy
     items, care_team = _items(x12_claim)
@@ -135,7 +135,9 @@ def claim_document(x12_claim: KeptClaim, source: bytes, card: KnownCover, create
         "supportingInfo": attachments,
         "diagnosis": diagnoses(claim.codes),
         "insurance": [
-            insurance(card, [reference.value for reference in references if reference.qualifier == "G1"])
+            insurance(
+                known_cover, [reference.value for reference in references if reference.qualifier == "G1"]
+            )
         ],
         "item": items,
         "total": {"value": claim.charge, "currency": x12_claim.currency},
@@ -146,7 +148,7 @@ def claim_document(x12_claim: KeptClaim, source: bytes, card: KnownCover, create
 # --- elements that a 278 has too --------------------------------------------------------------------------------------
 
 
-def common_elements(number: str, control: str, patient: x12.Party | None, created: date) -> Json:
+def common_elements(claim_number: str, control_number: str, patient: x12.Party | None, created: date) -> Json:
     """Build a Claim's identifiers, its patient and its status."""
     person = patient or x12.Party(role="IL")
     contained = {
@@ -160,8 +162,8 @@ def common_elements(number: str, control: str, patient: x12.Party | None, create
         "resourceType": "Claim",
         "contained": [contained],
         "identifier": [
-            {"system": f"{x12_names.CLAIM}:{control}", "value": number},
-            {"system": x12_names.CONTROL, "value": control},
+            {"system": f"{x12_names.CLAIM}:{control_number}", "value": claim_number},
+            {"system": x12_names.CONTROL, "value": control_number},
         ],
         "status": "active",
         "patient": {"reference": "#patient", "display": values.full_name(person)},
@@ -176,9 +178,9 @@ def attachment(kind: str, source: bytes) -> Json:
     return {"sequence": 1, "category": coded(x12_names.SOURCE, kind), "valueAttachment": data}
 
 
-def insurance(card: KnownCover, authorisations: Sequence[str]) -> Json:
-    """Build the focal insurance."""
-    coverage = write.reference(card.text.cover.names)
+def insurance(known_cover: KnownCover, authorisations: Sequence[str]) -> Json:
+    """Build the FHIR `Claim.insurance` entry for the coverage that the claim bills."""
+    coverage = write.reference(known_cover.text.cover.names)
     return {
         "sequence": 1,
         "focal": True,

@@ -37,14 +37,14 @@ async def answer_status(exchange: Exchange, request: x12.ClaimStatus, now: datet
     """Report the claims that match each request: by control number, by the provider's number, or by dates."""
     paths = [path for path in x12.walk(request.levels) if path[-1].tracking]
     members_by_path = {path: member for path in paths if (member := _member(path))}
-    cards = await exchange.cards(list(members_by_path.values()))
+    covers_by_member = await exchange.cards(list(members_by_path.values()))
     answers: dict[Path, list[x12.Tracking]] = {}
     for path in paths:
-        member_cards = cards[members_by_path[path]] if path in members_by_path else None
+        member_covers = covers_by_member[members_by_path[path]] if path in members_by_path else None
         answers[path] = [
             tracking
             for inquiry in path[-1].tracking
-            for tracking in await _answer(exchange, inquiry, member_cards, now)
+            for tracking in await _answer(exchange, inquiry, member_covers, now)
         ]
     levels = x12.rewrite(
         request.levels,
@@ -63,18 +63,18 @@ def _member(path: Path) -> Member | None:
 
 
 async def _answer(
-    exchange: Exchange, inquiry: x12.Tracking, cards: Sequence[KnownCover] | Refused | None, now: datetime
+    exchange: Exchange, inquiry: x12.Tracking, covers: Sequence[KnownCover] | Refused | None, now: datetime
 ) -> list[x12.Tracking]:
     echo = replace(inquiry, type="2", amounts=(), lines=())
-    if cards is None:
+    if covers is None:
         return [replace(echo, statuses=(_status(_UNSUPPORTED, now),))]
-    if isinstance(cards, Refused):
+    if isinstance(covers, Refused):
         return [
             replace(
-                echo, statuses=(_status(statuses.status_of_error(cards)[0]._replace(category="E0"), now),)
+                echo, statuses=(_status(statuses.status_of_error(covers)[0]._replace(category="E0"), now),)
             )
         ]
-    claims_context, card_codes = exchange.office, [card.view.look for card in cards]
+    claims_context, card_codes = exchange.office, [known_cover.view.look for known_cover in covers]
 
     def load_claims(tables: ClaimsTables) -> tuple[list[KnownClaim], list[tuple[QueuedClaim, Bill]]]:
         all_card_codes = list(
@@ -110,7 +110,7 @@ async def _answer(
     ]
     if not trackings:
         return [replace(echo, statuses=(_status(statuses.NOT_FOUND, now),))]
-    exchange.disclosed.add(cards[0].text.person)
+    exchange.disclosed.add(covers[0].text.person)
     return trackings[-MATCHES_MAX:]
 
 
@@ -119,14 +119,14 @@ def _payer_numbers(claim: KnownClaim) -> tuple[str, ...]:
     return control_number(claim.text.bill, claim.id), claim.id.hex(), *response_numbers
 
 
-def _matches(inquiry: x12.Tracking, bill: Bill, number: str, payer_numbers: Sequence[str]) -> bool:
+def _matches(inquiry: x12.Tracking, bill: Bill, claim_number: str, payer_numbers: Sequence[str]) -> bool:
     if bill.use != "claim":
         return False
-    if control := x12.reference(inquiry.references, "1K"):
-        return control.upper() in (payer_number.upper() for payer_number in payer_numbers)
+    if requested_payer_number := x12.reference(inquiry.references, "1K"):
+        return requested_payer_number.upper() in (payer_number.upper() for payer_number in payer_numbers)
     if provider_number := x12.reference(inquiry.references, "EJ"):
-        return provider_number == number
-    if inquiry.number == number:
+        return provider_number == claim_number
+    if inquiry.number == claim_number:
         return True
     periods = [*inquiry.dates, *(day for line in inquiry.lines for day in line.dates)]
     days = [day for line in bill.lines for day in (line.first_day, line.last_day) if day is not None]
@@ -157,11 +157,13 @@ def _of_queued(echo: x12.Tracking, queued: QueuedClaim, bill: Bill, now: datetim
     return _tracking(echo, status, queued.control, queued.number)
 
 
-def _tracking(echo: x12.Tracking, status: x12.Status, control: str, number: str) -> x12.Tracking:
+def _tracking(
+    echo: x12.Tracking, status: x12.Status, payer_claim_number: str, provider_claim_number: str
+) -> x12.Tracking:
     other_references = (reference for reference in echo.references if reference.qualifier not in ("1K", "EJ"))
     references = (
-        x12.Reference("1K", control),
-        x12.Reference("EJ", values.plain_text(number, 50)),
+        x12.Reference("1K", payer_claim_number),
+        x12.Reference("EJ", values.plain_text(provider_claim_number, 50)),
         *other_references,
     )
     return replace(echo, statuses=(status,), references=references)

@@ -90,11 +90,11 @@ async def accept_claims(
             ]
             await enqueue(exchange, queued_claims)
             card_codes += [queued_claim.look for queued_claim in queued_claims]
-    controls = [candidate_claim.control for candidate_claim in candidates]
-    still_queued = await submit_now(exchange, card_codes, controls) if is_small else None
+    control_numbers = [candidate_claim.control for candidate_claim in candidates]
+    still_queued = await submit_now(exchange, card_codes, control_numbers) if is_small else None
     outcomes = []
-    for control, error in zip(controls, errors, strict=True):
-        queue_entry = None if still_queued is None else still_queued.get(control)
+    for control_number, error in zip(control_numbers, errors, strict=True):
+        queue_entry = None if still_queued is None else still_queued.get(control_number)
         ledger_error = (
             None
             if queue_entry is None or queue_entry.error is None
@@ -102,7 +102,9 @@ async def accept_claims(
         )
         outcomes.append(
             acknowledgment_of(
-                control, error or ledger_error, is_queued=still_queued is None or queue_entry is not None
+                control_number,
+                error or ledger_error,
+                is_queued=still_queued is None or queue_entry is not None,
             )
         )
     return outcomes
@@ -116,17 +118,19 @@ async def enqueue(exchange: Exchange, claims: Sequence[QueuedClaim]) -> None:
 
 
 async def submit_now(
-    exchange: Exchange, card_codes: Sequence[bytes], controls: Sequence[str]
+    exchange: Exchange, card_codes: Sequence[bytes], control_numbers: Sequence[str]
 ) -> dict[str, QueuedClaim]:
     """Submit the queued claims on these cards to the ledger.
 
-    Returns the claims among `controls` that are still waiting or were rejected, by control number.
+    Returns the claims among `control_numbers` that are still waiting or were rejected, by control number.
     """
     if card_codes:
         await exchange.service.submit_queued_within(card_codes, IMMEDIATE_TIMEOUT_S)
     return await exchange.office.book.query(
         lambda tables: {
-            control: queued_claim for control in controls if (queued_claim := tables.queue.get(control))
+            control_number: queued_claim
+            for control_number in control_numbers
+            if (queued_claim := tables.queue.get(control_number))
         }
     )
 
@@ -169,7 +173,7 @@ async def _check(
         for control, state in zip(submitted_by_control, states, strict=True)
         if state and state.state == "voided"
     }
-    cards = await exchange.cards(
+    covers_by_member = await exchange.cards(
         [
             candidate_claim.member
             for candidate_claim in candidates
@@ -182,12 +186,12 @@ async def _check(
             return NUMBER_TAKEN("this claim was voided; to bill it again, give it a new number")
         if candidate_claim.control in submitted_by_control:
             return None
-        member_cards = cards[candidate_claim.member]
+        member_covers = covers_by_member[candidate_claim.member]
         try:
             return (
-                member_cards
-                if isinstance(member_cards, Refused)
-                else _convert(candidate_claim, member_cards, created, exchange.directory)
+                member_covers
+                if isinstance(member_covers, Refused)
+                else _convert(candidate_claim, member_covers, created, exchange.directory)
             )
         except Refused as refusal:
             return refusal
@@ -203,43 +207,45 @@ async def _check(
 
 
 def _convert(
-    candidate_claim: _Candidate, cards: Sequence[KnownCover], created: date, directory: Directory | None
+    candidate_claim: _Candidate, covers: Sequence[KnownCover], created: date, directory: Directory | None
 ) -> tuple[QueuedClaim, Bill, KnownCover]:
     claim = candidate_claim.kept.claim
     if claim.frequency not in ACTIONS:
         raise NOT_BILLABLE(f"CLM05-3: the frequency {claim.frequency} is not supported; use 1 to 4, 7 or 8")
     period = claim.service_period(claim.lines[0]) if claim.lines else None
-    card = card_on(cards, None if period is None else period.start)
-    if directory is not None and directory.is_other_payer(card.view.payer, candidate_claim.kept.party("PR")):
+    known_cover = card_on(covers, None if period is None else period.start)
+    if directory is not None and directory.is_other_payer(
+        known_cover.view.payer, candidate_claim.kept.party("PR")
+    ):
         raise NOT_THE_PAYER(
             "the claim is addressed to another payer than the one that issued the member's card"
         )
-    document = claim_document(candidate_claim.kept, candidate_claim.source, card, created)
+    document = claim_document(candidate_claim.kept, candidate_claim.source, known_cover, created)
     (bill,) = read_bills(document)
     action, earlier_control = ACTIONS[claim.frequency], x12.reference(claim.references, "F8")
     if action != "void":
         totals.require_bill(bill)
-        coverage_match.require_covered(card, bill)
+        coverage_match.require_covered(known_cover, bill)
     queued = QueuedClaim(
         candidate_claim.control,
-        card.view.look,
+        known_cover.view.look,
         claim.id,
         candidate_claim.member.name,
         action,
         earlier_control,
         document,
     )
-    return queued, bill, card
+    return queued, bill, known_cover
 
 
 async def _check_deadline(
-    checker: Billing, queued: QueuedClaim, bill: Bill, card: KnownCover
+    checker: Billing, queued_claim: QueuedClaim, bill: Bill, known_cover: KnownCover
 ) -> QueuedClaim | Refused:
     try:
-        if queued.action != "void":
-            await checker.require_time(bill, card)
+        if queued_claim.action != "void":
+            await checker.require_time(bill, known_cover)
     except Refused as refusal:
         if not is_final(refusal):
             raise
         return refusal
-    return queued
+    return queued_claim

@@ -94,12 +94,12 @@ def member_party(bill: Bill, cover: Cover | None, role: str) -> x12.Party:
     ids = [] if cover is None else written_member_ids(cover)
     party = x12.Party(role=role, entity="1", id_type="MI" if ids else "", id=next(iter(ids), ""))
     for person in reversed(people):
-        if element_name := next(
+        if human_name := next(
             (name_element for name_element in person["name"] if name_element["family"]), None
         ):
             given, family = (
-                " ".join(given_name.text() for given_name in element_name["given"]),
-                element_name["family"].text(),
+                " ".join(given_name.text() for given_name in human_name["given"]),
+                human_name["family"].text(),
             )
         party = _with_demographics(party, person)
     return replace(party, name=values.plain_text(family, 60), given=values.plain_text(given, 35))
@@ -237,26 +237,26 @@ def _institutional(claim: x12.Claim, bill: Bill, elements: Member) -> x12.Claim:
     )
 
 
-def _diagnosis(index: int, name: str) -> x12.Code:
-    system, _, code = name.rpartition("|")
+def _diagnosis(index: int, diagnosis_code: str) -> x12.Code:
+    system, _, code = diagnosis_code.rpartition("|")
     qualifier = ("" if "icd-9" in system.lower() else "A") + ("BF" if index else "BK")
     return x12.Code(qualifier, code.replace(".", ""))
 
 
 def _line(
-    kind: x12.Kind, number: int, bill: Bill, line: Line, item: Member, diagnoses: list[int]
+    kind: x12.Kind, line_number: int, bill: Bill, line: Line, item: Member, diagnosis_sequences: list[int]
 ) -> x12.Line:
     qualifier, code = values.procedure_of(line)
     first_day = line.first_day or line.last_day
     if first_day is None:
         raise MISSING_DETAILS(f"item {line.number} has no date of service")
     diagnosis_pointers = [
-        diagnoses.index(sequence) + 1
+        diagnosis_sequences.index(sequence) + 1
         for sequence_element in item["diagnosisSequence"]
-        if (sequence := sequence_element.whole()) in diagnoses
+        if (sequence := sequence_element.whole()) in diagnosis_sequences
     ]
     x12_line = x12.Line(
-        number=number,
+        number=line_number,
         code_type="" if qualifier == "NU" else qualifier,
         code="" if qualifier == "NU" else code,
         modifiers=values.bare(line.modifiers),

@@ -79,11 +79,11 @@ async def _benefits(
     procedures = [inquiry.procedure for inquiry in level.inquiries if len(inquiry.procedure) > 1]
     plan = await office.billing.plans.on(card.text.plan, day)
     usage = await used_on(office.session, office.book, card.view.look)
-    question = eligibility.Question(
+    eligibility_query = eligibility.Question(
         asked=_inquiry_bill(procedures, day), first_day=day, last_day=period.end if period else None
     )
-    verdict = eligibility.judge(
-        question, card.text.cover, plan, usage, time_ms=office.session.clock_ms, zone=UTC
+    eligibility_result = eligibility.judge(
+        eligibility_query, card.text.cover, plan, usage, time_ms=office.session.clock_ms, zone=UTC
     )
     cover = card.text.cover
     dates = [
@@ -93,13 +93,20 @@ async def _benefits(
     ]
     plan_name = "" if plan is None else values.plain_text(plan.name, 50)
     status = x12.Benefit(
-        code="1" if verdict.in_force else "6", services=WHOLE_PLAN, plan=plan_name, dates=tuple(dates)
+        code="1" if eligibility_result.in_force else "6",
+        services=WHOLE_PLAN,
+        plan=plan_name,
+        dates=tuple(dates),
     )
-    if not verdict.in_force or plan is None:
+    if not eligibility_result.in_force or plan is None:
         return (status,)
-    benefits = [status, *_limit("C", verdict.deductible, plan), *_limit("G", verdict.most, plan)]
-    for procedure, offer in zip(procedures, verdict.services, strict=True):
-        benefits += _procedure(procedure, offer, plan)
+    benefits = [
+        status,
+        *_limit_benefits("C", eligibility_result.deductible, plan),
+        *_limit_benefits("G", eligibility_result.most, plan),
+    ]
+    for procedure, service_estimate in zip(procedures, eligibility_result.services, strict=True):
+        benefits += _procedure_benefits(procedure, service_estimate, plan)
     service_types = {
         service_type: None
         for inquiry in level.inquiries
@@ -132,24 +139,28 @@ def _inquiry_bill(procedures: Sequence[tuple[str, ...]], day: date) -> Bill:
     )
 
 
-def _limit(code: str, limit: eligibility.Limit | None, plan: Plan) -> Iterator[x12.Benefit]:
+def _limit_benefits(code: str, limit: eligibility.Limit | None, plan: Plan) -> Iterator[x12.Benefit]:
     """Yield two benefit segments for a yearly limit: its full amount and its remaining amount."""
     if limit is not None:
-        year = "23" if plan.year_begins == "01-01" else "22"
-        benefit = x12.Benefit(code=code, coverage_level="IND", services=WHOLE_PLAN, period=year)
+        period_qualifier = "23" if plan.year_begins == "01-01" else "22"
+        benefit = x12.Benefit(code=code, coverage_level="IND", services=WHOLE_PLAN, period=period_qualifier)
         remaining_amount = values.major(limit.whole - limit.used, plan.currency)
         yield replace(benefit, amount=values.major(limit.whole, plan.currency))
         yield replace(benefit, period="29", amount=remaining_amount, messages=(_ESTIMATE,))
 
 
-def _procedure(procedure: tuple[str, ...], offer: eligibility.Offer, plan: Plan) -> Iterator[x12.Benefit]:
+def _procedure_benefits(
+    procedure: tuple[str, ...], service_estimate: eligibility.Offer, plan: Plan
+) -> Iterator[x12.Benefit]:
     """Yield whether a procedure is covered, its coinsurance and its copayment."""
-    service_index = plan.entry_for(offer.service)
-    if not offer.covered or service_index is None:
+    service_index = plan.entry_for(service_estimate.service)
+    if not service_estimate.covered or service_index is None:
         yield x12.Benefit(code="I", procedure=procedure)
         return
     plan_service = plan.services[service_index]
-    yield x12.Benefit(code="1", procedure=procedure, needs_authorisation="Y" if offer.authorisation else "N")
+    yield x12.Benefit(
+        code="1", procedure=procedure, needs_authorisation="Y" if service_estimate.authorisation else "N"
+    )
     yield x12.Benefit(code="A", procedure=procedure, share=(100 - Decimal(plan_service.pays_percent)) / 100)
     if copay := plan_service.copay_per_unit + plan_service.copay_per_line:
         yield x12.Benefit(code="B", procedure=procedure, amount=values.major(copay, plan.currency))

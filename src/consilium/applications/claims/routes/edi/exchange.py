@@ -53,7 +53,7 @@ class Exchange:
         A second call with the same subject returns the same number and timestamp.
         """
         now_ms = self.office.session.clock_ms
-        control, time_ms = await self.office.book.change(
+        control_number, time_ms = await self.office.book.change(
             lambda tables: tables.queue.stamp(subject, now_ms, count)
         )
-        return control, datetime.fromtimestamp(time_ms / 1000, UTC).astimezone()
+        return control_number, datetime.fromtimestamp(time_ms / 1000, UTC).astimezone()

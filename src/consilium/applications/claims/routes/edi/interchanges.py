@@ -83,12 +83,12 @@ async def _answer(exchange: Exchange, interchange: x12.Interchange, *, is_small:
         (group.control, [(transaction.control, transaction.digest) for transaction in group.transactions])
         for group in interchange.groups
     ]
-    subject = hashlib.sha256(msgspec.json.encode((interchange.envelope, content))).digest()
-    control, now = await exchange.stamp(subject, len(RESPONSES) + 1)
+    content_digest = hashlib.sha256(msgspec.json.encode((interchange.envelope, content))).digest()
+    control_number, now = await exchange.stamp(content_digest, len(RESPONSES) + 1)
     bodies: dict[x12.Kind, list[x12.Body]] = {kind: [] for kind in RESPONSES}
     for transaction in accepted_transactions:
         if response := await _respond(
-            exchange, transaction, f"{control}-{transaction.control}", now, is_test, is_small
+            exchange, transaction, f"{control_number}-{transaction.control}", now, is_test, is_small
         ):
             bodies[response[0]].append(response[1])
     has_problems = next(interchange.problems(), None) is not None
@@ -98,11 +98,11 @@ async def _answer(exchange: Exchange, interchange: x12.Interchange, *, is_small:
 
     def write() -> bytes:
         acknowledgment = (
-            b"" if is_inquiry and not has_problems else x12.acknowledge(interchange, control, now)
+            b"" if is_inquiry and not has_problems else x12.acknowledge(interchange, control_number, now)
         )
         return acknowledgment + b"".join(
             x12.write(kind, kind_bodies, interchange.envelope.reply(number), now)
-            for number, (kind, kind_bodies) in enumerate(bodies.items(), control + 1)
+            for number, (kind, kind_bodies) in enumerate(bodies.items(), control_number + 1)
             if kind_bodies
         )
 

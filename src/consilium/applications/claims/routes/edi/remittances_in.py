@@ -80,7 +80,7 @@ async def check_remittance(office: ClaimsContext, advice: x12.Remittance) -> Che
     # Account numbers are not stored with a patient's claim. One paid claim stores the provider-level adjustments.
     header = replace(advice, groups=(), banking=(), provider_adjustments=())
     unstored_adjustments = advice.provider_adjustments
-    decisions, parts, claims = [], [], []
+    decisions, payment_lines, claims = [], [], []
     for paid_claim, claim_status in zip(
         paid_claims, await _claims_of(office, paid_claims, advice.payee), strict=True
     ):
@@ -104,13 +104,13 @@ async def check_remittance(office: ClaimsContext, advice: x12.Remittance) -> Che
                     decisions.append((claim, reply))
                 if reply.outcome == "denied":
                     continue
-            parts.append(Paid(claim=claim.text.bill.names, amount=amount))
+            payment_lines.append(Paid(claim=claim.text.bill.names, amount=amount))
             claims.append(claim)
     if unstored_adjustments:
         raise NOT_BILLABLE("PLB: an adjustment can be recorded only with a claim that this 835 approves")
-    total = sum(part.amount for part in parts)
+    total = sum(part.amount for part in payment_lines)
     _require_total(advice, total, currency)
-    _require_same_payment(advice.trace.number, recorded_payments, claims, parts)
+    _require_same_payment(advice.trace.number, recorded_payments, claims, payment_lines)
     payer = claims[0].text.bill.payer if claims else ()
     payment = Remittance(
         document=b"",
@@ -119,7 +119,7 @@ async def check_remittance(office: ClaimsContext, advice: x12.Remittance) -> Che
         day=advice.paid_on,
         currency=currency,
         total=total,
-        parts=(*parts,),
+        parts=(*payment_lines,),
     )
     return CheckedRemittance(decisions, payment, claims)
 
@@ -196,28 +196,32 @@ def _require_balanced(paid_claim: x12.PaidClaim) -> None:
 
 
 def _require_same_payment(
-    number: str,
+    payment_number: str,
     recorded_payments: Sequence[KnownPayment],
     claims: Sequence[KnownClaim],
-    parts: Sequence[Paid],
+    payment_lines: Sequence[Paid],
 ) -> None:
     """Check that an 835 that reuses a recorded payment's number repeats that payment or adds its missing batches."""
     recorded_parts = Counter(
-        (claim, part.amount)
+        (claim_id, payment_line.amount)
         for payment in recorded_payments
-        for claim, part in zip(payment.claims, payment.text.remittance.parts, strict=True)
+        for claim_id, payment_line in zip(payment.claims, payment.text.remittance.parts, strict=True)
     )
-    stated_parts = Counter((claim.id, part.amount) for claim, part in zip(claims, parts, strict=True))
+    stated_parts = Counter(
+        (claim.id, payment_line.amount) for claim, payment_line in zip(claims, payment_lines, strict=True)
+    )
     if (
         recorded_parts
         and recorded_parts != stated_parts
-        and not (recorded_parts < stated_parts and len(parts) > TOGETHER_MAX)
+        and not (recorded_parts < stated_parts and len(payment_lines) > TOGETHER_MAX)
     ):
-        raise PAID_BEFORE(f"TRN02: the payment {number} is already recorded with other claims or amounts")
+        raise PAID_BEFORE(
+            f"TRN02: the payment {payment_number} is already recorded with other claims or amounts"
+        )
 
 
 async def _claims_of(
-    office: ClaimsContext, entries: Sequence[x12.PaidClaim], payee: x12.Organisation
+    office: ClaimsContext, paid_claims: Sequence[x12.PaidClaim], payee: x12.Organisation
 ) -> list[ClaimStatus]:
     """Find the ledger claim for each CLP segment of an 835.
 
@@ -225,54 +229,62 @@ async def _claims_of(
     the status and the charge.
     """
     payer_id = office.session.identity
-    claims_per_entry = await office.book.query(
+    claims_per_segment = await office.book.query(
         lambda tables: [
             [
                 claim
                 for claim in (
-                    *claims_numbered(tables, entry.payer_claim_id),
-                    *claims_numbered(tables, entry.id),
+                    *claims_numbered(tables, paid_claim.payer_claim_id),
+                    *claims_numbered(tables, paid_claim.id),
                 )
-                if claim.payer == payer_id and claim.text.bill.use == "claim" and _is_named(claim, entry)
+                if claim.payer == payer_id
+                and claim.text.bill.use == "claim"
+                and _matches_claim_number(claim, paid_claim)
             ]
-            for entry in entries
+            for paid_claim in paid_claims
         ]
     )
-    ids = list({claim.id for entry_claims in claims_per_entry for claim in entry_claims})
-    states = dict(zip(ids, await client.look(office.session, ids), strict=True))
+    claim_ids = list({claim.id for segment_claims in claims_per_segment for claim in segment_claims})
+    states_by_id = dict(zip(claim_ids, await client.look(office.session, claim_ids), strict=True))
     matched_statuses = []
-    for entry, entry_claims in zip(entries, claims_per_entry, strict=True):
+    for paid_claim, segment_claims in zip(paid_claims, claims_per_segment, strict=True):
         matches = [
-            ClaimStatus(claim, states[claim.id])
-            for claim in {claim.id: claim for claim in entry_claims}.values()
+            ClaimStatus(claim, states_by_id[claim.id])
+            for claim in {claim.id: claim for claim in segment_claims}.values()
         ]
         if matches and not (
-            matches := [status for status in matches if _has_number(status, entry) or _may_pay(status, payee)]
-        ):
-            raise UNKNOWN_CLAIM(f"N104: the claim {entry.id} was not billed by the payee {payee.id}")
-        if matches and not (
             matches := [
-                status for status in matches if _has_number(status, entry) or _may_be_for(status, entry)
+                status for status in matches if _has_number(status, paid_claim) or _may_pay(status, payee)
             ]
         ):
-            raise UNKNOWN_CLAIM(f"NM1: the claim {entry.id} is for another patient; give its number in CLP07")
+            raise UNKNOWN_CLAIM(f"N104: the claim {paid_claim.id} was not billed by the payee {payee.id}")
+        if matches and not (
+            matches := [
+                status
+                for status in matches
+                if _has_number(status, paid_claim) or _may_be_for(status, paid_claim)
+            ]
+        ):
+            raise UNKNOWN_CLAIM(
+                f"NM1: the claim {paid_claim.id} is for another patient; give its number in CLP07"
+            )
         for is_preferred in (_has_status, _has_number, _has_charge):
-            matches = [status for status in matches if is_preferred(status, entry)] or matches
+            matches = [status for status in matches if is_preferred(status, paid_claim)] or matches
         if len(matches) != 1:
             raise UNKNOWN_CLAIM(
-                f"CLP01: {len(matches) or 'no'} claims to this payer have the number {entry.id}"
+                f"CLP01: {len(matches) or 'no'} claims to this payer have the number {paid_claim.id}"
             )
         matched_statuses += matches
     counts = Counter(
-        (status.claim.id, entry.status == REVERSED)
-        for status, entry in zip(matched_statuses, entries, strict=True)
+        (status.claim.id, paid_claim.status == REVERSED)
+        for status, paid_claim in zip(matched_statuses, paid_claims, strict=True)
     )
     if any(count > 1 for count in counts.values()):
         raise NOT_BILLABLE("CLP: a claim occurs twice, but a claim can have only one decision")
     return matched_statuses
 
 
-def _is_named(claim: KnownClaim, paid_claim: x12.PaidClaim) -> bool:
+def _matches_claim_number(claim: KnownClaim, paid_claim: x12.PaidClaim) -> bool:
     return paid_claim.id in (*values.bare(claim.text.bill.numbers), claim.id.hex())
 
 
@@ -423,9 +435,11 @@ def _with_claim_share(lines: Sequence[Decided], share: int) -> Iterator[Decided]
     A patient's bill adds up the lines, so it would otherwise omit a deductible that applies to the whole claim.
     """
     for line in lines:
-        part = max(min(share, line.paid or 0), 0)
-        share -= part
-        yield replace(line, paid=(line.paid or 0) - part, patient_pays=(line.patient_pays or 0) + part)
+        line_share = max(min(share, line.paid or 0), 0)
+        share -= line_share
+        yield replace(
+            line, paid=(line.paid or 0) - line_share, patient_pays=(line.patient_pays or 0) + line_share
+        )
 
 
 def _line_numbers(bill: Bill, paid_lines: Sequence[x12.PaidLine]) -> list[int]:
@@ -440,13 +454,14 @@ def _line_numbers(bill: Bill, paid_lines: Sequence[x12.PaidLine]) -> list[int]:
         else {}
     )
     for paid_line in paid_lines:
-        control = x12.reference(paid_line.references, "6R")
+        control_number = x12.reference(paid_line.references, "6R")
         code = paid_line.billed_procedure[1] if len(paid_line.billed_procedure) > 1 else paid_line.code
         matching_lines = [
             billed_line
             for billed_line in unmatched_lines
-            if control
-            and numbers_by_control.get(control, control) in (billed_line.number, str(billed_line.number))
+            if control_number
+            and numbers_by_control.get(control_number, control_number)
+            in (billed_line.number, str(billed_line.number))
         ]
         matching_lines = matching_lines or [
             billed_line for billed_line in unmatched_lines if code in values.bare(billed_line.service)
@@ -465,22 +480,24 @@ def _count_differences(bill: Bill, line: Line, paid_line: x12.PaidLine) -> int:
     return 3 - is_same_day - is_same_charge - (values.bare(line.modifiers) == paid_line.modifiers)
 
 
-def _line_decision(number: int, paid_line: x12.PaidLine, currency: str) -> Decided:
-    paid = values.minor(paid_line.paid, currency, "SVC03")
-    share = _patient_share(paid_line.adjustments, currency)
+def _line_decision(line_number: int, paid_line: x12.PaidLine, currency: str) -> Decided:
+    paid_amount = values.minor(paid_line.paid, currency, "SVC03")
+    patient_share = _patient_share(paid_line.adjustments, currency)
     is_denied = (
-        not paid
+        not paid_amount
         and bool(paid_line.charge)
         and _SHARED_COSTS.isdisjoint(adjustment.reason for adjustment in paid_line.adjustments)
     )
     stated_allowed = x12.find(paid_line.amounts, "B6")
-    allowed = 0 if is_denied else paid + share
+    allowed_amount = 0 if is_denied else paid_amount + patient_share
     return Decided(
-        number=number,
+        number=line_number,
         submitted=values.minor(paid_line.charge, currency, "SVC02"),
-        allowed=allowed if stated_allowed is None else values.minor(stated_allowed.value, currency, "AMT02"),
-        paid=paid,
-        patient_pays=share,
+        allowed=allowed_amount
+        if stated_allowed is None
+        else values.minor(stated_allowed.value, currency, "AMT02"),
+        paid=paid_amount,
+        patient_pays=patient_share,
         denied=is_denied,
         reasons=bounded(
             [

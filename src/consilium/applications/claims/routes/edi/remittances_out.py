@@ -72,15 +72,15 @@ def remittance_advice(
 
     The amounts of claims that are not listed, and a debt that the provider still owes, appear in PLB.
     """
-    sources = [attached_x12_claim(settled_claim.claim.text.bill) for settled_claim in claims]
-    paid_claims = tuple(_paid_claim(*pair) for pair in zip(claims, sources, strict=True))
+    x12_claims = [attached_x12_claim(settled_claim.claim.text.bill) for settled_claim in claims]
+    paid_claims = tuple(_paid_claim(*pair) for pair in zip(claims, x12_claims, strict=True))
     unlisted_amount = transfer.total - sum(settled_claim.amount for settled_claim in claims)
     stated_adjustments = tuple(_stated_adjustments(transfer, claims))
     withheld_amount = sum(
         values.minor(adjustment.amount, transfer.currency, "PLB04") for adjustment in stated_adjustments
     )
     transfer = transfer._replace(total=transfer.total - withheld_amount)
-    advice = _header(transfer, claims, next(filter(None, sources), None), directory)
+    advice = _header(transfer, claims, next(filter(None, x12_claims), None), directory)
     adjustments = tuple(
         x12.ProviderAdjustment(
             provider_id=advice.payee.id,
@@ -111,7 +111,7 @@ def _stated_adjustments(
 
 
 def _header(
-    transfer: Transfer, claims: Sequence[SettledClaim], source: KeptClaim | None, directory: Directory
+    transfer: Transfer, claims: Sequence[SettledClaim], x12_claim: KeptClaim | None, directory: Directory
 ) -> x12.Remittance:
     """Build the header of an 835, which describes the payment, the payer and the payee.
 
@@ -123,7 +123,9 @@ def _header(
         if settled_claim.claim.reply is not None
     )
     payer_header = next((payment.header for payment in payments if payment is not None), None)
-    provider = directory.details(transfer.provider, source.party("85") if source else None, "name", "npi")
+    provider = directory.details(
+        transfer.provider, x12_claim.party("85") if x12_claim else None, "name", "npi"
+    )
     payee = x12.Organisation(role="PE", name=provider.name, id_type="XX", id=provider.npi)
     if payer_header is not None:
         payer, originator = payer_header.payer, payer_header.trace.originator
@@ -132,7 +134,9 @@ def _header(
         )  # ACH needs the account numbers.
     else:
         required = ("name", "tax_id", "street", "city", "state", "postal_code")
-        payer_details = directory.details(transfer.payer, source.party("PR") if source else None, *required)
+        payer_details = directory.details(
+            transfer.payer, x12_claim.party("PR") if x12_claim else None, *required
+        )
         originator, method = f"1{payer_details.tax_id}", payer_details.payment_method
         payer = x12.Organisation(
             role="PR",
@@ -159,7 +163,7 @@ def _header(
     )
 
 
-def _paid_claim(settled_claim: SettledClaim, source: KeptClaim | None) -> x12.PaidClaim:
+def _paid_claim(settled_claim: SettledClaim, x12_claim: KeptClaim | None) -> x12.PaidClaim:
     claim, bill = settled_claim.claim, settled_claim.claim.text.bill
     reply = None if claim.reply is None else claim.reply.reply
     amount = values.major(settled_claim.amount, bill.currency)
@@ -167,15 +171,15 @@ def _paid_claim(settled_claim: SettledClaim, source: KeptClaim | None) -> x12.Pa
     if payment is not None and not settled_claim.is_recoupment and payment.claim.paid == amount:
         return payment.claim
     days = [day for line in bill.lines for day in (line.first_day, line.last_day) if day is not None]
-    rank = source.policy.rank if source and source.policy else "PST"[min(len(claim.text.earlier), 2)]
+    rank = x12_claim.policy.rank if x12_claim and x12_claim.policy else "PST"[min(len(claim.text.earlier), 2)]
     is_denied = reply is not None and reply.outcome != "granted"
     paid_claim = x12.PaidClaim(
-        id=source.claim.id if source else claim_number(claim),
+        id=x12_claim.claim.id if x12_claim else claim_number(claim),
         status=REVERSED if settled_claim.is_recoupment else DENIED if is_denied else _RANKS.get(rank, "3"),
         charge=values.major(-bill.total if settled_claim.is_recoupment else bill.total, bill.currency),
         paid=amount,
         payer_claim_id=control_number(bill, claim.id),
-        parties=tuple(_people(settled_claim, source)),
+        parties=tuple(_people(settled_claim, x12_claim)),
         dates=(x12.Day("232", min(days)), x12.Day("233", max(days))) if days else (),
     )
     decisions_by_line = (
@@ -186,7 +190,7 @@ def _paid_claim(settled_claim: SettledClaim, source: KeptClaim | None) -> x12.Pa
     if all(line.number in decisions_by_line for line in bill.lines):
         paid_claim = replace(
             paid_claim,
-            lines=tuple(_line(claim, line, decisions_by_line[line.number], source) for line in bill.lines),
+            lines=tuple(_line(claim, line, decisions_by_line[line.number], x12_claim) for line in bill.lines),
         )
     shares = [
         adjustment.amount
@@ -214,12 +218,12 @@ def _paid_claim(settled_claim: SettledClaim, source: KeptClaim | None) -> x12.Pa
     )
 
 
-def _people(settled_claim: SettledClaim, source: KeptClaim | None) -> Iterator[x12.Name]:
+def _people(settled_claim: SettledClaim, x12_claim: KeptClaim | None) -> Iterator[x12.Name]:
     """Yield the patient, and the subscriber if that is another person."""
-    subscriber = (source and source.party("IL")) or member_party(
+    subscriber = (x12_claim and x12_claim.party("IL")) or member_party(
         settled_claim.claim.text.bill, settled_claim.cover, "IL"
     )
-    dependent = source and source.party("QC")
+    dependent = x12_claim and x12_claim.party("QC")
     for role, party in (("QC", dependent), ("IL", subscriber)) if dependent else (("QC", subscriber),):
         yield x12.Name(
             role=role,
@@ -231,26 +235,28 @@ def _people(settled_claim: SettledClaim, source: KeptClaim | None) -> Iterator[x
         )
 
 
-def _line(claim: KnownClaim, line: Line, decision: Decided, source: KeptClaim | None) -> x12.PaidLine:
+def _line(claim: KnownClaim, line: Line, decision: Decided, x12_claim: KeptClaim | None) -> x12.PaidLine:
     """Build the SVC segment for a claim line, with adjustments that account for the charge minus the payment."""
-    bill, paid = claim.text.bill, decision.paid or 0
-    share = min(patient_pays(bill, decision) or 0, line.net - paid)
+    bill, paid_amount = claim.text.bill, decision.paid or 0
+    patient_share = min(patient_pays(bill, decision) or 0, line.net - paid_amount)
     if decision.denied:
         reason = _reason(decision.reasons, _DENIALS, _OTHER_DENIAL)
-        adjustments = [("PR", reason, share), ("CO", reason, line.net - paid - share)]
+        adjustments = [("PR", reason, patient_share), ("CO", reason, line.net - paid_amount - patient_share)]
     else:
-        earlier_payment = max((decision.allowed or 0) - paid - share, 0) if claim.text.earlier else 0
+        earlier_payment = (
+            max((decision.allowed or 0) - paid_amount - patient_share, 0) if claim.text.earlier else 0
+        )
         adjustments = [
-            ("CO", _ABOVE_FEE, line.net - paid - share - earlier_payment),
+            ("CO", _ABOVE_FEE, line.net - paid_amount - patient_share - earlier_payment),
             ("OA", _EARLIER_PAYER, earlier_payment),
-            ("PR", _reason(decision.reasons, _SHARES, "2"), share),
+            ("PR", _reason(decision.reasons, _SHARES, "2"), patient_share),
         ]
     billed_line = (
-        next((claim_line for claim_line in source.claim.lines if claim_line.number == line.number), None)
-        if source
+        next((claim_line for claim_line in x12_claim.claim.lines if claim_line.number == line.number), None)
+        if x12_claim
         else None
     )
-    control = str(line.number) if billed_line is None else x12.reference(billed_line.references, "6R")
+    control_number = str(line.number) if billed_line is None else x12.reference(billed_line.references, "6R")
     qualifier, code = values.procedure_of(line)
     first_day, last_day = line.first_day or line.last_day, line.last_day or line.first_day
     days = [("472", first_day)] if first_day == last_day else [("150", first_day), ("151", last_day)]
@@ -259,7 +265,7 @@ def _line(claim: KnownClaim, line: Line, decision: Decided, source: KeptClaim | 
         code=values.plain_text(code, 48),
         modifiers=values.bare(line.modifiers)[:4],
         charge=values.major(line.net, bill.currency),
-        paid=values.major(paid, bill.currency),
+        paid=values.major(paid_amount, bill.currency),
         revenue_code=billed_line.revenue_code if billed_line and qualifier != "NU" else "",
         units=line.units if decision.units is None else decision.units,
         dates=tuple(x12.Day(date_code, day) for date_code, day in days if day is not None),
@@ -268,18 +274,30 @@ def _line(claim: KnownClaim, line: Line, decision: Decided, source: KeptClaim | 
             for group, reason_code, amount in adjustments
             if amount
         ),
-        references=(x12.Reference("6R", control),) if control else (),
+        references=(x12.Reference("6R", control_number),) if control_number else (),
         amounts=(x12.Amount("B6", values.major(decision.allowed, bill.currency)),)
         if decision.allowed
         else (),
     )
 
 
-def _reason(names: Names, codes_by_reason: dict[str, str], default: str) -> str:
+def _reason(reason_names: Names, codes_by_reason: dict[str, str], default: str) -> str:
     """Return the payer's own adjustment code, or else the code for the first reason that has one."""
     stated_codes = [
-        name.rpartition("|")[2] for name in names if name.startswith(f"{values.ADJUSTMENT_REASONS}|")
+        reason_name.rpartition("|")[2]
+        for reason_name in reason_names
+        if reason_name.startswith(f"{values.ADJUSTMENT_REASONS}|")
     ]
     return next(
-        iter([*stated_codes, *(codes_by_reason[name] for name in names if name in codes_by_reason)]), default
+        iter(
+            [
+                *stated_codes,
+                *(
+                    codes_by_reason[reason_name]
+                    for reason_name in reason_names
+                    if reason_name in codes_by_reason
+                ),
+            ]
+        ),
+        default,
     )

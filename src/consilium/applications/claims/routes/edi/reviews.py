@@ -108,31 +108,35 @@ def _to_queued_claim(
     action = "void" if header.purpose == "01" else _ACTIONS.get(request.certification)
     if action is None:
         raise NOT_BILLABLE(f"UM02: the certification type {request.certification} is not supported")
-    source = msgspec.json.encode([*(replace(level, children=()) for level in path[:-1]), event, action])
-    control = documents.control_of(source)
-    number = event.traces[0].number if event.traces else header.reference or control
+    encoded_event = msgspec.json.encode(
+        [*(replace(level, children=()) for level in path[:-1]), event, action]
+    )
+    control_number = documents.control_of(encoded_event)
+    trace_number = event.traces[0].number if event.traces else header.reference or control_number
     period = x12.find((*event.dates, *(day for child in event.children for day in child.dates)), *_DATES)
     card = card_on(cards, header.day if period is None else period.start)
-    document = _document(path, source, number, card, header.day)
+    document = _document(path, encoded_event, trace_number, card, header.day)
     with strict.collect():
         read_bills(document)
     if is_test:
         raise NOT_BILLABLE("ISA15: the request passed the checks, but test data is not sent to the payer")
     earlier_number = x12.reference(event.references, "BB") or x12.reference(event.references, "NT")
-    return QueuedClaim(control, card.view.look, number, member.name, action, earlier_number, document)
+    return QueuedClaim(
+        control_number, card.view.look, trace_number, member.name, action, earlier_number, document
+    )
 
 
-def _document(path: Path, source: bytes, number: str, card: KnownCover, created: date) -> bytes:
+def _document(path: Path, encoded_event: bytes, trace_number: str, card: KnownCover, created: date) -> bytes:
     event, patient = path[-1], _party(path, "23") or _party(path, "22")
     request = event.request or x12.Request(category="")
     resource = {
-        **documents.common_elements(number, documents.control_of(source), patient, created),
+        **documents.common_elements(trace_number, documents.control_of(encoded_event), patient, created),
         "type": coded(f"{HL7}claim-type", "institutional" if request.category == "AR" else "professional"),
         "use": "preauthorization",
         "priority": coded(f"{HL7}processpriority", "stat" if request.urgency in ("03", "U") else "normal"),
         "insurer": documents.payer_reference(_party(path, "20")),
         "provider": documents.provider_reference(_party(path, "21")),
-        "supportingInfo": [documents.attachment("278", source)],
+        "supportingInfo": [documents.attachment("278", encoded_event)],
         "diagnosis": documents.diagnoses(event.codes),
         "insurance": [documents.insurance(card, ())],
         "item": [
@@ -232,7 +236,10 @@ def _answers(path: Path, result: Result) -> dict[Path, x12.ReviewLevel]:
     if claim.reply is None or result.waits:
         return {path: replace(event, decision=_PENDING)}
     reply = claim.reply.reply
-    number, decisions_by_line = reply.number or claim.id.hex(), {line.number: line for line in reply.lines}
+    authorisation_number, decisions_by_line = (
+        reply.number or claim.id.hex(),
+        {line.number: line for line in reply.lines},
+    )
     denial_reasons = (
         *reply.reasons,
         *(reason for line in reply.lines if line.denied for reason in line.reasons),
@@ -246,38 +253,47 @@ def _answers(path: Path, result: Result) -> dict[Path, x12.ReviewLevel]:
     is_partial = any(line.denied for line in reply.lines)
     is_modified = any(line.units is not None for line in reply.lines)
     action = "A2" if is_partial else "A6" if is_modified else "A1"
-    event = event if event.children else _with_decision(event, decisions_by_line.get(1), reply, number)
+    event = (
+        event
+        if event.children
+        else _with_decision(event, decisions_by_line.get(1), reply, authorisation_number)
+    )
     response_levels = {
-        path: replace(event, decision=x12.Decision(action=action, number=number), references=())
+        path: replace(event, decision=x12.Decision(action=action, number=authorisation_number), references=())
     }
     for line_number, service in enumerate(path[-1].children, 1):
         response_levels[(*path, service)] = _with_decision(
-            service, decisions_by_line.get(line_number), reply, number
+            service, decisions_by_line.get(line_number), reply, authorisation_number
         )
     return response_levels
 
 
 def _with_decision(
-    level: x12.ReviewLevel, line: Decided | None, reply: Reply, number: str
+    level: x12.ReviewLevel, line_decision: Decided | None, reply: Reply, authorisation_number: str
 ) -> x12.ReviewLevel:
     """Add the decision on one service of an approved request, with its units and its period of validity."""
-    line = line or Decided(number=0)
-    if line.denied:
+    line_decision = line_decision or Decided(number=0)
+    if line_decision.denied:
         return replace(
-            level, decision=_denial(line.reasons), messages=_messages(map(explained, line.reasons))
+            level,
+            decision=_denial(line_decision.reasons),
+            messages=_messages(map(explained, line_decision.reasons)),
         )
-    if line.units is not None and level.service is not None:
+    if line_decision.units is not None and level.service is not None:
         level = replace(
-            level, service=replace(level.service, units=line.units, unit=level.service.unit or "UN")
+            level, service=replace(level.service, units=line_decision.units, unit=level.service.unit or "UN")
         )
-    if line.units is not None and (level.delivery is not None or level.service is None):
+    if line_decision.units is not None and (level.delivery is not None or level.service is None):
         delivery = level.delivery or x12.Delivery(quantity_type="FL")
-        level = replace(level, delivery=replace(delivery, quantity=line.units))
-    first_day, last_day = line.first_day or reply.first_day, line.last_day or reply.last_day
+        level = replace(level, delivery=replace(delivery, quantity=line_decision.units))
+    first_day, last_day = line_decision.first_day or reply.first_day, line_decision.last_day or reply.last_day
     dates = [
         x12.Period.of(code, day) for code, day in (("036", last_day), ("007", first_day)) if day is not None
     ]
-    decision = x12.Decision(action="A1" if line.units is None else "A6", number=line.authorisation or number)
+    decision = x12.Decision(
+        action="A1" if line_decision.units is None else "A6",
+        number=line_decision.authorisation or authorisation_number,
+    )
     return replace(level, decision=decision, dates=(*level.dates, *dates))
 
 

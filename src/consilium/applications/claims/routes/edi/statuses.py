@@ -72,10 +72,10 @@ def status_of_error(error: Refused) -> tuple[StatusCode, str]:
     return status, plain_text(f"{status.element}: {reason}" if status.element else reason)
 
 
-def acknowledgment_of(control: str, error: Refused | None, *, is_queued: bool) -> x12.ClaimOutcome:
+def acknowledgment_of(control_number: str, error: Refused | None, *, is_queued: bool) -> x12.ClaimOutcome:
     """Return a claim's outcome in a 277CA."""
     if error is None:
         status = RECEIVED if is_queued else ACCEPTED
-        return x12.ClaimOutcome(True, status.category, status.code, payer_claim_id=control)
+        return x12.ClaimOutcome(True, status.category, status.code, payer_claim_id=control_number)
     status, message = status_of_error(error)
     return x12.ClaimOutcome(False, status.category, status.code, status.entity, message)

@@ -94,8 +94,8 @@ def plain_text(text: str, chars_max: int = MESSAGE_CHARS_MAX) -> str:
 
 
 def _qualifier(system: str) -> str:
-    lowered = system.lower()
+    lowercase_system = system.lower()
     if system.startswith(f"{_OTHER_CODES}:"):
         return system.rpartition(":")[2]
     patterns = (("AD", "cdt"), ("HC", "cpt|hcpcs"), ("NU", "revenue"), ("N4", "ndc"))
-    return next((qualifier for qualifier, pattern in patterns if re.search(pattern, lowered)), "ER")
+    return next((qualifier for qualifier, pattern in patterns if re.search(pattern, lowercase_system)), "ER")

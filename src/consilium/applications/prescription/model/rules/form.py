@@ -104,9 +104,9 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     detected.
     """
 
-    def kind_of(self, marks: Set[str]) -> Kind:
+    def kind_of(self, markers: Set[str]) -> Kind:
         """Return the kind of a prescription that has these markers."""
-        all_markers = {*marks, *(mark.rpartition("|")[2] for mark in marks)}
+        all_markers = {*markers, *(marker.rpartition("|")[2] for marker in markers)}
         return next(
             kind
             for kind in self.kinds

@@ -135,29 +135,33 @@ class AggregationReport:
         )
 
 
-def analysis_of(study: Design, model: bytes | None) -> Analysis:
+def analysis_of(study_design: Design, model_file: bytes | None) -> Analysis:
     """Return the analysis of a model file, or of the study's counts. Raises `questions.bad_*`."""
-    return Counts(study) if model is None else Regression(study, formula.read(model, study))
+    return (
+        Counts(study_design)
+        if model_file is None
+        else Regression(study_design, formula.read(model_file, study_design))
+    )
 
 
 async def read_analysis(session: Session, aggregation_state: Aggregation) -> Analysis:
     """Fetch and parse what an aggregation computes. Raises `questions.bad_*`."""
-    _, study = await documents.fetch(session.rpc, aggregation_state.study)
-    model = (
+    _, study_file = await documents.fetch(session.rpc, aggregation_state.study)
+    model_file = (
         None
         if aggregation_state.document == aggregation_state.study
         else (await documents.fetch(session.rpc, aggregation_state.document))[1]
     )
-    return await asyncio.to_thread(lambda: analysis_of(design.read(study), model))
+    return await asyncio.to_thread(lambda: analysis_of(design.read(study_file), model_file))
 
 
-async def secure_table(session: Session, identifier: bytes) -> SecureTable:
+async def secure_table(session: Session, table_id: bytes) -> SecureTable:
     """Return a secure table, even if it is closed. Raises `questions.unknown` or `questions.bad_questions`."""
-    table_state = await session.state(version_2.SECURE_TABLES, identifier)
+    table_state = await session.state(version_2.SECURE_TABLES, table_id)
     if table_state is None:
-        raise contract.UNKNOWN(f"there is no secure table {identifier.hex()}")
+        raise contract.UNKNOWN(f"there is no secure table {table_id.hex()}")
     _, content = await documents.fetch(session.rpc, table_state.document)
-    return SecureTable(identifier, table_state, design.read(content))
+    return SecureTable(table_id, table_state, design.read(content))
 
 
 async def secure_table_ids(session: Session, owner: bytes | None = None) -> list[bytes]:
@@ -176,11 +180,11 @@ async def secure_tables(session: Session, owner: bytes | None = None) -> list[Se
     return await in_parts(await secure_table_ids(session, owner), partial(secure_table, session))
 
 
-async def read_aggregation_state(session: Session, identifier: bytes) -> Aggregation:
+async def read_aggregation_state(session: Session, aggregation_id: bytes) -> Aggregation:
     """Return an aggregation's state. Raises `questions.unknown`."""
-    aggregation_state = await session.state(version_2.AGGREGATIONS, identifier)
+    aggregation_state = await session.state(version_2.AGGREGATIONS, aggregation_id)
     if aggregation_state is None:
-        raise contract.UNKNOWN(f"aggregation {identifier.hex()}")
+        raise contract.UNKNOWN(f"aggregation {aggregation_id.hex()}")
     return aggregation_state
 
 
@@ -198,14 +202,14 @@ async def aggregations(session: Session) -> list[tuple[bytes, Aggregation]]:
     return sorted(aggregations_by_id.items(), key=lambda pair: (pair[1].until_ms, pair[0]))
 
 
-async def aggregation(session: Session, identifier: bytes) -> AggregationReport:
+async def aggregation(session: Session, aggregation_id: bytes) -> AggregationReport:
     """Return an aggregation with its result. Raises `questions.unknown`, or `questions.bad_*` if it is invalid."""
-    aggregation_state = await read_aggregation_state(session, identifier)
+    aggregation_state = await read_aggregation_state(session, aggregation_id)
     analysis, status = (
         await read_analysis(session, aggregation_state),
         version_2.status_of(aggregation_state, await session.tip_ms()),
     )
-    model = analysis.formula if isinstance(analysis, Regression) else None
+    model_formula = analysis.formula if isinstance(analysis, Regression) else None
     try:
         result = (
             msgspec.json.decode(aggregation_state.result or b"", type=Result)
@@ -215,24 +219,31 @@ async def aggregation(session: Session, identifier: bytes) -> AggregationReport:
         findings = None if result is None else findings_of(analysis, result)
     except (ValueError, ArithmeticError, msgspec.DecodeError):
         raise BAD_QUESTIONS("the institutions' result does not match the request") from None
-    return AggregationReport(identifier, aggregation_state, analysis.study, model, status, findings)
+    return AggregationReport(
+        aggregation_id, aggregation_state, analysis.study, model_formula, status, findings
+    )
 
 
 def findings_of(analysis: Analysis, result: Result) -> Findings:
     """Label a result and add the confidence intervals. Raises ValueError if it does not match the analysis."""
-    study, model = analysis.study, analysis.formula if isinstance(analysis, Regression) else None
+    study_design, model_formula = (
+        analysis.study,
+        analysis.formula if isinstance(analysis, Regression) else None,
+    )
     missing = [
         Missing(missing_column.column, *missing_counts)
         for missing_column, missing_counts in zip(analysis.missing([]), result.missing, strict=True)
     ]
-    if model is None:
+    if model_formula is None:
         questions = [
-            results.describe(study, question) for question in study.questions for _ in question.cells
+            results.describe(study_design, question)
+            for question in study_design.questions
+            for _ in question.cells
         ]
-        counts = zip(questions, results.labels(study), result.counts, strict=True)
+        counts = zip(questions, results.labels(study_design), result.counts, strict=True)
         return Findings(missing, counts=[Count(*count_fields) for count_fields in counts])
-    terms = [formula.INTERCEPT, *(term.label for term in model.terms)]
-    is_linear = model.definition.model == "linear"
+    terms = [formula.INTERCEPT, *(term.label for term in model_formula.terms)]
+    is_linear = model_formula.definition.model == "linear"
     critical_value = (
         numerics.student_95((result.persons or 0) - len(terms)) if is_linear else numerics.NORMAL_95
     )

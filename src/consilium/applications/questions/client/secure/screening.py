@@ -20,7 +20,7 @@ _CHANGE_WORDS: Final = 6
 
 
 @dataclass(frozen=True, slots=True)
-class Earlier:
+class EarlierRows:
     """An institution's rows in an earlier aggregation. The rows of `erased` more patients no longer exist."""
 
     rows: Mapping[bytes, UsedRow]
@@ -28,7 +28,9 @@ class Earlier:
     is_same_kind: bool
 
 
-def vector(analysis: Analysis, rows: Mapping[bytes, UsedRow], history: Sequence[Earlier | None]) -> list[int]:
+def vector(
+    analysis: Analysis, rows: Mapping[bytes, UsedRow], history: Sequence[EarlierRows | None]
+) -> list[int]:
     """Return an institution's counts for round 0, each capped at the study's minimum group size.
 
     `history` has the rows of each earlier aggregation, or None for one that released nothing.
@@ -44,35 +46,35 @@ def vector(analysis: Analysis, rows: Mapping[bytes, UsedRow], history: Sequence[
     return [min(count, analysis.study.smallest) for count in counts]
 
 
-def check(analysis: Analysis, total: Sequence[int], earlier_count: int) -> Sequence[int]:
+def check(analysis: Analysis, summed_counts: Sequence[int], earlier_count: int) -> Sequence[int]:
     """Check the summed counts of round 0, and raise StopAggregation if a result could expose a patient or site.
 
     Return the remaining counts, which the analysis checks itself.
     """
     min_group_size, words_per_aggregation = analysis.study.smallest, _words_per_aggregation(analysis)
-    persons, sites = total[:_HEADER_WORDS]
-    if persons < min_group_size:
+    patient_count, site_count = summed_counts[:_HEADER_WORDS]
+    if patient_count < min_group_size:
         raise StopAggregation("too_few_patients")
-    if sites < SITES_MIN:
+    if site_count < SITES_MIN:
         raise StopAggregation("too_few_sites")
     # A participant can subtract its own sums. It adds at most `smallest` to `persons`, so the others have the rest.
-    if persons < 2 * min_group_size:
+    if patient_count < 2 * min_group_size:
         raise StopAggregation("too_few_patients")
     end = _HEADER_WORDS + earlier_count * words_per_aggregation
     for start in range(_HEADER_WORDS, end, words_per_aggregation):
-        changed_sites, replaced_sites, *group_counts = total[start : start + words_per_aggregation]
+        changed_sites, replaced_sites, *group_counts = summed_counts[start : start + words_per_aggregation]
         if replaced_sites and changed_sites < SITES_MIN:
             raise StopAggregation("other_sites")
         if any(0 < count < min_group_size for count in group_counts):
             raise StopAggregation("too_similar")
-    return total[end:]
+    return summed_counts[end:]
 
 
 def _words_per_aggregation(analysis: Analysis) -> int:
     return _CHANGE_WORDS + 2 * len(analysis.groups)
 
 
-def _count_changes(analysis: Analysis, rows: Mapping[bytes, UsedRow], earlier: Earlier) -> list[int]:
+def _count_changes(analysis: Analysis, rows: Mapping[bytes, UsedRow], earlier: EarlierRows) -> list[int]:
     """Count the patients who changed since an earlier aggregation: in total, and inside and outside each group.
 
     The result also counts the patients whose binary outcome is the same in both aggregations, and those whose outcome

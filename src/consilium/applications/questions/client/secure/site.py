@@ -50,15 +50,17 @@ def own_participant(session: Session, aggregation: Aggregation) -> Participant:
     raise contract.NOT_YOURS("the aggregation includes no table of this institution")
 
 
-async def create_key(store: AnswerStore, identifier: bytes, table: bytes) -> bytes:
+async def create_key(store: AnswerStore, aggregation_id: bytes, table_id: bytes) -> bytes:
     """Save a one-time key pair for an aggregation, and return its public key. Raises `questions.not_on_shelf`."""
     new_secret = boxes.new_box_key().secret
     secret = await store.aggregations(
-        lambda tables: tables.add_participation(identifier, new_secret) if tables.has_table(table) else None,
+        lambda tables: (
+            tables.add_participation(aggregation_id, new_secret) if tables.has_table(table_id) else None
+        ),
         write=True,
     )
     if secret is None:
-        raise SHELF(f"{store.folder} does not have table {table.hex()}")
+        raise SHELF(f"{store.folder} does not have table {table_id.hex()}")
     return boxes.box_key_of(secret).public
 
 
@@ -66,9 +68,9 @@ class Site:
     """One institution's run of one aggregation. `contribute` and `decline` submit those operations."""
 
     def __init__(
-        self, session: Session, store: AnswerStore, identifier: bytes, contribute: Submit, decline: Submit
+        self, session: Session, store: AnswerStore, aggregation_id: bytes, contribute: Submit, decline: Submit
     ) -> None:
-        self._session, self._store, self._id = session, store, identifier
+        self._session, self._store, self._id = session, store, aggregation_id
         self._contribute, self._decline = contribute, decline
         self._delivered_rounds = 0
         """The number of rounds whose vector this run has stored at the node."""
@@ -116,18 +118,18 @@ class Site:
             )
             return "progressed"
 
-    async def _deliver(self, rounds: int) -> None:
+    async def _deliver(self, round_count: int) -> None:
         """Upload the latest masked vector to the node, in case an earlier run committed to it but failed to upload
         it.
         """
-        if self._delivered_rounds < rounds:
+        if self._delivered_rounds < round_count:
             saved_rounds = await self._store.aggregations(lambda tables: tables.rounds(self._id))
-            if rounds <= len(saved_rounds):
-                state_key = self._id + self._session.identity + bytes([rounds - 1])
+            if round_count <= len(saved_rounds):
+                state_key = self._id + self._session.identity + bytes([round_count - 1])
                 await private_data.leave(
-                    self._session, (), VECTOR, state_key, saved_rounds[rounds - 1].message
+                    self._session, (), VECTOR, state_key, saved_rounds[round_count - 1].message
                 )
-            self._delivered_rounds = rounds
+            self._delivered_rounds = round_count
 
     async def _take_turn(self, aggregation: Aggregation, round_number: int, secret: bytes) -> bool:
         """Submit this round's vector commitment, or the final result.
@@ -229,30 +231,32 @@ class Site:
         except (ArithmeticError, ValueError):  # Only a false contribution can make the totals impossible.
             raise StopAggregation("bad_contribution") from None
 
-    async def _load_cohort(self, identifier: bytes, aggregation: Aggregation) -> Cohort | None:
+    async def _load_cohort(self, aggregation_id: bytes, aggregation: Aggregation) -> Cohort | None:
         """Return an aggregation's cohort. If the aggregation is running and has no cohort yet, select and store one."""
-        secret, cohort = await self._store.aggregations(lambda tables: tables.participation(identifier))
+        secret, cohort = await self._store.aggregations(lambda tables: tables.participation(aggregation_id))
         if cohort is None and secret is not None and aggregation.stopped is None:
             analysis = await reports.read_analysis(self._session, aggregation)
-            await snapshots.fix_cohort(self._session, self._store, identifier, aggregation, analysis)
-            _, cohort = await self._store.aggregations(lambda tables: tables.participation(identifier))
+            await snapshots.fix_cohort(self._session, self._store, aggregation_id, aggregation, analysis)
+            _, cohort = await self._store.aggregations(lambda tables: tables.participation(aggregation_id))
         return cohort
 
-    async def _load_earlier_rows(self, identifier: bytes, current_cohort: Cohort) -> screening.Earlier | None:
+    async def _load_earlier_rows(
+        self, aggregation_id: bytes, current_cohort: Cohort
+    ) -> screening.EarlierRows | None:
         """Return the rows of an earlier aggregation, or None if it has ended without releasing a sum."""
-        aggregation = await reports.read_aggregation_state(self._session, identifier)
+        aggregation = await reports.read_aggregation_state(self._session, aggregation_id)
         is_running = version_2.status_of(aggregation, await self._session.tip_ms()) == "running"
         if not is_running and all(participant.rounds <= 1 for participant in aggregation.participants):
             return None
         try:
-            cohort = await self._load_cohort(identifier, aggregation)
+            cohort = await self._load_cohort(aggregation_id, aggregation)
         except StopAggregation:
             return None  # The earlier aggregation's own run stops it for the same reason.
         if cohort is None:
             return None
-        rows = await self._store.aggregations(lambda tables: tables.rows(identifier))
+        rows = await self._store.aggregations(lambda tables: tables.rows(aggregation_id))
         is_same_kind = (cohort.counted_study is None) == (current_cohort.counted_study is None)
-        return screening.Earlier(rows, cohort.persons - len(rows), is_same_kind)
+        return screening.EarlierRows(rows, cohort.persons - len(rows), is_same_kind)
 
 
 def _word_bytes(round_number: int) -> int:

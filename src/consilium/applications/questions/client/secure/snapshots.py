@@ -23,39 +23,50 @@ if TYPE_CHECKING:
     from consilium.applications.questions.database.aggregations import AggregationTables
 
 
-def exact_values(study: Design) -> Design:
+def exact_values(study_design: Design) -> Design:
     """Return the design with which to read charts for a secure table. A model cannot use a bound such as `>400`."""
-    return replace(study, questions=())
+    return replace(study_design, questions=())
 
 
 async def save(
-    session: Session, store: AnswerStore, table: bytes, document: bytes, study: Design, rows: Sequence[Row]
+    session: Session,
+    store: AnswerStore,
+    table_id: bytes,
+    document_digest: bytes,
+    study_design: Design,
+    rows: Sequence[Row],
 ) -> list[Missing]:
     """Store a table's rows, and count its missing values. Raises `questions.bad_questions` or `questions.both_ways`."""
-    if study.smallest > SMALLEST_MAX or study.k > 1:
+    if study_design.smallest > SMALLEST_MAX or study_design.k > 1:
         raise BAD_QUESTIONS(
             f"a secure table needs a `smallest` of at most {SMALLEST_MAX}, and no `anonymous`"
         )
-    if study.questions:
-        await asyncio.to_thread(Counts, study)
+    if study_design.questions:
+        await asyncio.to_thread(Counts, study_design)
     erased_ids = await erased_patients(session, [row.patient for row in rows])
     rows_by_patient = await asyncio.to_thread(
-        lambda: {row.patient: UsedRow(values_of(study, row)) for row in rows if row.patient not in erased_ids}
+        lambda: {
+            row.patient: UsedRow(values_of(study_design, row))
+            for row in rows
+            if row.patient not in erased_ids
+        }
     )
-    await asyncio.to_thread(store.check_overlap, table, version_2.SECURE, rows_by_patient)
-    await asyncio.to_thread(store.save_table, table, version_2.SECURE, document, rows_by_patient)
-    await store.aggregations(lambda tables: tables.put_rows(table, rows_by_patient), write=True)
-    number_filters = [Filter(index) for index, column in enumerate(study.columns) if column.kind == "number"]
+    await asyncio.to_thread(store.check_overlap, table_id, version_2.SECURE, rows_by_patient)
+    await asyncio.to_thread(store.save_table, table_id, version_2.SECURE, document_digest, rows_by_patient)
+    await store.aggregations(lambda tables: tables.put_rows(table_id, rows_by_patient), write=True)
+    number_filters = [
+        Filter(index) for index, column in enumerate(study_design.columns) if column.kind == "number"
+    ]
     return await asyncio.to_thread(
-        count_missing, study, number_filters, [row.values for row in rows_by_patient.values()]
+        count_missing, study_design, number_filters, [row.values for row in rows_by_patient.values()]
     )
 
 
 async def dissolved_partners(
-    session: Session, store: AnswerStore, table: bytes, aggregation: version_2.Aggregation
+    session: Session, store: AnswerStore, table_id: bytes, aggregation: version_2.Aggregation
 ) -> set[bytes]:
-    """Return the earlier partner sets to which a table's patients are no longer bound, because some did not respond."""
-    cohorts = await store.aggregations(lambda tables: tables.overlapping(table))
+    """Return the earlier sets of institutions that no longer bind a table's patients, because some did not respond."""
+    cohorts = await store.aggregations(lambda tables: tables.overlapping(table_id))
     state, time_ms = CertifiedState(session.rpc), await session.tip_ms()
     may_drop = partial(version_2.may_drop_silent, aggregation=aggregation, time_ms=time_ms)
     other_partner_sets = {cohort.partners for cohort in cohorts} - {version_2.partners_of(aggregation)}
@@ -68,7 +79,7 @@ async def dissolved_partners(
 
 def check_earlier(
     tables: AggregationTables,
-    table: bytes,
+    table_id: bytes,
     aggregation: version_2.Aggregation,
     dissolved_sets: Collection[bytes],
 ) -> None:
@@ -76,7 +87,7 @@ def check_earlier(
 
     The ledger binds only a table to its partners. This check also covers a second table of the same patients.
     """
-    for earlier_cohort in tables.overlapping(table):
+    for earlier_cohort in tables.overlapping(table_id):
         if earlier_cohort.partners in dissolved_sets:
             continue
         if earlier_cohort.partners != version_2.partners_of(aggregation):
@@ -91,12 +102,12 @@ def check_earlier(
 async def fix_cohort(
     session: Session,
     store: AnswerStore,
-    identifier: bytes,
+    aggregation_id: bytes,
     aggregation: version_2.Aggregation,
     analysis: Analysis,
 ) -> None:
     """Check each patient's consent, log the use, and store the rows for all rounds. Raises StopAggregation."""
-    table = next(
+    table_id = next(
         participant.table for participant in aggregation.participants if participant.owner == session.identity
     )
     partners, counted_study = (
@@ -104,14 +115,14 @@ async def fix_cohort(
         aggregation.study if aggregation.document == aggregation.study else None,
     )
 
-    rows_by_patient = await store.aggregations(lambda tables: tables.rows(table))
+    rows_by_patient = await store.aggregations(lambda tables: tables.rows(table_id))
     excluded_patients = await research.exclusions(session, list(rows_by_patient))
     values_by_patient = {
         patient: row.values for patient, row in rows_by_patient.items() if patient not in excluded_patients
     }
     # Patients with missing values are logged too, because the result counts them.
     await research.record_use(
-        session, Disclosure("questions", identifier, aggregation.asker, RESEARCH), list(values_by_patient)
+        session, Disclosure("questions", aggregation_id, aggregation.asker, RESEARCH), list(values_by_patient)
     )
 
     def select() -> tuple[Cohort, dict[bytes, UsedRow]]:
@@ -127,11 +138,11 @@ async def fix_cohort(
         return Cohort(partners, counted_study, len(used_rows), missing), used_rows
 
     cohort, used_rows = await asyncio.to_thread(select)
-    dissolved_sets = await dissolved_partners(session, store, table, aggregation)
+    dissolved_sets = await dissolved_partners(session, store, table_id, aggregation)
 
     def start(tables: AggregationTables) -> None:
         # Another aggregation may have started since the institution joined.
-        check_earlier(tables, table, aggregation, dissolved_sets)
-        tables.start(identifier, cohort, used_rows)
+        check_earlier(tables, table_id, aggregation, dissolved_sets)
+        tables.start(aggregation_id, cohort, used_rows)
 
     await store.aggregations(start, write=True)

@@ -58,11 +58,14 @@ class Counts:
         return count_missing(self.study, [condition for group in self.groups for condition in group], rows)
 
     def screening(self, rows: Sequence[Values]) -> list[int]:
-        sizes = Counter(
-            sum(is_member(self.study, group, row) << cell for cell, group in enumerate(self._cells))
+        atom_sizes = Counter(
+            sum(
+                is_member(self.study, group, row) << cell_index
+                for cell_index, group in enumerate(self._cells)
+            )
             for row in rows
         )
-        return [sizes[atom] for atom in self._atoms]
+        return [atom_sizes[atom] for atom in self._atoms]
 
     def step(
         self, rows: Sequence[Values], missing: Sequence[Missing], totals: Sequence[Sequence[int]]
@@ -95,13 +98,13 @@ class Counts:
             ],
         )
 
-    def _audit_cells(self, sizes: Sequence[int]) -> list[bool]:
+    def _audit_cells(self, atom_sizes: Sequence[int]) -> list[bool]:
         """Return whether each count may be released, except the first, which is the number of patients.
 
         That number counts as known, because a model or the access log may have revealed it.
         """
-        occupied_atoms = {atom: size for atom, size in zip(self._atoms, sizes, strict=True) if size}
+        occupied_atoms = {atom: size for atom, size in zip(self._atoms, atom_sizes, strict=True) if size}
         atoms = disclosure_audit.atoms_of(self._cells, self.study.columns, occupied_atoms)
         audit = disclosure_audit.Audit(atoms, self.study.smallest)
         audit.admit(0, is_known=True)
-        return [audit.admit(cell) is None for cell in range(1, len(self._cells))]
+        return [audit.admit(cell_index) is None for cell_index in range(1, len(self._cells))]

@@ -80,7 +80,7 @@ def read(raw: bytes, study: Design) -> Formula:
     except (ValueError, msgspec.ValidationError) as error:
         raise BAD_MODEL(str(error)) from None
     outcome = _outcome(definition, study)
-    variables = [variable for text in definition.terms for variable in _term(text, study)]
+    variables = [variable for term_text in definition.terms for variable in _term(term_text, study)]
     for position, variable in enumerate(variables):
         if any(variable.condition == earlier_variable.condition for earlier_variable in variables[:position]):
             raise BAD_MODEL(f"the term {variable.label} is named twice")
@@ -114,12 +114,12 @@ def _outcome(definition: ModelDefinition, study: Design) -> Variable:
     raise BAD_MODEL(f"the outcome of a logistic model must be a condition, such as `{example}`")
 
 
-def _term(text: str, study: Design) -> list[Variable]:
-    column_index, operator, operand = _split(text, study)
+def _term(term_text: str, study: Design) -> list[Variable]:
+    column_index, operator, operand = _split(term_text, study)
     column = study.columns[column_index]
     if column.kind == "number":
         if operator:
-            raise BAD_MODEL(f"the term {text!r} has a condition: name only the column {column.name}")
+            raise BAD_MODEL(f"the term {term_text!r} has a condition: name only the column {column.name}")
         return [Variable(column.name, Filter(column_index), False)]
     if operator:
         return [_indicator(study, column_index, operator, operand)]
@@ -131,23 +131,23 @@ def _term(text: str, study: Design) -> list[Variable]:
     ]
 
 
-def _split(text: str, study: Design) -> tuple[int, str, str]:
+def _split(expression: str, study: Design) -> tuple[int, str, str]:
     """Return the column, operator and operand of an expression. The last two are empty for a column alone."""
-    match = _COMPARISON.fullmatch(word(text))
-    if match is None or any(column.name == word(text) for column in study.columns):
-        return study.place(text), "", ""
+    match = _COMPARISON.fullmatch(word(expression))
+    if match is None or any(column.name == word(expression) for column in study.columns):
+        return study.place(expression), "", ""
     return study.place(match[1]), match[2], match[3].strip()
 
 
-def _indicator(study: Design, column_index: int, operator: str, value: str) -> Variable:
+def _indicator(study: Design, column_index: int, operator: str, category: str) -> Variable:
     column = study.columns[column_index]
     allowed_values = listed_terms(study, column_index) if column.kind == "words" else column.values
-    if operator not in ("=", "==") or value not in allowed_values:
+    if operator not in ("=", "==") or category not in allowed_values:
         allowed_text = ", ".join(allowed_values)[:CHARS_MAX] or "none"
         raise BAD_MODEL(
             f"{column.name} can only equal one of the `values` that the study lists: {allowed_text}"
         )
-    return Variable(f"{column.name} = {value}", Filter(column_index, (value,)), True)
+    return Variable(f"{column.name} = {category}", Filter(column_index, (category,)), True)
 
 
 def _threshold(column: Column, column_index: int, operator: str, operand: str) -> Variable:

@@ -49,7 +49,7 @@ _N = TypeVar("_N", int, float)
 
 
 @dataclass(frozen=True, slots=True)
-class _Start:
+class _StartingStatistics:
     """The statistics from round 1. `factor` is the Cholesky factor of the centred cross products."""
 
     persons: int
@@ -108,21 +108,22 @@ class Regression:
         outcomes = [(outcome.value(self.study, row) or 0) / outcome.scale(self.study) for row in rows]
         if len(totals) == 1:
             return [*self._cross_products(columns, outcomes), *missing_vector(missing)]
-        start = self._start(totals[1])
-        coefficients_or_result = self._iterate(start, totals[2:])
+        start_statistics = self._start(totals[1])
+        coefficients_or_result = self._iterate(start_statistics, totals[2:])
         if isinstance(coefficients_or_result, Result):
             return coefficients_or_result
         if len(totals) >= ROUNDS_MAX - 1:
             raise StopAggregation("no_convergence")
         centred_columns = [
             [term_value - mean for term_value in column]
-            for column, mean in zip(columns, start.means, strict=True)
+            for column, mean in zip(columns, start_statistics.means, strict=True)
         ]
-        design = [[1.0] * len(rows), *centred_columns]
-        design_rows = list(zip(*design, strict=True))
+        design_columns = [[1.0] * len(rows), *centred_columns]
+        design_rows = list(zip(*design_columns, strict=True))
         is_first = len(totals) == 2
         has_high_leverage = is_first and any(
-            numerics.inverse_form(start.factor, design_row) > LEVERAGE_MAX for design_row in design_rows
+            numerics.inverse_form(start_statistics.factor, design_row) > LEVERAGE_MAX
+            for design_row in design_rows
         )
         likelihoods = [
             _likelihood(self._family, dot(design_row, coefficients_or_result), observed)
@@ -131,13 +132,13 @@ class Regression:
         deviances, residuals, weights = (
             [likelihood[index] for likelihood in likelihoods] for index in range(3)
         )
-        weighted_columns = [list(map(mul, weights, column)) for column in design]
+        weighted_columns = [list(map(mul, weights, column)) for column in design_columns]
         hessian = [
             dot(weighted_column, column)
             for index, weighted_column in enumerate(weighted_columns)
-            for column in design[: index + 1]
+            for column in design_columns[: index + 1]
         ]
-        sums = [fsum(deviances), *(dot(residuals, column) for column in design), *hessian]
+        sums = [fsum(deviances), *(dot(residuals, column) for column in design_columns), *hessian]
         return [int(has_high_leverage), *(round(total * UNIT) for total in sums)]
 
     def _check_screening(self, counts: Sequence[int]) -> None:
@@ -154,33 +155,34 @@ class Regression:
                 raise StopAggregation("small_group", first_position, second_position)
 
     def _cross_products(self, columns: list[list[int]], outcomes: list[float]) -> list[int]:
-        design = [[1] * len(outcomes), *columns]
+        design_columns = [[1] * len(outcomes), *columns]
         responses = [round(_starting_response(self._family, outcome) * UNIT) for outcome in outcomes]
         products = [
             sum(map(mul, column, other_column))
-            for index, column in enumerate(design)
-            for other_column in design[: index + 1]
+            for index, column in enumerate(design_columns)
+            for other_column in design_columns[: index + 1]
         ]
-        return [*(sum(map(mul, responses, column)) for column in design), *products]
+        return [*(sum(map(mul, responses, column)) for column in design_columns), *products]
 
-    def _start(self, total: Sequence[int]) -> _Start:
-        responses, products = total[: self._size], _triangle(total[self._size :], self._size)
+    def _start(self, summed_vector: Sequence[int]) -> _StartingStatistics:
+        responses, products = summed_vector[: self._size], _triangle(summed_vector[self._size :], self._size)
         sums = [row[0] for row in products]
-        persons = sums[0]
-        if persons < PATIENTS_PER_COEFFICIENT_MIN * self._size:
+        patient_count = sums[0]
+        if patient_count < PATIENTS_PER_COEFFICIENT_MIN * self._size:
             raise StopAggregation("too_few_patients")
         # Centring in integers loses no precision, even if a mean is large in relation to the spread.
-        centred_products: Matrix = [[float(persons)]]
+        centred_products: Matrix = [[float(patient_count)]]
         right_side = [responses[0] / UNIT]
         for row_index in range(1, self._size):
             centred_products.append(
                 [
-                    (persons * cross_product - sums[row_index] * sums[column_index]) / persons
+                    (patient_count * cross_product - sums[row_index] * sums[column_index]) / patient_count
                     for column_index, cross_product in enumerate(products[row_index])
                 ]
             )
             right_side.append(
-                (persons * responses[row_index] - sums[row_index] * responses[0]) / (persons * UNIT)
+                (patient_count * responses[row_index] - sums[row_index] * responses[0])
+                / (patient_count * UNIT)
             )
         try:
             factor = numerics.cholesky(centred_products)
@@ -189,18 +191,22 @@ class Regression:
         spreads = [
             1.0
             if not row_index or self._terms[row_index - 1].is_indicator
-            else sqrt(row[row_index] / persons)
+            else sqrt(row[row_index] / patient_count)
             for row_index, row in enumerate(centred_products)
         ]
         means, missing = (
-            [column_sum / persons for column_sum in sums[1:]],
-            total[self._size * (self._size + 3) // 2 :],
+            [column_sum / patient_count for column_sum in sums[1:]],
+            summed_vector[self._size * (self._size + 3) // 2 :],
         )
-        return _Start(persons, means, spreads, factor, numerics.solve(factor, right_side), missing)
+        return _StartingStatistics(
+            patient_count, means, spreads, factor, numerics.solve(factor, right_side), missing
+        )
 
-    def _iterate(self, start: _Start, totals: Sequence[Sequence[int]]) -> list[float] | Result:
+    def _iterate(
+        self, start_statistics: _StartingStatistics, totals: Sequence[Sequence[int]]
+    ) -> list[float] | Result:
         """Replay the Newton steps so far, and return the next coefficients to evaluate or else the result."""
-        coefficients = best_coefficients = start.coefficients
+        coefficients = best_coefficients = start_statistics.coefficients
         lowest_deviance = float("inf")
         for high_leverage_sites, *fixed_point_sums in totals:
             if high_leverage_sites:
@@ -223,25 +229,31 @@ class Regression:
             coefficients = [
                 coefficient + change for coefficient, change in zip(best_coefficients, step, strict=True)
             ]
-            changes = [abs(scaled_step) for scaled_step in map(mul, step, start.spreads)]
+            changes = [abs(scaled_step) for scaled_step in map(mul, step, start_statistics.spreads)]
             if self._family == "linear" or max(changes) < STEP_TOLERANCE:
-                return self._result(start, coefficients, factor, max(deviance, 0.0))
+                return self._result(start_statistics, coefficients, factor, max(deviance, 0.0))
             if max(changes) > _DIVERGING_STEP and dot(step, sums) < _FLAT_DECREMENT:
                 largest_change_index = max(range(1, self._size), key=changes.__getitem__, default=0)
                 raise StopAggregation("separation", *self._position(largest_change_index))
         return coefficients
 
-    def _result(self, start: _Start, coefficients: list[float], factor: Matrix, deviance: float) -> Result:
+    def _result(
+        self,
+        start_statistics: _StartingStatistics,
+        coefficients: list[float],
+        factor: Matrix,
+        deviance: float,
+    ) -> Result:
         """Build the final result, converting the coefficients from centred, scaled data back to the columns' units."""
-        dispersion = deviance / (start.persons - self._size) if self._family == "linear" else 1.0
-        contrasts = [[1.0, *(-mean for mean in start.means)]]
+        dispersion = deviance / (start_statistics.persons - self._size) if self._family == "linear" else 1.0
+        contrasts = [[1.0, *(-mean for mean in start_statistics.means)]]
         for term_index, term in enumerate(self._terms, 1):
             contrasts.append(
                 [float(term.scale(self.study) * (index == term_index)) for index in range(self._size)]
             )
         return Result(
-            missing=missing_totals(start.missing, self.study.smallest),
-            persons=start.persons,
+            missing=missing_totals(start_statistics.missing, self.study.smallest),
+            persons=start_statistics.persons,
             estimates=[dot(contrast, coefficients) for contrast in contrasts],
             standard_errors=[
                 sqrt(dispersion * numerics.inverse_form(factor, contrast)) for contrast in contrasts
@@ -249,9 +261,9 @@ class Regression:
             deviance=deviance,
         )
 
-    def _position(self, coefficient: int) -> list[int]:
+    def _position(self, coefficient_index: int) -> list[int]:
         """Return the position of a coefficient's variable in the formula. The intercept has none."""
-        return [self.formula.variables.index(self._terms[coefficient - 1])] if coefficient else []
+        return [self.formula.variables.index(self._terms[coefficient_index - 1])] if coefficient_index else []
 
 
 def _triangle(numbers: Sequence[_N], size: int) -> list[list[_N]]:

@@ -30,9 +30,9 @@ def series_of(doses: Sequence[Dose]) -> list[Sequence[Dose]]:
     return [*doses_by_series.values()]
 
 
-def content(series: Sequence[Dose], identity: Collection[str]) -> dict[str, Any]:
-    """Return the `vc` claim without its `rid`. The patient is `resource:0`, and the doses follow in order."""
-    resources = [_patient(series[0], identity), *map(_immunization, series)]
+def content(series: Sequence[Dose], identity_claims: Collection[str]) -> dict[str, Any]:
+    """Return the `vc` claim without its revocation id. The patient is `resource:0`, and the doses follow in order."""
+    resources = [_patient(series[0], identity_claims), *map(_immunization, series)]
     entries = [
         {"fullUrl": f"resource:{index}", "resource": resource} for index, resource in enumerate(resources)
     ]
@@ -44,13 +44,13 @@ def content(series: Sequence[Dose], identity: Collection[str]) -> dict[str, Any]
     }
 
 
-def _patient(dose: Dose, identity: Collection[str]) -> dict[str, Any]:
+def _patient(dose: Dose, identity_claims: Collection[str]) -> dict[str, Any]:
     name_parts = {"family": dose.name.family, "given": list(dose.name.given)}
     name = {key: value for key, value in name_parts.items() if value} or {"text": dose.vaccination.name}
     return {
         "resourceType": "Patient",
-        **({"name": [name]} if NAME in identity else {}),
-        **({"birthDate": dose.vaccination.birth_date} if BIRTH_DATE in identity else {}),
+        **({"name": [name]} if NAME in identity_claims else {}),
+        **({"birthDate": dose.vaccination.birth_date} if BIRTH_DATE in identity_claims else {}),
     }
 
 

@@ -119,7 +119,7 @@ def json_object(raw: bytes, description: str) -> dict[str, Any]:
     return _require_object(parsed_json, description)
 
 
-def _parse_card(text: str, kid: str, claims: dict[str, Any]) -> Card:
+def _parse_card(compact_jws: str, kid: str, claims: dict[str, Any]) -> Card:
     if not _is_text(claims.get("iss")):
         raise BAD_CARD("iss is missing or is not a string")
     credential = _require_object(claims.get("vc"), "vc")
@@ -130,20 +130,31 @@ def _parse_card(text: str, kid: str, claims: dict[str, Any]) -> Card:
     bundle = _require_object(subject.get("fhirBundle"), "vc.credentialSubject.fhirBundle")
     if bundle.get("resourceType") != "Bundle":
         raise BAD_CARD("vc.credentialSubject.fhirBundle is not a Bundle")
-    rid = credential.get("rid")
-    if rid is not None and not (isinstance(rid, str) and RID.fullmatch(rid)):
+    revocation_id = credential.get("rid")
+    if revocation_id is not None and not (isinstance(revocation_id, str) and RID.fullmatch(revocation_id)):
         raise BAD_CARD("vc.rid must have 1 to 24 base64url characters")
     expires_s = None if claims.get("exp") is None else _read_time(claims, "exp")
     type_names = tuple(type_name for type_name in types if isinstance(type_name, str))
-    return Card(text, kid, claims["iss"], _read_time(claims, "nbf"), expires_s, rid, type_names, bundle)
+    return Card(
+        compact_jws,
+        kid,
+        claims["iss"],
+        _read_time(claims, "nbf"),
+        expires_s,
+        revocation_id,
+        type_names,
+        bundle,
+    )
 
 
-def _read_time(claims: dict[str, Any], name: str) -> float:
-    time_s = claims.get(name)
+def _read_time(claims: dict[str, Any], claim_name: str) -> float:
+    time_s = claims.get(claim_name)
     if isinstance(time_s, bool) or not isinstance(time_s, int | float):
-        raise BAD_CARD(f"{name} is missing or is not a number")
+        raise BAD_CARD(f"{claim_name} is missing or is not a number")
     if not 0 <= time_s <= TIME_MAX_S:
-        raise BAD_CARD(f"{name} is not a time in seconds since 1970; the issuer may have used milliseconds")
+        raise BAD_CARD(
+            f"{claim_name} is not a time in seconds since 1970; the issuer may have used milliseconds"
+        )
     return time_s
 
 

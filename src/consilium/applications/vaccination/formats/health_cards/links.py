@@ -81,8 +81,8 @@ def decrypt(text: str, key_or_link: str) -> bytes:
         ) from None
 
 
-def _read_text(payload: dict[str, Any], name: str) -> str:
-    text = payload.get(name, "")
+def _read_text(payload: dict[str, Any], field_name: str) -> str:
+    text = payload.get(field_name, "")
     if not isinstance(text, str):
-        raise BAD_CARD(f"the link's {name} is not a string")
+        raise BAD_CARD(f"the link's {field_name} is not a string")
     return text

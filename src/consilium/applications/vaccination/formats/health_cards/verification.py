@@ -43,13 +43,13 @@ def describe(presented: inputs.Presented, issuers: trust.TrustList | None, now_s
     return {"cards": [verify(card, issuers, now_s) for card in presented.cards]}
 
 
-def verify(text: str, issuers: trust.TrustList | None, now_s: float) -> dict[str, Any]:
+def verify(compact_jws: str, issuers: trust.TrustList | None, now_s: float) -> dict[str, Any]:
     """Verify one JWS. Accept a card only if the result's `status` is `valid`; otherwise `reason` explains the problem.
 
     If a trust list is given and the signature does not verify, the result omits the card's content.
     """
     try:
-        card = jws.decode(text)
+        card = jws.decode(compact_jws)
     except Refused as error:
         return _result("malformed", error.detail)
     if issuers is None:

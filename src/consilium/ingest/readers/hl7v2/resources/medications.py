@@ -228,13 +228,13 @@ def _medication(treatment: Treatment, contained: list[Json]) -> Json:
     )
     if not details:
         return {"medicationCodeableConcept": code}
-    name = f"{head.name.lower()}-product"
-    contained.append(without_empty(resourceType="Medication", id=name, code=code, **details))
+    medication_id = f"{head.name.lower()}-product"
+    contained.append(without_empty(resourceType="Medication", id=medication_id, code=code, **details))
     display = joined(
         [code["text"]] if code else (ingredient["itemCodeableConcept"]["text"] for ingredient in ingredients),
         " + ",
     )
-    return {"medicationReference": {"reference": f"#{name}", "display": display}}
+    return {"medicationReference": {"reference": f"#{medication_id}", "display": display}}
 
 
 def _ingredient(rxc: Segment) -> Json | None:

@@ -54,30 +54,30 @@ def status_of(obx: Segment) -> str:
     return STATUSES.get(obx.peek(11).upper(), "unknown")
 
 
-def continues(first: Segment, obx: Segment, *, is_culture: bool) -> bool:
-    """Return whether an OBX is the next line of the text that `first` begins.
+def continues(first_obx: Segment, obx: Segment, *, is_culture: bool) -> bool:
+    """Return whether an OBX is the next line of the text that `first_obx` begins.
 
     Some senders number the lines in OBX-4. In a culture, that field numbers the organisms instead.
     """
     is_narrative = kind_of(obx) in NARRATIVE
     return (
         (is_narrative or (kind_of(obx) == "ST" and not obx.peek(8)))
-        and not (obx.peek(6, 0) or first.peek(6, 0))
-        and all(obx.source(field) == first.source(field) for field in (2, 3, 14))
-        and (obx.source(4) == first.source(4) or (is_narrative and not is_culture))
-        and (status_of(obx) == IN_ERROR) == (status_of(first) == IN_ERROR)
+        and not (obx.peek(6, 0) or first_obx.peek(6, 0))
+        and all(obx.source(field) == first_obx.source(field) for field in (2, 3, 14))
+        and (obx.source(4) == first_obx.source(4) or (is_narrative and not is_culture))
+        and (status_of(obx) == IN_ERROR) == (status_of(first_obx) == IN_ERROR)
     )
 
 
-def observation(lines: Sequence[Segment]) -> Json | None:
+def observation(obx_segments: Sequence[Segment]) -> Json | None:
     """Convert one OBX, or several that are the lines of one text. Return None if there is no code."""
-    obx = lines[0]
+    obx = obx_segments[0]
     code = concept(obx, 3)
     if code is None:
         return None
     obx.use(2)
-    result_values = values(obx) if len(lines) == 1 else _text(lines)
-    statuses = {lookup(line, 11, STATUSES) or "unknown" for line in lines}
+    result_values = values(obx) if len(obx_segments) == 1 else _text(obx_segments)
+    statuses = {lookup(line_obx, 11, STATUSES) or "unknown" for line_obx in obx_segments}
     absent_reason = (
         None
         if result_values
@@ -95,8 +95,10 @@ def observation(lines: Sequence[Segment]) -> Json | None:
         performer=[*each(person, obx, 16), *each(organisation, obx, 23)],
         **(result_values[0] if len(result_values) == 1 else {}),
         dataAbsentReason=absent_reason,
-        interpretation=_distinct([flag for line in lines for flag in each(_interpretation, line, 8)]),
-        note=notes_of(*lines),
+        interpretation=_distinct(
+            [flag for line_obx in obx_segments for flag in each(_interpretation, line_obx, 8)]
+        ),
+        note=notes_of(*obx_segments),
         bodySite=concept(obx, 20),
         method=concept(obx, 17),
         referenceRange=present(without_empty(text=obx.lines(7).strip())),
@@ -106,17 +108,17 @@ def observation(lines: Sequence[Segment]) -> Json | None:
     )
 
 
-def mark_repeated(first: Segment, line: Segment) -> None:
+def mark_repeated(first_obx: Segment, continuation_obx: Segment) -> None:
     """Mark a continuation line's fields as converted if they only repeat the text's first line."""
-    for field in range(2, len(line) + 1):
-        if field != 5 and line.source(field) == first.source(field):
-            line.use_field(field)
+    for field in range(2, len(continuation_obx) + 1):
+        if field != 5 and continuation_obx.source(field) == first_obx.source(field):
+            continuation_obx.use_field(field)
 
 
-def _text(lines: Sequence[Segment]) -> list[Json]:
-    for line in lines[1:]:
-        mark_repeated(lines[0], line)
-    text = "\n".join(line.lines(5) for line in lines).strip()
+def _text(obx_segments: Sequence[Segment]) -> list[Json]:
+    for line_obx in obx_segments[1:]:
+        mark_repeated(obx_segments[0], line_obx)
+    text = "\n".join(line_obx.lines(5) for line_obx in obx_segments).strip()
     return [{"valueString": text}] if text else []
 
 

@@ -50,8 +50,8 @@ def order_status(orc: Segment | None) -> str:
 def order_numbers(order: Order) -> list[Json]:
     """Return the placer's and the filler's numbers, which ORC and OBR may both hold."""
     identifiers = (
-        entity_identifier(segment, field, kind)
-        for field, kind in ((2, "PLAC"), (3, "FILL"))
+        entity_identifier(segment, field, identifier_type)
+        for field, identifier_type in ((2, "PLAC"), (3, "FILL"))
         for segment in (order.request, order.common)
     )
     return list({str(number): number for number in identifiers if number}.values())

@@ -42,9 +42,11 @@ _IMPRESSION: Final = "IMP"
 
 def is_report_content(obx: Segment) -> bool:
     """Return whether an OBX is a file or a line of the report itself, instead of a result."""
-    kind = kind_of(obx)
+    data_type = kind_of(obx)
     is_unnamed = not obx.has_content(obx.source(3))
-    return kind == "ED" or (kind in NARRATIVE | {"ST", ""} and (is_unnamed or _suffix(obx) in _SUFFIXES))
+    return data_type == "ED" or (
+        data_type in NARRATIVE | {"ST", ""} and (is_unnamed or _suffix(obx) in _SUFFIXES)
+    )
 
 
 def report_times(order: Order) -> Json:
@@ -62,10 +64,12 @@ def report_times(order: Order) -> Json:
     )
 
 
-def report(order: Order, obr: Segment, contents: Sequence[Segment], results: Sequence[str]) -> Json:
-    """Convert an order's OBR. `contents` are its text and files, and `results` are its observations' references."""
-    active_segments = [obx for obx in contents if status_of(obx) != IN_ERROR]
-    for obx in contents:
+def report(
+    order: Order, obr: Segment, content_segments: Sequence[Segment], result_references: Sequence[str]
+) -> Json:
+    """Convert an order's OBR. `content_segments` are its text and files, and `result_references` are its observations' references."""
+    active_segments = [obx for obx in content_segments if status_of(obx) != IN_ERROR]
+    for obx in content_segments:
         lookup(obx, 11, STATUSES)
         if status_of(obx) == IN_ERROR:
             obx.drop("the sender withdrew it", is_clinical=False)
@@ -82,12 +86,12 @@ def report(order: Order, obr: Segment, contents: Sequence[Segment], results: Seq
     return without_empty(
         resourceType="DiagnosticReport",
         identifier=order_numbers(order),
-        status=IN_ERROR if contents and not (active_segments or results) else status,
+        status=IN_ERROR if content_segments and not (active_segments or result_references) else status,
         category=present(coded("v2-0074", obr.text(24).upper()) if section in SECTIONS else concept(obr, 24)),
         code=concept(obr, 4) or UNKNOWN,
         **report_times(order),
         resultsInterpreter=each(_interpreter, obr, 32),
-        result=[{"reference": reference} for reference in results],
+        result=[{"reference": reference} for reference in result_references],
         conclusion=joined((*(text for suffix, text in lines if suffix == _IMPRESSION), *comments)),
         presentedForm=present(
             text_attachment("\n".join(text for _, text in lines).strip("\n")),

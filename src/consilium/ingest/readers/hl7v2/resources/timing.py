@@ -154,5 +154,5 @@ def _duration(tq1: Segment, field: int) -> Json | None:
     return _span(value, code)
 
 
-def _span(value: object, code: str) -> Json:
-    return {"value": value, "unit": code, "system": UCUM, "code": code}
+def _span(duration: object, unit_code: str) -> Json:
+    return {"value": duration, "unit": unit_code, "system": UCUM, "code": unit_code}

@@ -30,8 +30,12 @@ def kind_of(obx: Segment) -> str:
     """Return the value's data type from OBX-2. A value that looks like a structured numeric counts as SN, unless OBX-2
     declares a coded type or a range.
     """
-    kind = obx.peek(2).upper()
-    return "SN" if kind not in _CODED and kind != "NR" and _LIKE_SN.fullmatch(obx.source(5)) else kind
+    data_type = obx.peek(2).upper()
+    return (
+        "SN"
+        if data_type not in _CODED and data_type != "NR" and _LIKE_SN.fullmatch(obx.source(5))
+        else data_type
+    )
 
 
 def values(obx: Segment) -> list[Json]:
@@ -57,37 +61,41 @@ def as_text(obx: Segment) -> str:
 
 
 def _value(obx: Segment, repetition: int) -> Json:
-    kind = kind_of(obx)
-    if not obx.has_content(obx.peek(5, 0, repetition)) and kind not in NARRATIVE | {"ST"}:
+    data_type = kind_of(obx)
+    if not obx.has_content(obx.peek(5, 0, repetition)) and data_type not in NARRATIVE | {"ST"}:
         return {}
-    if kind in _CODED:
+    if data_type in _CODED:
         return without_empty(valueCodeableConcept=concept(obx, 5, repetition))
-    if kind in _DATES and (date_time := moment(obx, 5, 1, repetition)):
+    if data_type in _DATES and (date_time := moment(obx, 5, 1, repetition)):
         return {"valueDateTime": date_time}
-    if kind == "DR" and (period := without_empty(start=moment(obx, 5), end=moment(obx, 5, 2))):
+    if data_type == "DR" and (period := without_empty(start=moment(obx, 5), end=moment(obx, 5, 2))):
         return {"valuePeriod": period}
-    text = _display_value(obx, repetition)
-    if kind == "TM" and (time := time_of_day(text)):
+    value_text = _display_value(obx, repetition)
+    if data_type == "TM" and (time := time_of_day(value_text)):
         return {"valueTime": time}
     # Text is a measurement only if it has a unit: "0042" may be a code, and "3-4" a date.
-    is_measured = kind in _NUMERIC or bool(obx.peek(6, 0))
-    return (is_measured and _numeric(obx, text)) or _string(obx, text)
+    is_measured = data_type in _NUMERIC or bool(obx.peek(6, 0))
+    return (is_measured and _numeric(obx, value_text)) or _string(obx, value_text)
 
 
 def _display_value(obx: Segment, repetition: int) -> str:
     """Return a value as a person would write it, such as `>1:640` for a structured numeric."""
-    kind, text = kind_of(obx), obx.whole(5, repetition)
-    pieces = text.split(obx.conventions.delimiters.component, _SN_COMPONENTS) if kind in ("SN", "NR") else []
-    if kind == "NR" and len(pieces) == 2:
+    data_type, value_text = kind_of(obx), obx.whole(5, repetition)
+    pieces = (
+        value_text.split(obx.conventions.delimiters.component, _SN_COMPONENTS)
+        if data_type in ("SN", "NR")
+        else []
+    )
+    if data_type == "NR" and len(pieces) == 2:
         low, high = pieces
         return f"{low}-{high}" if low and high else f">={low}" if low else f"<={high}"
-    if kind == "SN" and 1 < len(pieces) <= _SN_COMPONENTS:
+    if data_type == "SN" and 1 < len(pieces) <= _SN_COMPONENTS:
         # Two numbers without a separator between them must not run together.
         is_ordered = not re.search(r"\d", pieces[0]) and (len(pieces) < 3 or not re.search(r"\d", pieces[2]))
         if is_ordered and (len(pieces) < _SN_COMPONENTS or pieces[2] or not pieces[3]):
             return "".join(piece.strip() for piece in pieces)
-        return text.strip(obx.conventions.delimiters.component)
-    return text
+        return value_text.strip(obx.conventions.delimiters.component)
+    return value_text
 
 
 def _numeric(obx: Segment, text: str) -> Json:

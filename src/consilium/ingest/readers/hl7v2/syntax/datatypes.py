@@ -173,10 +173,14 @@ def code_system(name: str) -> str | None:
 
 def authority(segment: Segment, field: int, component: int, repetition: int = 1) -> str | None:
     """Convert an assigning authority (HD) to a URI, preferring its universal id to its local name."""
-    name, universal = (segment.peek(field, component, repetition, part) for part in (1, 2))
-    if not (name and universal) or universal_authority(universal):
+    name, universal_id = (segment.peek(field, component, repetition, part) for part in (1, 2))
+    if not (name and universal_id) or universal_authority(universal_id):
         segment.use(field, component, repetition)
-    return universal_authority(universal) or universal_authority(name) or named_authority(name or universal)
+    return (
+        universal_authority(universal_id)
+        or universal_authority(name)
+        or named_authority(name or universal_id)
+    )
 
 
 def universal_authority(name: str) -> str | None:
@@ -190,21 +194,21 @@ def identifier(segment: Segment, field: int, repetition: int = 1) -> Json | None
     if not value:
         return None
     is_typed = re.fullmatch(r"[A-Za-z0-9]{1,8}", segment.peek(field, 5, repetition, 1))
-    kind = segment.text(field, 5, repetition, 1).upper() if is_typed else None
+    identifier_type = segment.text(field, 5, repetition, 1).upper() if is_typed else None
     return without_empty(
-        type=coded("v2-0203", kind), system=authority(segment, field, 4, repetition), value=value
+        type=coded("v2-0203", identifier_type), system=authority(segment, field, 4, repetition), value=value
     )
 
 
-def entity_identifier(segment: Segment | None, field: int, kind: str = "") -> Json | None:
-    """Convert an EI, such as an order number, to an Identifier of type `kind`, or None if it is empty."""
+def entity_identifier(segment: Segment | None, field: int, identifier_type: str = "") -> Json | None:
+    """Convert an EI, such as an order number, to an Identifier of type `identifier_type`, or None if it is empty."""
     if segment is None or not segment.peek(field):
         return None
     system = universal_authority(segment.peek(field, 3))
     for component in (3, 4) if system else ():
         segment.use(field, component)
     return without_empty(
-        type=coded("v2-0203", kind),
+        type=coded("v2-0203", identifier_type),
         system=system or named_authority(segment.text(field, 2)),
         value=segment.text(field),
     )
@@ -212,8 +216,10 @@ def entity_identifier(segment: Segment | None, field: int, kind: str = "") -> Js
 
 def person(segment: Segment, field: int, repetition: int = 1) -> Json | None:
     """Convert an XCN to a Reference with the person's name and number, or None if it is empty."""
-    prefix, given, middle, suffix = (segment.text(field, component, repetition) for component in (6, 3, 4, 5))
-    name = joined((prefix, given, middle, segment.text(field, 2, repetition, 1), suffix), " ")
+    prefix, given_name, middle, suffix = (
+        segment.text(field, component, repetition) for component in (6, 3, 4, 5)
+    )
+    name = joined((prefix, given_name, middle, segment.text(field, 2, repetition, 1), suffix), " ")
     number = segment.text(field, 1, repetition)
     if not name or not number:
         return without_empty(display=name or number) or None

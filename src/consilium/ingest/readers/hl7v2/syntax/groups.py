@@ -62,8 +62,13 @@ class Order:
                     break
                 treatment.details.append(segment)
         else:
-            lists = {"TQ1": self.timings, "OBX": self.results, "SPM": self.specimens, "DG1": self.diagnoses}
-            lists.get(name, []).append(segment)
+            segments_by_name = {
+                "TQ1": self.timings,
+                "OBX": self.results,
+                "SPM": self.specimens,
+                "DG1": self.diagnoses,
+            }
+            segments_by_name.get(name, []).append(segment)
 
 
 def medication_orders(order: Order) -> list[Order]:

@@ -48,13 +48,17 @@ def malformed(path: str, reason: str, code: str = "bundle.bad_message") -> Bundl
 
 def delimiters_of(header: bytes) -> Delimiters:
     """Return the delimiters that an MSH segment declares. Raises Refused `bundle.bad_message`."""
-    separator, declared = header[3:4], header[4:10].partition(header[3:4] or b"|")[0]
+    separator, encoding_characters = header[3:4], header[4:10].partition(header[3:4] or b"|")[0]
     if separator not in header[4:10] or not separator:
         raise malformed("MSH-2", "the message header (MSH) is incomplete: it may be cut off")
-    text = (separator + declared).decode("latin-1")
-    if len(declared) < 2 or len(set(text)) < len(text) or not re.fullmatch(r"[!-/:-@\[-`{-~]+", text):
+    delimiter_text = (separator + encoding_characters).decode("latin-1")
+    if (
+        len(encoding_characters) < 2
+        or len(set(delimiter_text)) < len(delimiter_text)
+        or not re.fullmatch(r"[!-/:-@\[-`{-~]+", delimiter_text)
+    ):
         raise malformed("MSH-2", "the encoding characters must be distinct punctuation marks, such as ^~\\&")
-    return Delimiters(*(text + _ABSENT[len(text) - 3 :])[:5])
+    return Delimiters(*(delimiter_text + _ABSENT[len(delimiter_text) - 3 :])[:5])
 
 
 def check_size(segments: Sequence[bytes], delimiters: Delimiters) -> None:
@@ -85,14 +89,14 @@ def check_size(segments: Sequence[bytes], delimiters: Delimiters) -> None:
         )
 
 
-def parse(raw: Sequence[bytes], conventions: Conventions) -> list[Segment]:
+def parse(raw_segments: Sequence[bytes], conventions: Conventions) -> list[Segment]:
     """Decode and parse a message's segments. Raises Refused `bundle.bad_message` or `bundle.oversized`."""
     counts_by_name: Counter[bytes] = Counter()
     segments: list[Segment] = []
-    message_start = raw[0][:8]
+    message_start = raw_segments[0][:8]
     repeated_count = file_piece_count = 0
     parts_max = PARTS_FREE + conventions.size // BYTES_PER_PART
-    for raw_segment in _continued(raw):
+    for raw_segment in _continued(raw_segments):
         counts_by_name[raw_segment[:3]] += 1
         segment = Segment(raw_segment, counts_by_name[raw_segment[:3]], conventions)
         if raw_segment.find(message_start, 1) > 0:
@@ -112,10 +116,10 @@ def parse(raw: Sequence[bytes], conventions: Conventions) -> list[Segment]:
     return segments
 
 
-def _continued(raw: Sequence[bytes]) -> Iterator[bytes]:
+def _continued(raw_segments: Sequence[bytes]) -> Iterator[bytes]:
     """Yield each segment with the ADD segments that continue it."""
-    pieces = [raw[0]]
-    for raw_segment in raw[1:]:
+    pieces = [raw_segments[0]]
+    for raw_segment in raw_segments[1:]:
         if raw_segment[:3] == b"ADD":
             pieces.append(raw_segment)
         else:

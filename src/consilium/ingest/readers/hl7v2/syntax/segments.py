@@ -71,7 +71,7 @@ class Segment:
     """One segment. Fields, repetitions and components are numbered from 1, as in HL7.
 
     Attributes:
-        number: Its position among the message's segments of the same name.
+        number: The segment's position among the message's segments of the same name.
         raw: Its bytes in the message, with those of any ADD segments that continue it.
         notes: The NTE segments that follow it.
         dropped: The reason why none of it was converted and whether that matters clinically, or None.

@@ -279,9 +279,16 @@ def find(items: Iterable[_Qualified], *qualifiers: str) -> _Qualified | None:
 
 def reference(references: Iterable[Reference], qualifier: str) -> str:
     """Return the value of the reference with a qualifier, or an empty string."""
-    return next((item.value for item in references if item.qualifier == qualifier), "")
+    return next(
+        (
+            listed_reference.value
+            for listed_reference in references
+            if listed_reference.qualifier == qualifier
+        ),
+        "",
+    )
 
 
 def party(parties: Iterable[_Named], *roles: str) -> _Named | None:
     """Return the first party that has one of the roles."""
-    return next((item for item in parties if item.role in roles), None)
+    return next((listed_party for listed_party in parties if listed_party.role in roles), None)
