@@ -116,9 +116,11 @@ def test_an_equivalent_mutant_is_reported_and_replaced_in_the_selection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     first, second = (one.name for one in at_random(PROJECT, 2, 1).mutants)
-    monkeypatch.setattr("tests.mutants.catalogue.equivalents", lambda: {first: "it is none"})
+    monkeypatch.setattr(
+        "tests.mutants.catalogue.equivalents", lambda: {**equivalents(), first: "It changes nothing."}
+    )
     again = at_random(PROJECT, 2, 1)
-    assert [one["name"] for one in again.equivalent][:1] == [first]
+    assert first in [equivalent["name"] for equivalent in again.equivalent]
     assert again.mutants[0].name == second
     assert len(again.mutants) == 2
 
