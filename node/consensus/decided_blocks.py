@@ -141,16 +141,6 @@ def _check_decided(decision: VerifiedDecision, parent: Header, validators: Valid
         raise PeerFault(f"a decided block failed verification: {refusal}", FAULT_WEIGHT) from None
 
 
-def verify_decided(
-    decided_block: DecidedBlock, context: HeightContext, find_batch: BatchLookup = no_known_batch
-) -> VerifiedDecision:
-    """Fully verify one block at the context's height. Raises PeerFault."""
-    decisions = check_run([open_decided(decided_block, context.chain_id, find_batch)], context)
-    if not decisions:
-        raise PeerFault("a recovery discarded the block")
-    return decisions[0]
-
-
 def _verify_or_reuse(raw: bytes, known_batch: VerifiedBatch | None, chain_id: bytes) -> VerifiedBatch:
     return known_batch if known_batch is not None and known_batch.raw == raw else verify_batch(raw, chain_id)
 

@@ -30,6 +30,24 @@ from consilium.ledger import codec
 from scripts.tables.handlers import outcomes
 from scripts.tables.markdown import code, prose, table
 
+MEANINGS: Final[dict[str, str]] = {
+    "sensitive_threshold_min": "the minimum number of custodians needed to decrypt a sensitive record; with 1, "
+    "a single custodian can read it",
+    "policy_purposes": "the purposes for which a treatment relationship allows reading the general category without "
+    "consent; never marketing or research, and an empty list disables the policy",
+    "witness_required": "whether a treatment attestation needs a witness from outside the institution",
+    "second_person": "whether break-glass access needs a second clinician",
+    "glass_ms_max": "the maximum duration of break-glass access",
+    "review_ms": "the deadline for another institution to review an emergency",
+    "glass_alarm_count": "the most emergencies that a clinician can declare without an alarm within `glass_alarm_ms`",
+    "glass_alarm_ms": "the window in which a clinician's emergencies are counted",
+    "managed_consent_ms_max": "the maximum duration of a consent that a managing organisation or delegate grants alone",
+    "recovery_wait_ms": "the veto period of an account recovery, before the new key becomes valid",
+    "emergency_summaries": "whether emergency summaries may be opened without a quorum",
+    "summary_report_ms": "the deadline for reporting offline emergency access after the quorum returns",
+}
+
+
 COMMON_ERRORS: Final = frozenset(outcomes(identity.authorise).refusals)
 """Errors that every operation can raise before it runs. The page lists them once."""
 LIMIT: Final = re.compile(r"\b[A-Z]+(?:_[A-Z]+)+\b")
@@ -190,7 +208,7 @@ def terms() -> str:
         value = getattr(settings.DEFAULTS, name)
         is_time = "_ms" in name
         default_text = duration(value) if is_time else msgspec.json.encode(value).decode()
-        rows.append((f"`{name}`", default_text, prose(settings.MEANINGS[name])))
+        rows.append((f"`{name}`", default_text, prose(MEANINGS[name])))
     return table(("setting", "default", "what"), rows)
 
 

@@ -18,7 +18,7 @@ from consilium.applications.accounts import client as accounts, contract as mone
 from consilium.applications.claims.tests.town import published
 from consilium.applications.prescription import client as prescriptions
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
-from consilium.applications.supply.demo import seed
+from consilium.applications.supply.tests.shelf import shelf_pack
 from consilium.applications.visit import client as visits, contract as visit_contract
 from consilium.client.operations.identity import carried
 from consilium.client.operations.network import credentials, documents
@@ -73,7 +73,7 @@ async def prepare(cluster: LocalCluster, places: list[int], lee: Wallet, sam: Wa
     )
     await visits.form(clinic, form)
     shelf = StoreLocation(cluster.nodes[places[1]].path / "supply.sqlite")
-    pack = await seed.shelf_pack(insurer, board, pharmacy, shelf)
+    pack = await shelf_pack(insurer, board, pharmacy, shelf)
     begins_ms = (clinic.clock_ms // visit_contract.MINUTE_MS + 10) * visit_contract.MINUTE_MS
     await visits.offer(clinic, lee, licence, begins_ms, minutes=20, places=1)
     await cluster.wait_level()

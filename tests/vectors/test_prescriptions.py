@@ -7,6 +7,7 @@ from pathlib import Path
 
 from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.model.limits import limits_of, rules_of
+from consilium.applications.prescription.tests.task_reader import read_task
 from consilium.ledger.errors import Refused
 
 REFUSED = {
@@ -29,7 +30,7 @@ def test_gematik_samples_are_accepted_or_rejected_as_expected(test_data: Path) -
             assert (name, code) == (name, REFUSED.get(name))
             assert (found.country, found.bundle) == ("DE", raw)
         elif "Task" in path.name:
-            assert fhir.read_task(raw).status == "ready"
+            assert read_task(raw).status == "ready"
         elif "Parameters" in path.name:
             assert fhir.read_dispenses(raw)
 

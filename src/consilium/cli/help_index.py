@@ -8,15 +8,14 @@ a stub command ends up being run (`--label --help`), it delegates to the real on
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
-from inspect import Parameter, Signature, getclosurevars
+from inspect import Parameter, Signature
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
 
-from consilium.appkit.cli import help_pages
 from consilium.appkit.cli.commands import group
 
 FILE: Final = Path(__file__).with_name("help_index.json")
@@ -30,27 +29,6 @@ Description = dict[str, Any]
 # --- writing ---------------------------------------------------------------------------------------------------------
 
 
-def describe_all(root: Any) -> dict[str, dict[str, Description]]:
-    """Describe all commands by group. Top-level commands are under the empty name."""
-    commands_by_group: dict[str, dict[str, Description]] = {"": {}}
-    for name, command in root.commands.items():
-        if hasattr(command, "commands"):
-            commands_by_group[name] = dict(_describe_group(command))
-        else:
-            commands_by_group[""][name] = _describe(command)
-    return commands_by_group
-
-
-def _describe_group(command: Any, path: str = "") -> Iterator[tuple[str, Description]]:
-    """Yield the path and description of each command in a group, recursively. A subgroup precedes its commands."""
-    for name, subcommand in command.commands.items():
-        if hasattr(subcommand, "commands"):
-            yield f"{path}{name}", {"group": subcommand.help}
-            yield from _describe_group(subcommand, f"{path}{name} ")
-        else:
-            yield f"{path}{name}", _describe(subcommand)
-
-
 def serialise(commands_by_group: Mapping[str, Mapping[str, Description]]) -> str:
     """Serialise the index with one line per command, to reduce merge conflicts."""
     groups = []
@@ -61,36 +39,6 @@ def serialise(commands_by_group: Mapping[str, Mapping[str, Description]]) -> str
         )
         groups.append(f"{json.dumps(group_name)}: {{\n" + ",\n".join(lines) + "\n}")
     return "{\n" + ",\n".join(groups) + "\n}\n"
-
-
-def _describe(command: Any) -> Description:
-    parameters = [_describe_parameter(parameter) for parameter in command.params]
-    return {"help": command.help, "epilog": command.epilog, "takes": parameters}
-
-
-def _describe_parameter(parameter: Any) -> Description:
-    description = {
-        "argument": parameter.param_type_name == "argument",
-        "names": [*parameter.opts],
-        "not": [*getattr(parameter, "secondary_opts", ())],
-        "value": help_pages.value_name(parameter),
-        "words": help_pages.choices(parameter),
-        "help": help_pages.about(parameter),
-        "needed": parameter.required,
-        "many": getattr(parameter, "multiple", False) or parameter.nargs == -1,
-        "default": help_pages.default(parameter),
-        "variable": parameter.envvar,
-        "completion": _completion(parameter),
-    }
-    return {name: value for name, value in description.items() if value}
-
-
-def _completion(parameter: Any) -> str:
-    """Return the `module:function` path of a parameter's completion function, or an empty string."""
-    if parameter._custom_shell_complete is None:
-        return ""
-    function = getclosurevars(parameter._custom_shell_complete).nonlocals["autocompletion"]
-    return f"{function.__module__}:{function.__name__}"
 
 
 # --- reading ---------------------------------------------------------------------------------------------------------

@@ -114,11 +114,6 @@ def sign_seal(key: SigningKey, chain_id: bytes, height: int, view: int, block_ha
     return key.sign(seal_digest(chain_id, height, view, block_hash))
 
 
-def verify_seal(key: bytes, chain_id: bytes, height: int, view: int, block_hash: bytes, seal: bytes) -> bool:
-    """Return whether `seal` is a valid commit signature by `key` for this block and view."""
-    return verify(key, seal_digest(chain_id, height, view, block_hash), seal)
-
-
 class Seal(codec.Wire, frozen=True):
     """A commit signature. `validator` is an index into the validator set of the certificate's height."""
 

@@ -41,9 +41,6 @@ class InclusionProof(Wire, frozen=True):
     path: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=PATH_HASHES_MAX)]
 
 
-INCLUSION_PROOF_BYTES_MAX: Final = 1 + 9 + 9 + 3 + PATH_HASHES_MAX * 34
-
-
 class NodePosition(NamedTuple):
     """A perfect subtree: the leaves [number << level, (number + 1) << level)."""
 

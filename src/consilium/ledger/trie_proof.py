@@ -53,9 +53,6 @@ class TrieProof(Wire, frozen=True):
     bucket: Annotated[bytes, msgspec.Meta(max_length=BUCKET_KEYS_MAX * PAIR_BYTES)]
 
 
-TRIE_PROOF_BYTES_MAX: Final = 1 + 3 + DEPTH_MAX * (1 + 3 + 3 + 512) + 3 + BUCKET_KEYS_MAX * PAIR_BYTES
-
-
 def key_hash(key: bytes) -> Digest:
     """Return a key's path in the trie: 32 bytes, read as 64 nibbles with the high nibble of each byte first."""
     return KEY_TAG.digest(key)

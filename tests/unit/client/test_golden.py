@@ -26,6 +26,7 @@ from consilium.contracts.people.guests import door_id
 from consilium.formats.national_identifiers import official_number
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey, Tag
+from tests.unit.client.crypto.envelope_digests import envelope_digests_of
 
 GOLDEN = Path(__file__).resolve().parents[2] / "golden" / "client"
 PASSPHRASE = "golden passphrase"
@@ -140,7 +141,7 @@ def key_of(sealed: dict[str, Any]) -> sharing.CompartmentKey:
 def test_the_golden_envelope_has_the_expected_digest_and_anchor(sealed: dict[str, Any]) -> None:
     raw, context = bytes.fromhex(sealed["envelope"]), context_of(sealed)
     assert envelope.envelope_digest(raw).hex() == sealed["digest"]
-    assert envelope.envelope_digests_of(raw, context).anchor.hex() == sealed["anchor"]
+    assert envelope_digests_of(raw, context).anchor.hex() == sealed["anchor"]
     head = envelope.parse(raw)
     assert envelope.assemble(codec.encode(head.head), bytes(head.stream)) == raw
 

@@ -28,11 +28,17 @@ from consilium.ledger.block import (
     seal_digest,
     sign_seal,
     verify_certificate,
-    verify_seal,
 )
+from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import VALIDATORS_MAX, ValidatorSet
 from tests.unit.ledger.world import SIGNERS, council, some
+
+
+def verify_seal(key: bytes, chain_id: bytes, height: int, view: int, block_hash: bytes, seal: bytes) -> bool:
+    """Return whether `seal` is a valid commit signature by `key` for this block and view."""
+    return verify(key, seal_digest(chain_id, height, view, block_hash), seal)
+
 
 CHAIN = some("chain")
 SET = ValidatorSet(council(7))

@@ -9,6 +9,7 @@ from hypothesis import given, strategies as st
 
 from consilium.ledger import codec, merkle
 from consilium.ledger.merkle import InclusionProof, MountainRange, NodePosition
+from tests.unit.ledger.proof_limits import INCLUSION_PROOF_BYTES_MAX
 
 
 def twin_root(leaves: list[bytes]) -> bytes:
@@ -175,5 +176,5 @@ def test_a_proof_for_an_index_outside_the_tree_raises_index_error(index: int) ->
 def test_the_longest_proof_fits_its_limit() -> None:
     longest = InclusionProof(index=2**63 - 1, size=2**63 - 1, path=(bytes(32),) * merkle.PATH_HASHES_MAX)
     raw = codec.encode(longest)
-    assert len(raw) == merkle.INCLUSION_PROOF_BYTES_MAX
-    assert codec.decode(raw, InclusionProof, merkle.INCLUSION_PROOF_BYTES_MAX) == longest
+    assert len(raw) == INCLUSION_PROOF_BYTES_MAX
+    assert codec.decode(raw, InclusionProof, INCLUSION_PROOF_BYTES_MAX) == longest

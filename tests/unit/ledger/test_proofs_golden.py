@@ -19,6 +19,7 @@ from consilium.ledger import codec, merkle, trie, trie_proof
 from consilium.ledger.errors import Refused
 from consilium.ledger.merkle import InclusionProof, MountainRange
 from consilium.ledger.trie_proof import TrieProof
+from tests.unit.ledger.proof_limits import INCLUSION_PROOF_BYTES_MAX, TRIE_PROOF_BYTES_MAX
 from tests.unit.ledger.proofs_golden_fixtures import Nodes
 
 GOLDEN = Path(__file__).resolve().parents[2] / "golden" / "ledger"
@@ -154,7 +155,7 @@ TREES = golden("inclusion_proofs.json", make_trees)
 
 def first_verifier(root: bytes, key: bytes, value: bytes | None, raw: bytes) -> bool:
     try:
-        proof = codec.decode(raw, TrieProof, trie_proof.TRIE_PROOF_BYTES_MAX)
+        proof = codec.decode(raw, TrieProof, TRIE_PROOF_BYTES_MAX)
     except Refused:
         return False
     return trie_proof.verify_state(root, key, value, proof)
@@ -162,7 +163,7 @@ def first_verifier(root: bytes, key: bytes, value: bytes | None, raw: bytes) -> 
 
 def first_inclusion(leaf: bytes, raw: bytes, root: bytes) -> bool:
     try:
-        proof = codec.decode(raw, InclusionProof, merkle.INCLUSION_PROOF_BYTES_MAX)
+        proof = codec.decode(raw, InclusionProof, INCLUSION_PROOF_BYTES_MAX)
     except Refused:
         return False
     return merkle.verify_inclusion(merkle.leaf_hash(leaf), proof.index, proof.size, proof.path, root)

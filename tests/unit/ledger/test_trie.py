@@ -15,6 +15,7 @@ from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.trie import TrieUpdate
 from consilium.ledger.trie_nodes import NodeRef
 from consilium.ledger.trie_proof import BUCKET_KEYS_MAX, BranchStep, TrieProof, verify_state_hashes
+from tests.unit.ledger.proof_limits import TRIE_PROOF_BYTES_MAX
 from tests.unit.ledger.trie_fixtures import Nodes
 
 Pairs = dict[bytes, bytes]
@@ -177,7 +178,7 @@ def test_proofs_of_presence_and_absence_verify_only_the_true_value(
         path = path_of(number)
         proof = trie.prove_hash(nodes, root, path)
         raw = codec.encode(proof)
-        assert codec.decode(raw, TrieProof, trie_proof.TRIE_PROOF_BYTES_MAX) == proof
+        assert codec.decode(raw, TrieProof, TRIE_PROOF_BYTES_MAX) == proof
         held = pairs.get(path)
         assert verify_state_hashes(root_hash, path, held, proof)
         assert not verify_state_hashes(root_hash, path, value_of(10**6), proof)
@@ -197,7 +198,7 @@ def test_a_proof_with_any_byte_changed_fails() -> None:
             changed = bytearray(raw)
             changed[at] ^= 1 << (at % 8)
             try:
-                proof = codec.decode(bytes(changed), TrieProof, trie_proof.TRIE_PROOF_BYTES_MAX)
+                proof = codec.decode(bytes(changed), TrieProof, TRIE_PROOF_BYTES_MAX)
             except Refused:
                 continue
             assert not verify_state_hashes(update.root_hash, path, value, proof)
@@ -344,4 +345,4 @@ def test_the_longest_proof_fits_its_limit() -> None:
         (BranchStep(0xFFFF, bytes(trie_proof.BRANCH_SLOTS * 32)),) * trie_proof.DEPTH_MAX,
         bytes(BUCKET_KEYS_MAX * trie_proof.PAIR_BYTES),
     )
-    assert len(codec.encode(longest)) <= trie_proof.TRIE_PROOF_BYTES_MAX
+    assert len(codec.encode(longest)) <= TRIE_PROOF_BYTES_MAX

@@ -246,11 +246,6 @@ def anchor_from(head: EnvelopeHead, ciphertext: bytes, context: Context) -> byte
     )
 
 
-def envelope_digests_of(envelope: bytes, context: Context) -> Seals:
-    """Return an envelope's digest and anchor. Raises the errors of `parse`."""
-    return Seals(envelope_digest(envelope), anchor_of(parse(envelope), context))
-
-
 def verify_anchor(envelope: bytes, context: Context, anchor: bytes) -> None:
     """Check an envelope against its on-chain anchor.
 

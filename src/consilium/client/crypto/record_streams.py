@@ -21,9 +21,7 @@ from consilium.client.crypto.envelope import (
     Seals,
     SignedHeader,
 )
-from consilium.client.crypto.records import AuthorKeys, data_key_with_partials
-from consilium.client.crypto.release import Partial
-from consilium.client.crypto.sharing import CompartmentKey
+from consilium.client.crypto.records import AuthorKeys
 from consilium.ledger.errors import Refused
 
 BEGINNING_BYTES: Final = HEAD_LENGTH_BYTES + HEAD_BYTES_MAX + stream.STREAM_HEADER_BYTES
@@ -124,17 +122,6 @@ def seal_pieces(
         return computed_seals[0]
 
     return read(), seals
-
-
-def open_pieces_with_partials(
-    pieces: Iterable[bytes], context: Context, anchor: bytes, key: CompartmentKey, partials: Iterable[Partial]
-) -> DecryptedStream:
-    """Decrypt a streamed envelope with the custodians' partial decryptions, and verify it against the on-chain
-    `anchor`.
-    """
-    head, head_bytes, stream_pieces = split_head(pieces)
-    data_key, faulty_custodians = data_key_with_partials(head, context, key, partials)
-    return _open(HeadAndRest(head, head_bytes, stream_pieces), context, anchor, data_key, faulty_custodians)
 
 
 def evidence_of(beginning: bytes, data_key: bytes) -> Evidence:

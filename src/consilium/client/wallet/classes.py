@@ -25,7 +25,6 @@ from consilium.ledger.crypto import Digest, Tag
 from consilium.ledger.errors import Refused
 
 CLASS_MAP_VERSION: Final = 1
-CLASS_MAP_BYTES_MAX: Final = 4_096
 
 _COMMITMENT: Final = Tag("consilium/class-commitment/1")
 

@@ -57,23 +57,6 @@ class Settings(codec.Wire, frozen=True):
     summary_report_ms: Annotated[Period, fields.RULE]
 
 
-MEANINGS: Final[dict[str, str]] = {
-    "sensitive_threshold_min": "the minimum number of custodians needed to decrypt a sensitive record; with 1, "
-    "a single custodian can read it",
-    "policy_purposes": "the purposes for which a treatment relationship allows reading the general category without "
-    "consent; never marketing or research, and an empty list disables the policy",
-    "witness_required": "whether a treatment attestation needs a witness from outside the institution",
-    "second_person": "whether break-glass access needs a second clinician",
-    "glass_ms_max": "the maximum duration of break-glass access",
-    "review_ms": "the deadline for another institution to review an emergency",
-    "glass_alarm_count": "the most emergencies that a clinician can declare without an alarm within `glass_alarm_ms`",
-    "glass_alarm_ms": "the window in which a clinician's emergencies are counted",
-    "managed_consent_ms_max": "the maximum duration of a consent that a managing organisation or delegate grants alone",
-    "recovery_wait_ms": "the veto period of an account recovery, before the new key becomes valid",
-    "emergency_summaries": "whether emergency summaries may be opened without a quorum",
-    "summary_report_ms": "the deadline for reporting offline emergency access after the quorum returns",
-}
-
 DEFAULTS: Final = Settings(
     sensitive_threshold_min=2,
     policy_purposes=["TREAT"],
@@ -96,11 +79,6 @@ CHANGED: Final = EventKind("settings.changed", Settings)
 def current(state: StateReader) -> Settings:
     """Return the network's current settings."""
     return SETTINGS.get(state) or DEFAULTS
-
-
-def with_veto_period(period_ms: int) -> Settings:
-    """Return the default settings with a different veto period for account recovery."""
-    return msgspec.structs.replace(DEFAULTS, recovery_wait_ms=period_ms)
 
 
 def veto_period_ms(state: StateReader) -> int:

@@ -19,7 +19,6 @@ because hiding one can be fatal. To err on the side of privacy, a listed code co
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -163,14 +162,6 @@ def classify(
         _by_age(evidence, sourced.resource, table, born_ms)
         _by_free_text(evidence, sourced.resource, table)
     return [_final_classification(evidence) for evidence in evidence_list]
-
-
-def count_rules(classified: Iterable[Classified]) -> dict[str, int]:
-    """Return the number of resources that each rule matched."""
-    counts_by_rule = Counter(
-        rule for classification in classified for rule in {reason.rule for reason in classification.reasons}
-    )
-    return {rule: counts_by_rule[rule] for rule in RULES}
 
 
 def is_withheld_by_label(resource: Mapping[str, Any], table: Table) -> bool:

@@ -13,6 +13,7 @@ from consilium.client.crypto.envelope import Context, HeaderFields
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, SigningKey
 from consilium.ledger.errors import Refused
+from tests.unit.client.crypto.envelope_digests import envelope_digests_of
 
 CONTEXT = Context(bytes(32), b"\x01" * 16, b"\x02" * 16, 7, b"\x03" * 16)
 FIELDS = HeaderFields("Observation", "1", "application/fhir+json")
@@ -217,5 +218,5 @@ def test_a_header_with_a_wrong_key_commitment_is_rejected(single) -> None:
 
 
 def test_recomputed_digests_match_those_returned_by_encryption(single) -> None:
-    seals = envelope.envelope_digests_of(single.record.envelope, single.context)
+    seals = envelope_digests_of(single.record.envelope, single.context)
     assert records.SealedRecord(single.record.envelope, *seals) == single.record

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import pytest
 from hypothesis import given, settings, strategies as st
@@ -10,17 +10,32 @@ from hypothesis import given, settings, strategies as st
 from consilium.client.crypto import envelope as layout, group, records
 from consilium.client.crypto.envelope import Context, HeaderFields
 from consilium.client.crypto.record_streams import (
+    DecryptedStream,
+    HeadAndRest,
+    _open,
     head_length,
     open_pieces_as_author,
-    open_pieces_with_partials,
     seal_pieces,
     split_head,
 )
-from consilium.client.crypto.records import AuthorKeys
+from consilium.client.crypto.records import AuthorKeys, data_key_with_partials
 from consilium.client.crypto.release import Partial, make_partial
 from consilium.client.crypto.sharing import CompartmentKey, ShareParcel, make_compartment
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
+from tests.unit.client.crypto.envelope_digests import envelope_digests_of
+
+
+def open_pieces_with_partials(
+    pieces: Iterable[bytes], context: Context, anchor: bytes, key: CompartmentKey, partials: Iterable[Partial]
+) -> DecryptedStream:
+    """Decrypt a streamed envelope with the custodians' partial decryptions, and verify it against the on-chain
+    `anchor`.
+    """
+    head, head_bytes, stream_pieces = split_head(pieces)
+    data_key, faulty_custodians = data_key_with_partials(head, context, key, partials)
+    return _open(HeadAndRest(head, head_bytes, stream_pieces), context, anchor, data_key, faulty_custodians)
+
 
 SECRET = make_compartment(threshold=2, custodians=3)
 AUTHOR_SECRET = make_compartment(threshold=1, custodians=1).shares[0].scalar
@@ -53,7 +68,7 @@ def partials_for(envelope: bytes) -> list[Partial]:
 def test_streaming_and_in_memory_encryption_are_compatible(size: int, seal_step: int, open_step: int) -> None:
     payload = LARGE[:size]
     envelope, seals = sealed(payload, seal_step)
-    assert layout.envelope_digests_of(envelope, CONTEXT) == seals
+    assert envelope_digests_of(envelope, CONTEXT) == seals
     assert records.open_as_author(envelope, CONTEXT, AUTHOR_SECRET).payload == payload
     own = open_pieces_as_author(cut(envelope, open_step), CONTEXT, seals.anchor, AUTHOR_SECRET)
     assert own.header.fields == FIELDS

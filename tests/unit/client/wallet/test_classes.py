@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 import pytest
 
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import (
-    CLASS_MAP_BYTES_MAX,
     ClassMap,
     class_map_of,
     committed,
@@ -23,6 +24,9 @@ from consilium.contracts.kernel.classes import (
 from consilium.contracts.records.records import Compartment
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+
+CLASS_MAP_BYTES_MAX: Final = 4_096
+
 
 CHAIN = b"\x01" * 32
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 from collections import Counter
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
@@ -23,7 +24,6 @@ from consilium.ingest.classification.classifier import (
     Classified,
     SourcedResource,
     classify,
-    count_rules,
     is_withheld_by_label,
 )
 from consilium.ingest.classification.table import extended_table, network_table
@@ -32,6 +32,15 @@ from consilium.ingest.validation.bundle import parse_bundle
 from consilium.ledger.errors import Refused
 from consilium.testkit.synthetic.labelled import generate_labelled
 from consilium.testkit.synthetic.patients import generate_population
+
+
+def count_rules(classified: Iterable[Classified]) -> dict[str, int]:
+    """Return the number of resources that each rule matched."""
+    counts_by_rule = Counter(
+        rule for classification in classified for rule in {reason.rule for reason in classification.reasons}
+    )
+    return {rule: counts_by_rule[rule] for rule in RULES}
+
 
 V3 = "http://terminology.hl7.org/CodeSystem/v3-"
 

@@ -52,7 +52,7 @@ from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import StateReader
 from consilium.node.consensus import driver as drivers, inbox as inboxes, lagging_peers
 from consilium.node.consensus.censorship import FORWARD_HEIGHTS, UNDECIDED_HEIGHTS_MAX
-from consilium.node.consensus.decided_blocks import VerifiedDecision, verify_decided
+from consilium.node.consensus.decided_blocks import VerifiedDecision
 from consilium.node.consensus.executor import Commit, Executor
 from consilium.node.mempool.pool import OVERDUE_TICKS
 from consilium.node.peers.messages import Kind, Tip
@@ -66,6 +66,7 @@ from consilium.testkit.memory.chain import (
     until,
 )
 from consilium.testkit.memory.service import running
+from tests.unit.node.consensus.decision_fixtures import verify_decided
 from tests.unit.node.consensus.driver_fixtures import vote
 from tests.unit.node.hosting import scripted
 

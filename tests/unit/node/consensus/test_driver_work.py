@@ -19,10 +19,10 @@ from consilium.consensus.io import (
     WorkPending,
 )
 from consilium.consensus.messages import sign_prepare
-from consilium.node.consensus.decided_blocks import verify_decided
 from consilium.node.peers.messages import Kind
 from consilium.testkit.memory.chain import START_MS, VALID_MS, ChainHarness, until
 from consilium.testkit.memory.service import running
+from tests.unit.node.consensus.decision_fixtures import verify_decided
 from tests.unit.node.hosting import scripted
 
 

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium.client.crypto import boxes, envelope as layout, records as sealing, sharing
+from consilium.client.crypto import boxes, records as sealing, sharing
 from consilium.client.crypto.envelope import Context, parse
 from consilium.client.crypto.release import open_release, seal_release
 from consilium.client.crypto.sharing import CompartmentKey, encrypt_key_shares, make_compartment
@@ -36,6 +36,7 @@ from consilium.storage.chain import ChainStore
 from consilium.storage.releases import ReleaseJournal
 from consilium.testkit.memory.chain import kv_of, wallet_of
 from consilium.testkit.memory.network import HEADER, STALENESS_MS, MemoryNetwork, empty_network, note
+from tests.unit.client.crypto.envelope_digests import envelope_digests_of
 
 WINDOW_MS = access.RELEASE_WINDOW_MS
 
@@ -522,7 +523,7 @@ async def test_a_wrapped_key_copied_into_an_attackers_envelope_decrypts_nothing(
     parsed = parse(own.envelope)
     head = codec.encode(msgspec.structs.replace(parsed.head, wrap=theirs.head.wrap))
     forged = len(head).to_bytes(4, "big") + head + bytes(parsed.stream)
-    digest, commitment = layout.envelope_digests_of(forged, context)
+    digest, commitment = envelope_digests_of(forged, context)
     await care.service.put_envelopes([forged])
     body = records.AnchorRecord(
         record=context.record,

@@ -22,7 +22,6 @@ from consilium.node.consensus.decided_blocks import (
     open_until_fault,
     payload_within_limits,
     sealed_by,
-    verify_decided,
 )
 from consilium.node.consensus.executor import Executor
 from consilium.node.peers.messages import Blocks, BlocksRequest, DecidedBlock, Kind
@@ -33,6 +32,7 @@ from consilium.node.sync import (
 from consilium.node.sync.synchroniser import Synchroniser
 from consilium.runtime.retry import Retry
 from consilium.testkit.memory.chain import BLOCK_MS, ChainHarness, FakePeers, until
+from tests.unit.node.consensus.decision_fixtures import verify_decided
 
 Answer = Callable[[BlocksRequest], list[bytes]]
 

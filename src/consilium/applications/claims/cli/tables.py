@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
@@ -418,11 +417,6 @@ class WrappedSentence:
 
 
 # --- formatting -------------------------------------------------------------------------------------------------------
-
-
-def day_of_ms(time_ms: int) -> str:
-    """Return the UTC date of a timestamp in ISO 8601 format."""
-    return datetime.fromtimestamp(time_ms / 1000, UTC).date().isoformat()
 
 
 def _patient_pays(claim: KnownClaim) -> int | None:

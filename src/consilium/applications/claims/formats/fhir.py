@@ -12,14 +12,11 @@ All functions raise Refused `claims.bad_document`, `claims.bad_member`, `claims.
 
 from __future__ import annotations
 
-from functools import partial
-
 from consilium.applications.claims.formats.fhir_claims import bill_of
 from consilium.applications.claims.formats.fhir_coverages import cover_of
-from consilium.applications.claims.formats.fhir_payments import remittance_of, remittance_of_notice
-from consilium.applications.claims.formats.fhir_resource import Resource, Source
+from consilium.applications.claims.formats.fhir_resource import Source
 from consilium.applications.claims.formats.fhir_responses import reply_of
-from consilium.applications.claims.model.documents import Bill, Cover, Remittance, Reply
+from consilium.applications.claims.model.documents import Bill, Cover, Reply
 
 
 def read_covers(raw: bytes) -> list[Cover]:
@@ -37,18 +34,3 @@ def read_replies(raw: bytes) -> list[Reply]:
     return [
         resource.read(reply_of) for resource in Source(raw).resources("ClaimResponse", "ExplanationOfBenefit")
     ]
-
-
-def read_remittances(raw: bytes) -> list[Remittance]:
-    """Parse every PaymentReconciliation, merged with its PaymentNotices, and every standalone notice."""
-    source = Source(raw)
-    payments = source.resources("PaymentReconciliation")
-    notices_by_payment: dict[int, list[Resource]] = {id(resource.entry): [] for resource in payments}
-    standalone_notices: list[Resource] = []
-    for notice in source.resources("PaymentNotice"):
-        payment = source.document.follow(notice.elements["payment"].value, notice.entry)
-        notices_by_payment.get(id(payment), standalone_notices).append(notice)
-    return [
-        resource.read(partial(remittance_of, notices=notices_by_payment[id(resource.entry)]))
-        for resource in payments
-    ] + [resource.read(remittance_of_notice) for resource in standalone_notices]

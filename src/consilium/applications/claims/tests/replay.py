@@ -31,8 +31,8 @@ from consilium.applications.claims.model.documents import (
     Reply,
     same,
 )
+from consilium.applications.claims.tests.readers import read_answer, read_remittances
 from consilium.applications.claims.tests.replay_parties import PAYER, PROVIDER, Parties, person_of
-from consilium.applications.claims.workflows import eligibility
 from consilium.formats.money import digits_of, written
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.testkit.cases import Adapter, Case, Network, Step
@@ -124,7 +124,7 @@ class Replay(Adapter):
         is_alone = "op" not in step.said and "resourceType" not in step.said
         kinds = {one.get("resourceType") for one in _resources(step)}
         if "CoverageEligibilityResponse" in kinds:
-            return eligibility.read_answer(raw)
+            return read_answer(raw)
         for cover in fhir.read_covers(raw) if kinds == {"Coverage"} else ():
             await self._cover(story, cover, by)
             story.is_covered = True
@@ -136,7 +136,7 @@ class Replay(Adapter):
         if is_alone and kinds & {"PaymentReconciliation", "PaymentNotice"}:
             _payment_by_itself(story, step)
             return None
-        for remittance in fhir.read_remittances(raw):
+        for remittance in read_remittances(raw):
             await self._pay(story, remittance, by)
         return None
 
@@ -274,7 +274,7 @@ def _payment_by_itself(story: Story, step: Step) -> None:
     if step.said.get("file") != files[-1]:
         return
     documents = b"\n".join(msgspec.json.encode(json.loads(step.case.read(one))) for one in files)
-    for one in fhir.read_remittances(documents):
+    for one in read_remittances(documents):
         story.facts["parts"] = [_number(part.amount, one.currency) for part in one.parts]
         story.facts["total"] = _number(one.total, one.currency)
         totals.require_remittance(one)

@@ -23,6 +23,7 @@ from consilium.applications.claims.tests.commands_fixtures import (
     known_card,
     write,
 )
+from consilium.applications.claims.tests.readers import read_remittances
 from consilium.applications.claims.tests.resources import (
     Json,
     answer,
@@ -174,10 +175,9 @@ def test_paying_from_a_remittance_file_is_idempotent() -> None:
     assert done["payments"][0]["total"] == "100.00"
 
     async def before(there: Town) -> None:
-        from consilium.applications.claims.formats import fhir
 
         await granted(there)
-        (remittance,) = fhir.read_remittances(raw(said))
+        (remittance,) = read_remittances(raw(said))
         await there.payer().pay(remittance)
 
     (again,) = Institution(PLAN, before).type(PAYER, "pay", file)

@@ -14,6 +14,7 @@ from consilium.applications.claims.model.adjudication import Plan, decide, used
 from consilium.applications.claims.model.documents import Cover
 from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.tests.plan_fixtures import SERVICE, bill, cover, line
+from consilium.applications.claims.tests.readers import read_answer
 from consilium.applications.claims.workflows import eligibility
 from consilium.applications.claims.workflows.eligibility import Eligibility, Limit, Offer, judge
 from consilium.formats.fhir.strict_json import read_json
@@ -147,7 +148,7 @@ def test_a_price_in_another_currency_is_not_covered_and_gives_the_reason() -> No
 def test_the_published_fhir_eligibility_responses_are_parsed(test_data: Path) -> None:
     folder = test_data / "claims/fhir-r4"
     said = [
-        eligibility.read_answer((folder / f"CoverageEligibilityResponse-{name}.json").read_bytes())
+        read_answer((folder / f"CoverageEligibilityResponse-{name}.json").read_bytes())
         for name in ("E2500", "E2503")
     ]
     assert said == ["in force", "error a001"]

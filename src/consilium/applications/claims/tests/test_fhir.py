@@ -24,6 +24,7 @@ from consilium.applications.claims.model.documents import (
     Reply,
     same,
 )
+from consilium.applications.claims.tests.readers import read_remittances
 from consilium.applications.claims.tests.resources import (
     HERE,
     HL7,
@@ -63,7 +64,7 @@ def reply(value: Json) -> Reply:
 
 
 def remittance(value: Any) -> Remittance:
-    (found,) = fhir.read_remittances(raw(value))
+    (found,) = read_remittances(raw(value))
     assert codec.fits(codec.encode(found), Remittance)
     return found
 
@@ -102,7 +103,7 @@ def test_a_claim_parses_the_same_from_every_container_and_encoding() -> None:
 
 def test_absent_resources_give_an_empty_list_and_non_fhir_input_is_rejected() -> None:
     whole = raw(bundle(coverage(), claim(), answer(), transfer(96, total=96)))
-    for read in (fhir.read_covers, fhir.read_bills, fhir.read_replies, fhir.read_remittances):
+    for read in (fhir.read_covers, fhir.read_bills, fhir.read_replies, read_remittances):
         assert len(read(whole)) == 1
         assert read(raw({"resourceType": "Patient", "id": "p"})) == []
         assert refused({"claim": 1}, read).startswith(
@@ -119,7 +120,7 @@ def test_a_single_claim_keeps_its_bytes_and_an_excerpt_omits_other_claims() -> N
     taken = [entry["resource"]["id"] for entry in json.loads(mine.document)["entry"]]
     assert taken == ["claim", "cov"]
     assert fhir.read_bills(mine.document)[0].names == mine.names
-    (paid,) = fhir.read_remittances(raw(bundle(transfer(96, total=96), claim())))
+    (paid,) = read_remittances(raw(bundle(transfer(96, total=96), claim())))
     assert b'"Claim"' not in paid.document
 
 
@@ -404,7 +405,7 @@ def test_any_value_in_any_member_is_read_or_refused_by_name(
             break
         place = place[name]
     place[name] = value
-    for read in (fhir.read_covers, fhir.read_bills, fhir.read_replies, fhir.read_remittances):
+    for read in (fhir.read_covers, fhir.read_bills, fhir.read_replies, read_remittances):
         with suppress(Refused):
             for one in read(raw(written)):
                 assert codec.fits(codec.encode(one), type(one))
@@ -643,7 +644,7 @@ def test_a_remittance_with_a_recoupment_is_parsed() -> None:
     assert found.names == ("PaymentReconciliation|transfer", "bank|7")
     bare = [{"amount": money(5)}]
     assert remittance(transfer(total=5, detail=bare)).parts[0].claim == (), "for something else"
-    told = refused(transfer(total=5, detail=[{}]), fhir.read_remittances)
+    told = refused(transfer(total=5, detail=[{}]), read_remittances)
     assert "PaymentReconciliation.detail[0].amount: missing" in told
 
 
@@ -667,7 +668,7 @@ def test_a_payment_notice_is_merged_with_its_payment_or_parsed_alone() -> None:
 
 def test_a_payment_for_many_claims_has_a_limit() -> None:
     detail = [{"amount": money(0)}] * 10_001
-    told = refused(transfer(total=0, detail=detail), fhir.read_remittances)
+    told = refused(transfer(total=0, detail=detail), read_remittances)
     assert "PaymentReconciliation has 10001 details; the limit is 10000" in told
 
 

@@ -24,6 +24,7 @@ from consilium.applications.claims.model.adjudication import Plan, decide
 from consilium.applications.claims.model.documents import Bill, Decided, Paid, Remittance, Reply, same
 from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.tests.plan_fixtures import DAY, any_plan, bill, bills, cover, line
+from consilium.applications.claims.tests.readers import read_remittances
 from consilium.formats.fhir.strict_json import read_json
 from consilium.ingest.validation.structure import check_resource
 from tests.conftest import test_data as test_data
@@ -224,7 +225,7 @@ def test_payments_and_coverages_round_trip_as_valid_fhir() -> None:
     )
     written = write_remittance(payment)
     assert check_resource(read_json(written, 64, 1_000)).faults == []
-    (back,) = fhir.read_remittances(written)
+    (back,) = read_remittances(written)
     assert replace(back, document=b"") == payment
     known = cover(
         document=b"", order=2, plan=("B37", "Full"), names=("Coverage|1", "https://payer.example|5")

@@ -16,6 +16,7 @@ from consilium.applications.claims.formats.fhir_patients import is_same_patient
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.plan_terms import read as read_plan
 from consilium.applications.claims.tests.duplicates_fixtures import EVERYTHING, HCPCS, OID, team
+from consilium.applications.claims.tests.readers import read_remittances
 from consilium.applications.claims.tests.resources import (
     Json,
     adjudication,
@@ -71,7 +72,7 @@ def test_unread_elements_are_reported_and_modifiers_are_refused() -> None:
         with pytest.raises(Refused, match=element):
             fhir.read_bills(raw(changed))
     with pytest.raises(Refused, match="outcome"):
-        fhir.read_remittances(raw(transfer(96, total=96, outcome="error")))
+        read_remittances(raw(transfer(96, total=96, outcome="error")))
 
 
 def test_an_x12_file_is_named() -> None:

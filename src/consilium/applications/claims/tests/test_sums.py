@@ -19,6 +19,7 @@ from consilium.applications.claims.model.totals import (
     require_remittance,
     require_reply,
 )
+from consilium.applications.claims.tests.readers import read_remittances
 from consilium.applications.claims.tests.resources import (
     Json,
     adjudication,
@@ -45,7 +46,7 @@ def reply(*items: Json, **other: Any) -> Reply:
 
 
 def remittance(*parts: Any, total: Any, **other: Any) -> Remittance:
-    return fhir.read_remittances(raw(transfer(*parts, total=total, **other)))[0]
+    return read_remittances(raw(transfer(*parts, total=total, **other)))[0]
 
 
 def refused(require: Callable[..., None], *known: Any, **options: Any) -> str:
@@ -219,7 +220,7 @@ def test_a_payment_is_the_sum_of_its_parts() -> None:
         "payment": {"reference": "PaymentReconciliation/transfer"},
         "amount": money(125),
     }
-    (noticed,) = fhir.read_remittances(raw([transfer(96, total=96), notice]))
+    (noticed,) = read_remittances(raw([transfer(96, total=96), notice]))
     assert "a notice of the payment says 125.00 USD, but the payment is 96.00 USD" in refused(
         require_remittance, noticed
     )
@@ -273,7 +274,7 @@ class Reader:
             earlier = [one for names in payers for one in self.replies if same(one.names, names)]
             require_reply(meant[0] if meant else None, given, earlier)
             self.replies.append(given)
-        for paid in fhir.read_remittances(document):
+        for paid in read_remittances(document):
             require_remittance(paid, self.owed(paid))
 
     def owed(self, paid: Remittance) -> Callable[[Names], int | None]:

@@ -177,11 +177,6 @@ def read_answers(raw: bytes) -> list[Eligibility]:
     return [_parse_answer(resource) for resource in Source(raw).resources("CoverageEligibilityResponse")]
 
 
-def read_answer(raw: bytes) -> str:
-    """Summarise a response file as `in force`, `not in force` or `error a001`."""
-    return ", ".join(map(short_status, read_answers(raw)))
-
-
 def short_status(answer: Eligibility) -> str:
     """Summarise an eligibility result in a few words."""
     if answer.errors:

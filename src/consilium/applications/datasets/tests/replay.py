@@ -20,9 +20,10 @@ from consilium.applications.datasets.client.queries import ListedOffer
 from consilium.applications.datasets.contract.duo import Asked, Condition, RequestDecision
 from consilium.applications.datasets.formats import documents as forms, duos
 from consilium.applications.datasets.formats.documents import OfferDescription
-from consilium.applications.datasets.model import duo_codes, ontology, visa_requirements, visas
+from consilium.applications.datasets.model import ontology, visa_requirements, visas
 from consilium.applications.datasets.model.ontology import Ontology
 from consilium.applications.datasets.model.visas import CheckedVisa, Visa
+from consilium.applications.datasets.tests.duo_release import read_release
 from consilium.applications.datasets.tests.replay_parties import Parties
 from consilium.applications.datasets.tests.replay_sales import Sale
 from consilium.client.operations.charts import research
@@ -150,7 +151,7 @@ class Replay(Adapter):
 
     async def _codes(self, case: Case) -> Mapping[str, Any]:
         """A release of the ontology."""
-        found = duo_codes.read_release(case.read(case.files[0]))
+        found = read_release(case.read(case.files[0]))
         return {"rows": found.rows, "with_shorthand": len(found.codes), "unknown_here": list(found.unknown)}
 
     async def _judge(self, described: OfferDescription) -> Any:

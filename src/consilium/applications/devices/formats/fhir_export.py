@@ -13,7 +13,7 @@ from typing import Final
 from consilium.applications.devices.formats.fhir_observation import NUMBER_SYSTEM, TRIAL
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.measurements import IEEE, LOINC, kind_of
-from consilium.applications.devices.model.readings import Device, Reading, Value
+from consilium.applications.devices.model.readings import Reading, Value
 from consilium.applications.devices.model.timestamps import format_instant
 from consilium.applications.devices.model.units import UNITS, display_unit
 from consilium.formats import (
@@ -71,23 +71,6 @@ def write_observation(reading: Reading, zone: tzinfo = UTC) -> bytes:
             "issued": None if reading.arrived_ms is None else format_instant(reading.arrived_ms, zone),
             "device": reference(reading.device),
             **value_elements,
-        }
-    )
-
-
-def write_device(device: Device) -> bytes:
-    """Serialise a FHIR Device.
-
-    For a reading's device, only the names are known: pass `Device(names=reading.device)`.
-    """
-    return _serialise(
-        {
-            "resourceType": "Device",
-            **_identity("Device", device.names),
-            "manufacturer": device.maker,
-            "serialNumber": device.serial,
-            "modelNumber": device.model,
-            "type": concept(device.types),
         }
     )
 

@@ -202,11 +202,6 @@ def gaps(series: Series, longer_than_ms: float | None = None) -> list[tuple[int,
     ]
 
 
-def repeated_times(series: Series) -> int:
-    """Count the readings that repeat an earlier reading's timestamp."""
-    return len(series.times_ms) - len(set(series.times_ms))
-
-
 def days(series: Series, zone: tzinfo) -> set[date]:
     """Return the dates that have readings, in the patient's time zone."""
     return set(_days_of(_all_times(series), zone))

@@ -15,9 +15,10 @@ from consilium.applications.devices.model import measurements, series
 from consilium.applications.devices.model.alert_rules import ThresholdRule, read_rules
 from consilium.applications.devices.model.billing_codes import payable_days
 from consilium.applications.devices.model.measurements import MeasurementType
-from consilium.applications.devices.model.pulse import pulse_of
 from consilium.applications.devices.model.readings import DeviceFileContents, Reading
 from consilium.applications.devices.model.timestamps import QUARTER_MS, format_instant
+from consilium.applications.devices.tests.pulse import pulse_of
+from consilium.applications.devices.tests.series_fixtures import repeated_times
 from consilium.formats.dates import day_of
 
 MONTH: Final = timedelta(days=30)
@@ -121,8 +122,8 @@ def _series(readings: Sequence[Reading], kind: MeasurementType, zone: tzinfo) ->
         "lowest": _number(said.lowest),
         "highest": _number(said.highest),
         "trend": said.trend,
-        "rows_with_the_time_of_an_earlier_row": series.repeated_times(one),
-        "rows_with_the_time_before": series.repeated_times(one),
+        "rows_with_the_time_of_an_earlier_row": repeated_times(one),
+        "rows_with_the_time_before": repeated_times(one),
         "gaps_over_15_minutes": [
             [spelled(time_ms) for time_ms in gap] for gap in series.gaps(one, QUARTER_MS)
         ],

@@ -9,6 +9,12 @@ from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.measurements import MeasurementType
 from consilium.applications.devices.model.series import Series
 
+
+def repeated_times(series: Series) -> int:
+    """Count the readings that repeat an earlier reading's timestamp."""
+    return len(series.times_ms) - len(set(series.times_ms))
+
+
 MINUTE_MS = 60_000
 DAY_MS = 86_400_000
 

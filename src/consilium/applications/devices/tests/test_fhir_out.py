@@ -12,12 +12,31 @@ from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
 from consilium.applications.devices.formats.fhir import read_fhir
-from consilium.applications.devices.formats.fhir_export import write_device, write_observation
+from consilium.applications.devices.formats.fhir_export import _identity, _serialise, write_observation
 from consilium.applications.devices.model.measurements import IEEE, KINDS
 from consilium.applications.devices.model.readings import Device, DeviceFileContents, Reading, Value
+from consilium.formats import concept
 from consilium.formats.fhir.strict_json import read_json
 from consilium.ingest.validation.structure import check_resource
 from tests.conftest import test_data as test_data
+
+
+def write_device(device: Device) -> bytes:
+    """Serialise a FHIR Device.
+
+    For a reading's device, only the names are known: pass `Device(names=reading.device)`.
+    """
+    return _serialise(
+        {
+            "resourceType": "Device",
+            **_identity("Device", device.names),
+            "manufacturer": device.maker,
+            "serialNumber": device.serial,
+            "modelNumber": device.model,
+            "type": concept(device.types),
+        }
+    )
+
 
 READING = Reading(
     device=("urn:serial|77", "Device|meter"),

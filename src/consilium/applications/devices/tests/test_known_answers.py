@@ -12,8 +12,9 @@ import pytest
 from consilium.applications.devices.formats.readers import read
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.billing_codes import payable_days
-from consilium.applications.devices.model.pulse import pulse_of
-from consilium.applications.devices.model.series import gaps, overview, repeated_times, series_of, shares
+from consilium.applications.devices.model.series import gaps, overview, series_of, shares
+from consilium.applications.devices.tests.pulse import pulse_of
+from consilium.applications.devices.tests.series_fixtures import repeated_times
 from consilium.ledger.errors import Refused
 from tests.conftest import test_data as test_data
 

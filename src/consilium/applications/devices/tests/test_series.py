@@ -14,18 +14,10 @@ from hypothesis import given, strategies as st
 
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.billing_codes import payable, payable_days
-from consilium.applications.devices.model.pulse import pulse_of
 from consilium.applications.devices.model.readings import Reading, Value
-from consilium.applications.devices.model.series import (
-    Series,
-    between,
-    gaps,
-    overview,
-    repeated_times,
-    series_of,
-    shares,
-)
-from consilium.applications.devices.tests.series_fixtures import DAY_MS, MINUTE_MS, series
+from consilium.applications.devices.model.series import Series, between, gaps, overview, series_of, shares
+from consilium.applications.devices.tests.pulse import pulse_of
+from consilium.applications.devices.tests.series_fixtures import DAY_MS, MINUTE_MS, repeated_times, series
 
 NOON_MS = 1_772_452_800_000  # 2026-03-02T12:00:00Z
 

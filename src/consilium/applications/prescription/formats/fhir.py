@@ -46,7 +46,6 @@ from consilium.ledger.api import Refused
 MULTIPLE_PRESCRIPTION_URL: Final = "https://fhir.kbv.de/StructureDefinition/KBV_EX_ERP_Multiple_Prescription"
 """The German extension for one part of a multiple prescription, which has its own validity period."""
 PARTS_MAX: Final = 4
-EXPIRY_DATE_URL: Final = "https://gematik.de/fhir/erp/StructureDefinition/GEM_ERP_EX_ExpiryDate"
 HANDED_OVER_STATUSES: Final = frozenset({"", "completed", "in-progress", "unknown"})
 """The MedicationDispense statuses which mean that the medicine has been or is being dispensed."""
 REPORTABLE_STATUSES: Final = HANDED_OVER_STATUSES | {"preparation"}
@@ -58,8 +57,6 @@ DISPENSE_STATUSES: Final = REPORTABLE_STATUSES | {
     "on-hold",
     "stopped",
 }
-SECRET_SUFFIXES: Final = ("AccessCode", "Secret")
-"""The suffixes of identifier systems whose values are access tokens for a national service and not identifiers."""
 ENDED_STATUSES: Final = frozenset({"cancelled", "completed", "entered-in-error", "stopped"})
 """The statuses of a MedicationRequest that has ended."""
 REQUEST_STATUSES: Final = ENDED_STATUSES | {"", "active", "draft", "on-hold", "unknown"}
@@ -582,40 +579,6 @@ def _parse_dispense(document: Document, source: Found, member: Member, is_report
 
 
 # --- tasks ----------------------------------------------------------------------------------------------------------
-
-
-def read_task(raw: bytes) -> Task:
-    """Parse the only Task in a document.
-
-    Raises Refused `prescription.bad_document`, `prescription.bad_member`, `bundle.*`.
-    """
-    document = document_of(raw)
-    task_resources = document.of("Task")
-    if len(task_resources) != 1:
-        raise BAD_DOCUMENT(f"the document has {len(task_resources)} Tasks instead of one")
-    task = member_of(task_resources[0].value, "Task")
-    end_dates = [
-        extension["valueDate"]
-        for extension in task["extension"]
-        if extension["url"].text() == EXPIRY_DATE_URL
-    ]
-    end_dates.append(task["restriction"]["period"]["end"])
-    last_day = next(
-        (day for end_date in end_dates if (day := end_date.day(ZoneInfo("UTC"), last=True)) is not None), None
-    )
-    task_identifiers = [
-        name for name in task["identifier"].names() if not name.partition("|")[0].endswith(SECRET_SUFFIXES)
-    ]
-    names = (*_referenced_names(document, task_resources[0], task["focus"]), *task_identifiers)
-    return Task(
-        id=task["id"].text(),
-        status=task["status"].text(),
-        text=task["code"]["text"].text(),
-        prescriptions=tuple(dict.fromkeys(names)),
-        requester=_party_identifiers(document, task_resources[0], task["requester"]),
-        owner=_party_identifiers(document, task_resources[0], task["owner"]),
-        last_day=last_day,
-    )
 
 
 # --- names ----------------------------------------------------------------------------------------------------------

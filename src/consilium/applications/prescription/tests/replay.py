@@ -23,6 +23,7 @@ from consilium.applications.prescription.model.document import Dispense, Prescri
 from consilium.applications.prescription.model.rules.form import PLAIN, Rules
 from consilium.applications.prescription.model.slip import Slip, View
 from consilium.applications.prescription.tests.replay_parties import DOCTOR, PHARMACY, Parties
+from consilium.applications.prescription.tests.task_reader import read_task
 from consilium.client.operations.network.history import in_parts
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -256,7 +257,7 @@ class Replay(Adapter):
 
     async def do_transfer(self, step: Step) -> None:
         meant = self._meant(step)
-        owners = [name for raw in _documents(step, "Task") for name in fhir.read_task(raw).owner]
+        owners = [name for raw in _documents(step, "Task") for name in read_task(raw).owner]
         to = str(step.said.get("to") or next(iter(owners), "")).rpartition("|")[2]
         session, target = self._parties.session(step.said["by"]), self._parties.session(to)
         moved = await client.transfer(session, self._held(meant, step), target.identity)
@@ -328,7 +329,7 @@ class Replay(Adapter):
         for raw in _documents(step):
             document = document_of(raw)
             if document.of("Task"):
-                names += fhir.read_task(raw).prescriptions
+                names += read_task(raw).prescriptions
             elif document.of("MedicationDispense"):
                 names += [name for one in fhir.read_dispensed(raw) for name in one.prescriptions]
             elif document.of("MedicationRequest"):

@@ -26,6 +26,7 @@ from consilium.applications.prescription.tests.fhir_fixtures import (
     request,
     supply,
 )
+from consilium.applications.prescription.tests.task_reader import read_task
 from consilium.formats.fhir.xml import xml_of
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -301,7 +302,7 @@ def test_a_task_is_parsed_without_its_access_code() -> None:
         "focus": {"reference": "MedicationRequest/rx1"},
         "owner": {"identifier": {"system": f"{RX}/party", "value": "linden"}},
     }
-    found = fhir.read_task(raw(task))
+    found = read_task(raw(task))
     assert (found.text, found.status, found.owner) == ("claim", "accepted", (f"{RX}/party|linden",))
     assert found.prescriptions == ("MedicationRequest|rx1",)
 
@@ -371,7 +372,7 @@ def test_any_element_value_is_either_parsed_or_rejected(data: st.DataObject) -> 
         for one in fhir.read_dispensed(raw(whole)):
             assert codec.decode(codec.encode(one.dispense), Dispense, 1 << 20) == one.dispense
     with suppress(Refused):
-        fhir.read_task(raw(whole))
+        read_task(raw(whole))
 
 
 @pytest.mark.parametrize(("elements", "reason"), NOT_ORDERS)

@@ -14,6 +14,7 @@ from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.model.limits import limits_of, rules_of
 from consilium.applications.prescription.tests.client_fixtures import Town, town
 from consilium.applications.prescription.tests.fhir_fixtures import dispense, raw, request
+from consilium.applications.prescription.tests.task_reader import read_task
 from consilium.applications.prescription.workflows import fhir_export
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.ledger.errors import Refused
@@ -37,7 +38,7 @@ def told(here: Town, found: client.SlipStatus) -> tuple[str, str, dict[str, Any]
     """The states of request and task, and what the task counts."""
     order = json.loads(fhir_export.write_request(found, now(here)))
     task = json.loads(fhir_export.write_task(found, now(here)))
-    assert fhir.read_task(raw(task)).prescriptions == ("MedicationRequest|rx1",)
+    assert read_task(raw(task)).prescriptions == ("MedicationRequest|rx1",)
     return (
         order["status"],
         task["status"],
@@ -85,7 +86,7 @@ async def test_tasks_and_dispenses_export_as_xml_and_non_r4_elements_are_rejecte
             here.linden, (await issued(here)).slip, fhir.read_dispenses(raw(dispense()))
         )
         task = fhir_export.as_xml(fhir_export.write_task(found, now(here)))
-        assert fhir.read_task(task) == fhir.read_task(fhir_export.write_task(found, now(here)))
+        assert read_task(task) == read_task(fhir_export.write_task(found, now(here)))
         assert fhir.read_dispenses(fhir_export.as_xml(fhir_export.write_dispenses(found)))[0].id == "fill1"
         with pytest.raises(Refused, match=r"prescription\.bad_document: 'MedicationRequest.date'"):
             fhir_export.as_xml(fhir_export.write_request(found, now(here)))

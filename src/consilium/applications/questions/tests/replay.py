@@ -24,6 +24,7 @@ from consilium.applications.questions.formats import engine
 from consilium.applications.questions.formats.counting_process import Alike
 from consilium.applications.questions.model import privacy_budget, rows
 from consilium.applications.questions.model.design import PATIENT, Column, Design, design_of, word
+from consilium.applications.questions.tests.epsilon import epsilon_of_laplace, epsilon_of_rho
 from consilium.client.crypto.sharing import make_compartment
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
@@ -170,11 +171,7 @@ class Replay(Adapter):
             kind = str(one["noise"]).casefold()
             if not kind.startswith(("gaussian", "laplace")):
                 raise NotReplayable(f"nobody knows the noise {one['noise']}")
-            cost = (
-                privacy_budget.epsilon_of_gaussian
-                if kind.startswith("gaussian")
-                else privacy_budget.epsilon_of_laplace
-            )
+            cost = privacy_budget.epsilon_of_gaussian if kind.startswith("gaussian") else epsilon_of_laplace
             epsilon = await asyncio.to_thread(
                 cost, float(one["size"]), int(one["answers"]), float(one["delta"])
             )
@@ -394,4 +391,4 @@ class _Spent(_Answers):
         asked = DELTAS.fullmatch(name)
         if asked is None:
             return super().__getitem__(name)
-        return round(privacy_budget.epsilon_of_rho(self._rho, 10.0 ** -int(asked[1])), PLACES)
+        return round(epsilon_of_rho(self._rho, 10.0 ** -int(asked[1])), PLACES)

@@ -10,11 +10,8 @@ import pytest
 from consilium.applications.questions.formats import engine
 from consilium.applications.questions.formats.counting_process import Counter, exact, noisy
 from consilium.applications.questions.model.design import design_of
-from consilium.applications.questions.model.privacy_budget import (
-    epsilon_of_gaussian,
-    epsilon_of_laplace,
-    epsilon_of_rho,
-)
+from consilium.applications.questions.model.privacy_budget import epsilon_of_gaussian
+from consilium.applications.questions.tests.epsilon import epsilon_of_laplace, epsilon_of_rho
 from consilium.ledger.errors import Refused
 
 pytestmark = pytest.mark.integration

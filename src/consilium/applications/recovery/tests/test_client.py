@@ -6,6 +6,7 @@ import pytest
 
 from consilium.applications.recovery import client, contract
 from consilium.applications.recovery.tests.client_fixtures import proposed
+from consilium.applications.recovery.tests.settings_fixtures import with_veto_period
 from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel import settings
@@ -15,7 +16,7 @@ WAIT_MS = 600_000
 
 
 async def test_guardians_give_a_new_key_after_the_waiting_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    short = settings.with_veto_period(WAIT_MS)
+    short = with_veto_period(WAIT_MS)
     monkeypatch.setattr(settings, "DEFAULTS", short)
     async with network() as care:
         guardians, fresh, offer = await proposed(care)
@@ -38,7 +39,7 @@ async def test_guardians_give_a_new_key_after_the_waiting_time(monkeypatch: pyte
 async def test_a_new_wallet_learns_the_categories_from_the_former_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(settings, "DEFAULTS", settings.with_veto_period(WAIT_MS))
+    monkeypatch.setattr(settings, "DEFAULTS", with_veto_period(WAIT_MS))
     async with network() as care:
         who, fresh = care.petra.identity, Wallet.create("fresh").speaking_for(care.petra.identity)
         before = await class_map_from(care.patient, care.petra)
@@ -83,7 +84,7 @@ async def test_a_proposal_is_listed_until_its_lifetime_after_the_waiting_period_
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The time to complete is counted from the end of the waiting time, not from the proposal."""
-    short = settings.with_veto_period(WAIT_MS)
+    short = with_veto_period(WAIT_MS)
     monkeypatch.setattr(settings, "DEFAULTS", short)
     monkeypatch.setattr(contract, "LIFETIME_MS", WAIT_MS)
     async with network() as care:

@@ -9,6 +9,7 @@ from consilium.applications.recovery import contract
 from consilium.applications.recovery.contract import version_2
 from consilium.applications.recovery.tests import cases
 from consilium.applications.recovery.tests.contract_fixtures import WAIT_MS, registry_with
+from consilium.applications.recovery.tests.settings_fixtures import with_veto_period
 from consilium.contracts.kernel import settings
 from consilium.contracts.people import (
     identity,
@@ -129,7 +130,7 @@ def test_a_proposal_that_is_not_approved_lapses(world: ContractHarness) -> None:
 def test_recovery_completes_when_the_waiting_period_exceeds_the_proposal_lifetime(
     world: ContractHarness,
 ) -> None:
-    settled = settings.with_veto_period(contract.LIFETIME_MS + 1)
+    settled = with_veto_period(contract.LIFETIME_MS + 1)
     world.state.values[settings.SETTINGS.key()] = codec.encode(settled)
     started(world)
     world.time_ms += contract.LIFETIME_MS + 1

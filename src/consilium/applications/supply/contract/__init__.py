@@ -60,7 +60,6 @@ RECALLS_OF_MAKERS_MAX: Final = 192
 IN_TRANSIT_MS: Final = 90 * DAY_MS
 """The minimum lifetime of a shipment, which also applies to returns of expired goods."""
 CLEARED_CHUNKS: Final = 512
-NO_PREFIX: Final = b" " * PREFIX_DIGITS
 
 LOT: Final = fields.Why("a random id: only holders of the lot's list know which product it is")
 LAST_DAY: Final = fields.Why("a pack cannot be sold after its expiry date")

@@ -141,11 +141,6 @@ def is_internal(gln: str) -> bool:
     return gln.startswith(INTERNAL_PREFIX)
 
 
-def issued_under(gtin: str, prefix: str) -> bool:
-    """Return whether a GTIN belongs to a company prefix."""
-    return gtin[1:].startswith(prefix)
-
-
 def check_digit(digits: str) -> str:
     """Compute the check digit for the preceding digits of a GS1 number."""
     from biip.checksums import gs1_standard_check_digit

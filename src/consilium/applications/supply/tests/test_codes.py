@@ -22,10 +22,15 @@ from consilium.applications.supply.model.gs1_keys import (
     Product,
     check_digit,
     in_capitals,
-    issued_under,
 )
 from consilium.ledger.errors import Refused
 from tests.conftest import test_data as test_data
+
+
+def issued_under(gtin: str, prefix: str) -> bool:
+    """Return whether a GTIN belongs to a company prefix."""
+    return gtin[1:].startswith(prefix)
+
 
 TODAY = date(2026, 3, 1)
 GTIN = "09521001123457"

@@ -9,6 +9,7 @@ from consilium.applications.supply import client, hooks
 from consilium.applications.supply.demo import seed
 from consilium.applications.supply.model import events, gs1_keys
 from consilium.applications.supply.tests import market, papers, traders
+from consilium.applications.supply.tests.shelf import shelf_pack
 from consilium.applications.supply.tests.traders import GTIN, LOT, code
 from consilium.applications.supply.workflows import capture, goods_in, lot_actions, typed_events, worklists
 from consilium.applications.supply.workflows.goods_in import Receipt
@@ -196,7 +197,7 @@ async def test_a_suppliers_file_provides_the_names_of_its_delivery(there):
 
 async def test_the_hook_sells_a_seeded_pack_from_an_open_database(there):
     pharmacy = there.harbour
-    pack = await seed.shelf_pack(
+    pack = await shelf_pack(
         there.maker.session, there.maker.session, pharmacy.session, pharmacy.book.database
     )
     async with hooks.packs(pharmacy.session, pharmacy.book.database, [pack]) as sale:

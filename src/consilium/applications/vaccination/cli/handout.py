@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from consilium.appkit import Answer, ExitStatus, committed, error_value, qr, table
 from consilium.applications.vaccination.cli import parsers, printout
@@ -17,8 +17,6 @@ from consilium.applications.vaccination.model.certificate import Certificate
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.client import SECRET_MODE, private_folder, write_new, write_over
 from consilium.ledger.api import Genesis, Refused
-
-HTML_SUFFIXES: Final = (".htm", ".html")
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from consilium.client import rpc
-from consilium.client.crypto import boxes, envelope as layout, group, records as sealing
+from consilium.client.crypto import boxes, group, records as sealing
 from consilium.client.crypto.envelope import Context, envelope_digest
 from consilium.client.crypto.release import NO_PROOF, Release, open_release, seal_release
 from consilium.client.custody import releases
@@ -29,6 +29,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.custody import release_page
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import HEADER, MemoryNetwork, empty_network, note
+from tests.unit.client.crypto.envelope_digests import envelope_digests_of
 
 
 @pytest.fixture
@@ -691,7 +692,7 @@ async def test_an_anchored_but_truncated_envelope_is_rejected(care: MemoryNetwor
     context = Context(care.harness.chain_id, new_id(), compartment, number, care.north.identity)
     record = sealing.seal(b"x" * 100, context, epoch.point, care.north.wallet.author_keys, [], HEADER)
     cut = record.envelope[:-20]
-    digest, anchor = layout.envelope_digests_of(cut, context)
+    digest, anchor = envelope_digests_of(cut, context)
     assert digest == envelope_digest(cut)
     await care.service.put_envelopes([cut])
     body = records.AnchorRecord(
