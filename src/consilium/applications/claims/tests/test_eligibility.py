@@ -14,7 +14,7 @@ from consilium.applications.claims.model.adjudication import Plan, decide, used
 from consilium.applications.claims.model.documents import Cover
 from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.tests.plan_fixtures import SERVICE, bill, cover, line
-from consilium.applications.claims.tests.readers import read_answer
+from consilium.applications.claims.tests.readers import read_answer, read_answers
 from consilium.applications.claims.workflows import eligibility
 from consilium.applications.claims.workflows.eligibility import Eligibility, Limit, Offer, judge
 from consilium.formats.fhir.strict_json import read_json
@@ -56,7 +56,7 @@ def asked(
     answer = judge(question, covering, plan, time_ms=now_ms, zone=ZoneInfo(zone), **other)
     written = eligibility.write_answer(question, answer)
     assert check_resource(read_json(written, 64, 10_000)).faults == []
-    (back,) = eligibility.read_answers(written)
+    (back,) = read_answers(written)
     assert [
         (one.service, one.covered, one.paid, one.patient_pays, one.authorisation) for one in back.services
     ] == [

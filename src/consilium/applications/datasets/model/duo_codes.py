@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
 
 from consilium.applications.datasets.contract.duo import CODES
@@ -56,12 +55,3 @@ def code(text: str) -> str:
             f"{normalised_text[:64]!r} is not a Data Use Ontology code: use one of {', '.join(sorted(CODES))}"
         )
     return duo_code
-
-
-@dataclass(frozen=True, slots=True)
-class Release:
-    """A summary of a published Data Use Ontology table: its row count, its codes and the unsupported codes."""
-
-    rows: int
-    codes: tuple[str, ...]
-    unknown: tuple[str, ...]

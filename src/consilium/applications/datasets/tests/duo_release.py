@@ -2,9 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from consilium.applications.datasets.errors import BAD_ONTOLOGY
-from consilium.applications.datasets.model.duo_codes import PUBLISHED, Release
+from consilium.applications.datasets.model.duo_codes import PUBLISHED
 from consilium.formats import csv_reader
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    """A summary of a published Data Use Ontology table: its row count, its codes and the unsupported codes."""
+
+    rows: int
+    codes: tuple[str, ...]
+    unknown: tuple[str, ...]
 
 
 def read_release(raw: bytes) -> Release:

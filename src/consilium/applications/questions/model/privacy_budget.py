@@ -2,12 +2,8 @@
 
 Costs are the *rho* of zero-concentrated differential privacy (Bun, Steinke 2016), in millionths. They add up, so
 the ledger can track them as integers. The more familiar *epsilon*, with a failure probability *delta*, follows from
-rho by a bound, and is calculated exactly if the noise is known:
-
-- Gaussian: n answers with standard deviation s equal one with s / sqrt(n), which has a closed form (Balle, Wang
-  2018).
-- Laplace: the privacy loss distributions of n answers are convolved on a fine grid by Fourier transform (Sommer,
-  Meiser, Mohammadi 2019).
+rho by a bound, and is calculated exactly for Gaussian noise: n answers with standard deviation s equal one with
+s / sqrt(n), which has a closed form (Balle, Wang 2018).
 """
 
 from __future__ import annotations

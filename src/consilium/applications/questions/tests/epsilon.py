@@ -1,4 +1,8 @@
-"""Calculations of epsilon that the tests compare with published privacy budgets."""
+"""Calculations of epsilon that the tests compare with published privacy budgets.
+
+For Laplace noise, a Fourier transform convolves the privacy loss distributions of the answers on a fine grid (Sommer,
+Meiser, Mohammadi 2019).
+"""
 
 from __future__ import annotations
 

@@ -1,11 +1,8 @@
-"""Put an invented pack on a pharmacy's shelf, for the tests and demos of applications that dispense packs."""
+"""The invented product that the demo and the tests put on a pharmacy's shelf."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    pass
+from typing import Final
 
 GTIN: Final = "09521001123457"
 NAME: Final = "Amoxicillin 500 mg, 20 capsules"
