@@ -100,7 +100,7 @@ async def open_gateway(folder: Path) -> AsyncIterator[Gateway]:
             (TokenAskers, "asker", resolve),
             (SubscriberAccess, "client_of", mock.AsyncMock(return_value="ehr")),
             (server, "application", lambda *a, **k: apps.append(build(*a, **k)) or apps[0]),
-            (server, "BEGINNING_S", 0),
+            (server, "SYNC_WAIT_S", 0),
             (server.RevocationWatcher, "run", idle),
             (server.Subscriptions, "run", idle),
             (chart_records, "_read_own", read_own),

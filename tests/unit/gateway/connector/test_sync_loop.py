@@ -329,7 +329,7 @@ async def test_no_resource_is_lost_if_pages_change_during_paging(
     hospital.faults.append(changes)
     async with follow() as rounds:
         with monkeypatch.context() as patched:
-            patched.setattr("consilium.gateway.connector.reconciliation.Comparing.is_due", _never)
+            patched.setattr("consilium.gateway.connector.reconciliation.Reconciler.is_due", _never)
             await rounds.run_cycle()
     assert {f"Condition/c{number}" for number in range(8)} < set(road.stands)
 

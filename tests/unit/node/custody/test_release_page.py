@@ -44,7 +44,7 @@ def test_a_page_has_room_for_one_envelope_of_any_length(monkeypatch: pytest.Monk
     assert page.is_full()
 
 
-@pytest.mark.parametrize("limit", ["PAGE_PARTIALS_MAX", "PAGE_PLACES_MAX"])
+@pytest.mark.parametrize("limit", ["PAGE_PARTIALS_MAX", "PAGE_POSITIONS_MAX"])
 def test_a_page_limits_both_released_and_examined_records(
     monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
