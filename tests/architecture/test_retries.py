@@ -29,6 +29,7 @@ EXCEPTIONS = {
         "appkit/cli/idempotency.py:once",
         "applications/supply/workflows/capture.py:_decide",
         "applications/trials/client/__init__.py:_encrypt_batch",
+        "client/signaling.py:say",
         "node/services/private_data/service.py:_check_when_referenced",
     ),
     "The attempts overlap, because a slow node is raced against the next one.": (

@@ -17,6 +17,7 @@ EXCEPTIONS = {
     ("cli/error_catalogue.py", "imports the test kit"),  # reads only its error codes
     ("config/layout.py", "knows a cluster's layout"),  # the error for a cluster's folder given as `--node`
     ("cli/node/join.py", "looks above a folder"),  # `node init` avoids the default ports of other new nodes
+    ("database/wallet_folder.py", "looks above a folder"),  # finds the node that contains a wallet folder
     ("runtime/files.py", "looks above a folder"),  # finds the nearest folder that exists
     ("storage/promise.py", "looks above a folder"),  # syncs the data folder
 }

@@ -48,7 +48,7 @@ async def test_a_node_with_missing_or_altered_private_data_is_skipped(nodes: lis
     await leave(far.session(NORTH), [], slips.LETTER, SLIP, TEXT)
     assert await fetch(here.session(NORTH), [there, far], slips.LETTER, SLIP) == TEXT
     assert await refused(fetch(here.session(NORTH), [there], slips.LETTER, SLIP)) == "letters.not_here"
-    far.desk._found = lambda *_: (b"another text", False)
+    far.desk._read_data = lambda *_: (b"another text", False)
     assert await refused(fetch(here.session(NORTH), [far], slips.LETTER, SLIP)) == "letters.damaged"
 
 

@@ -32,7 +32,7 @@ def test_the_domain_tag_prefixes_the_preimage(name: str, parts: list[bytes]) -> 
 
 @pytest.mark.parametrize("name", ["", "a" * 41, "ä"])
 def test_an_invalid_tag_name_is_rejected(name: str) -> None:
-    with pytest.raises(ValueError, match=r"tag has|ordinal"):
+    with pytest.raises(ValueError, match=r"tag must have|ordinal"):
         Tag(name)
 
 

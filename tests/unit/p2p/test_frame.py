@@ -218,7 +218,7 @@ def test_flags_other_than_last_chunk_are_rejected() -> None:
 @pytest.mark.parametrize(
     ("second", "wrong"),
     [
-        pytest.param(bytes((1, 1, 0, 1, 0, 0, 0, 0)), "empty chunk", id="nothing at the end"),
+        pytest.param(bytes((1, 1, 0, 1, 0, 0, 0, 0)), "last chunk .* is empty", id="nothing at the end"),
         pytest.param(bytes((2, 1, 0, 1, 0, 0, 0, 0, 9)), "out-of-order", id="another kind"),
         pytest.param(bytes((1, 1, 0, 2, 0, 0, 0, 0, 9)), "out-of-order", id="another index"),
         pytest.param(bytes((1, 1, 0, 1, 0, 0, 0, 1, 9)), "out-of-order", id="another message"),

@@ -177,7 +177,7 @@ def test_a_failed_sync_is_fatal_and_never_tried_again(tmp_path: Path) -> None:
     store._source.close()
     disk = _FailingDisk()
     store._source = disk
-    for said in ("No space left", "failed before"):
+    for said in ("No space left", "after an earlier failure"):
         with pytest.raises(StoreFailed, match=said) as failed:
             store.write([(b"a", b"1")], sync=True)
         assert failed.value.code == "store.full"

@@ -71,7 +71,7 @@ class FakeCustody:
 
     vault: EnvelopeStore
     custodian: Custodian | None
-    alone: int = 0
+    single_share_count: int = 0
     unattested: int = 0
     outcomes: list[str] = field(default_factory=list)
     confirmations: int = 0

@@ -69,7 +69,7 @@ def test_different_spellings_are_parsed_to_the_same_time(text: str) -> None:
         ("26-12-28 9:30", "is not a date"),
         ("2026-02-30 9:30", "'2026-02-30' is not a date"),
         ("2026-12-28 25:00", "25:00 is not a valid time of day"),
-        ("2026-12-28 13:00 pm", "has no pm"),
+        ("2026-12-28 13:00 pm", "cannot be combined with pm"),
         ("2027-03-28 02:30", "the clocks go forward"),
         ("2026-10-25 02:30", "that time occurs twice"),
         ("2026-12-28 9:30 Europe/Atlantis", "no zone is called"),

@@ -26,7 +26,7 @@ def disk(monkeypatch: pytest.MonkeyPatch, **changes: Any) -> None:
         ({"f_bavail": 25_600}, "nearly full: 100 MiB are free"),
         ({"f_favail": 10}, "room for 10 more files only"),
         ({"f_files": 0, "f_favail": 0}, ""),  # a file system that does not count them
-        ({"f_flag": os.ST_RDONLY}, "can only be read"),
+        ({"f_flag": os.ST_RDONLY}, "is read-only"),
     ],
 )
 def test_each_disk_problem_gives_one_warning(
