@@ -1,5 +1,6 @@
 """Messages on a real network: who can read them, what the chain shows, and the inbox's routes."""
 
+import asyncio
 import base64
 from contextlib import suppress
 
@@ -18,6 +19,8 @@ from tests.cluster.founded_network import command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
+DENIAL_TIMEOUT_S = 15
+"""The gateway reuses a decision for two seconds, or until it receives the denial's event."""
 ROUTES = "/apps/messages"
 PDF = b"%PDF-1.7\n" + bytes(range(256)) * 200
 
@@ -196,5 +199,8 @@ async def test_the_team_answers_without_a_trace_on_the_chain_and_files_the_threa
             patient, outsider.wallet.identity, ["TREAT"], not_after_ms=sdk.consent.FOREVER, effect="deny"
         )
         await cluster.wait_level()
-        assert (await outsider.get(path)).status == 404
+        async with asyncio.timeout(DENIAL_TIMEOUT_S):
+            while (status := (await outsider.get(path)).status) == 200:
+                pass
+        assert status == 404
         assert (await outsider.get(f"{ROUTES}/threads")).json["withheld"] == 1
