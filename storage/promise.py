@@ -19,7 +19,7 @@ import hashlib
 import os
 import struct
 import threading
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
@@ -329,10 +329,10 @@ class PromiseStore:
         return Refused("promise.corrupt", f"{self.folder}: {detail}")
 
 
-def _check_references(referenced_hashes: Sequence[bytes], stored_hashes: object) -> None:
+def _check_references(referenced_hashes: Sequence[bytes], stored_hashes: Container[bytes]) -> None:
     if len(referenced_hashes) > REFERENCED_MAX or any(
         proposal_hash not in stored_hashes for proposal_hash in referenced_hashes
-    ):  # type: ignore[operator]
+    ):
         raise InvariantBroken("the votes reference too many proposals, or one that is not stored")
 
 

@@ -11,9 +11,7 @@ ROOT: Final = fields.Why("a Merkle root of salted hashes, which reveals neither 
 
 
 class Create(codec.Wire, frozen=True):
-    """`timestamps.create` anchors the `root` of a batch of files. Any identity that may send transactions can use
-    it.
-    """
+    """`timestamps.create`: anchor the `root` of a batch of files. Any sender of transactions may use it."""
 
     root: Annotated[codec.Bytes32, ROOT]
 

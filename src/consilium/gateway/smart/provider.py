@@ -302,7 +302,7 @@ class OpenIdProvider:
             keys = await self._fetcher.keys(metadata["jwks_uri"], key_id if isinstance(key_id, str) else None)
             return jwt.decode(encoded_token, keys, algorithms=ALGORITHMS)
         except (JoseError, ValueError, TypeError) as error:
-            raise Refused("smart.login_failed", f"the id token is invalid: {error}") from None
+            raise Refused("smart.login_failed", f"the token is invalid: {error}") from None
 
 
 def _text(value: Any) -> str:

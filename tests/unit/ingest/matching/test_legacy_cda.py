@@ -125,7 +125,7 @@ class Hospital:
         done = await _intake(self.care, self.folder / "earlier", self.ada).take(file, again=True)
         patient, bundle = self.ada.identity, done.imported.bundle
         noted = [RecordFingerprint(*one[:6]) for one in earlier.recorded(patient)]
-        self.journal.note_known(earlier.known(patient))
+        self.journal.note_known(earlier.find_person(patient))
         self.journal.begin(file.sha256, patient, bundle)
         self.journal.finish(bundle)
         self.journal.note_recorded(

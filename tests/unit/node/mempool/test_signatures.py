@@ -287,7 +287,7 @@ async def test_a_process_that_exits_immediately_is_restarted_with_backoff(
     monkeypatch.setattr(signatures, "monotonic_s", lambda: now_s[0])
     with monkeypatch.context() as patched, pytest.raises(EOFError):  # noqa: PT012
         patched.setattr(asyncio, "sleep", sleep)
-        await signatures.Checker._supervise_process(SimpleNamespace(_attend=attend))
+        await signatures.Checker._supervise_process(SimpleNamespace(_run_process=attend))
     assert delays_s == [2, 4, 8, 16, 32, 60, 60, 1]
 
 
