@@ -48,7 +48,10 @@ class Tally:
     """Transactions that the ledger rejected. They would make the measurement meaningless."""
 
     def record(self, due_s: float, raw: bytes, transaction_count: int) -> int:
-        """Record the response to a call with `transaction_count` transactions. Return how many of them were not accepted."""
+        """Record the response to a call with `transaction_count` transactions.
+
+        Return how many of them were not accepted.
+        """
         committed_count = raw.count(_ACCEPTED)
         if raw.count(_OK) != committed_count:
             self.failed += committed_count - raw.count(_OK)

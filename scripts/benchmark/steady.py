@@ -108,7 +108,8 @@ def plateau(windows: Sequence[dict[str, Any]]) -> dict[str, Any]:
     ]
     return {
         "plateau": has_plateau,
-        "summary": f"{conclusion}: a node's peak was {before_mib:,.0f} MiB in the middle third and {after_mib:,.0f} MiB "
+        "summary": f"{conclusion}: a node's peak was {before_mib:,.0f} MiB in the middle third "
+        f"and {after_mib:,.0f} MiB "
         f"in the last ({growth:+.1%}; at most {GROWTH_MAX:+.0%}), "
         f"while the state grew to {last_windows[-1]['keys']:,} keys "
         f"({keys_growth:+.1%}; at least {KEYS_GROWTH_MIN:+.0%}).",

@@ -135,7 +135,10 @@ class Signer:
             encoded_transactions = b'","'.join(base64.b64encode(raw) for raw in raw_transactions).decode(
                 "ascii"
             )
-            frame = f'{{"jsonrpc":"2.0","method":"transaction.commit","params":{{"transactions":["{encoded_transactions}"]'
+            frame = (
+                f'{{"jsonrpc":"2.0","method":"transaction.commit",'
+                f'"params":{{"transactions":["{encoded_transactions}"]'
+            )
             prepared_requests.append(
                 Request(frame, len(raw_transactions), len(raw_transactions) * self._operations)
             )

@@ -16,7 +16,9 @@ _PLAN: Final = Tag("consilium/resharing-plan/1")
 
 
 def make_deal(held_share: ShareParcel, plan: Plan, step: Step, recipient_keys: Sequence[bytes]) -> Deal:
-    """Split this custodian's key share into sub-shares for the new custodians, whose X25519 keys are `recipient_keys`."""
+    """Split this custodian's key share into sub-shares for the new custodians, whose X25519 keys are
+    `recipient_keys`.
+    """
     secret = redistribution.split_share(held_share.share, plan.threshold, len(recipient_keys))
     label = _label(held_share.key.chain_id, plan, step, held_share.share.index, secret.commitments)
     parcels = sharing.encrypt_key_shares(secret, label, tuple(recipient_keys))

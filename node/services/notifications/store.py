@@ -107,7 +107,10 @@ def remove(transaction: DatabaseTransaction, key: bytes) -> None:
 
 
 def enqueue(transaction: DatabaseTransaction, urgency_by_person: Mapping[bytes, bool], now_ms: int) -> None:
-    """Queue a notification on each confirmed channel of these people. `urgency_by_person` says for whom it is urgent."""
+    """Queue a notification on each confirmed channel of these people.
+
+    `urgency_by_person` says for whom it is urgent.
+    """
     urgency_by_ref: dict[bytes, bool] = {
         transaction.database.patient_ref(person): is_urgent for person, is_urgent in urgency_by_person.items()
     }

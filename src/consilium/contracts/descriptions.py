@@ -208,7 +208,8 @@ def _describe_field(field_name: str, value: Any, names: Names, indent: str) -> l
         return lines
     if isinstance(value, list):
         return [
-            f"{indent}{field_name}: {', '.join(_format_scalar(field_name, list_member, names) for list_member in value) or 'none'}"
+            f"{indent}{field_name}: "
+            f"{', '.join(_format_scalar(field_name, list_member, names) for list_member in value) or 'none'}"
         ]
     return [f"{indent}{field_name}: {_format_scalar(field_name, value, names)}"]
 

@@ -98,7 +98,8 @@ def create_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]
                 connection.exec_driver_sql(f"{trigger} BEGIN {body} END")
             else:
                 connection.exec_driver_sql(
-                    f"CREATE FUNCTION {trigger_name}() RETURNS trigger AS $$ BEGIN {body} RETURN NULL; END $$ LANGUAGE plpgsql"
+                    f"CREATE FUNCTION {trigger_name}() RETURNS trigger AS "
+                    f"$$ BEGIN {body} RETURN NULL; END $$ LANGUAGE plpgsql"
                 )
                 connection.exec_driver_sql(f"{trigger} EXECUTE FUNCTION {trigger_name}()")
 

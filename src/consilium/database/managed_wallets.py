@@ -199,7 +199,8 @@ class ManagedWallets:
     def save_change(
         self, identity: bytes, old_wallet: Wallet, new_wallet: Wallet, passphrase: Passphrase
     ) -> None:
-        """Merge the changes from `old_wallet` to `new_wallet` into an account's wallet, preserving other processes' changes.
+        """Merge the changes from `old_wallet` to `new_wallet` into an account's wallet, preserving other
+        processes' changes.
 
         Raises:
             Refused: `wallet.missing` if the patient was erased, and as `Wallet.with_change`.

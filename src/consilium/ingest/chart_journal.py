@@ -151,8 +151,9 @@ class ChartJournal:
     ) -> Imported:
         """Call `write`, a partial `import_records`, so that the next import can learn its outcome after a crash.
 
-        `source_digest` identifies the file or run, `linked_record_ids` are the new versions that `write` links to their predecessors,
-        and `resumed_bundle_id` is the bundle that an earlier attempt left incomplete.
+        `source_digest` identifies the file or run, `linked_record_ids` are the new versions that `write`
+        links to their predecessors, and `resumed_bundle_id` is the bundle that an earlier attempt left
+        incomplete.
 
         Raises:
             Refused: `records.id_taken` if that bundle has other records, and as `import_records`.

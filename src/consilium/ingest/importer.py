@@ -158,8 +158,9 @@ async def import_bundle(
 async def _known_records(
     session: Session, patient: bytes, node_folder: Path | None, *, include_duplicates: bool
 ) -> AsyncIterator[list[RecordFingerprint]]:
-    """Yield the fingerprints of the institution's records in a chart. If `node_folder` is given, hold the chart's lease until
-    the block ends.
+    """Yield the fingerprints of the institution's records in a chart.
+
+    If `node_folder` is given, hold the chart's lease until the block ends.
     """
     if node_folder is not None:
         from consilium.ingest.shared_chart import leased_chart  # Only this case needs the database layer.

@@ -366,7 +366,8 @@ def _enter(body: Enter, context: OperationContext) -> None:
         limit = FURTHER_NAMESAKES_MAX if own_count else NAMESAKES_MAX
         if len(listed_trials) >= limit or own_count >= NAMESAKES_PER_OWNER_MAX:
             raise TOO_MANY(
-                f"{len(listed_trials)} trials are registered under {registry_number}, {own_count} of them this institution's"
+                f"{len(listed_trials)} trials are registered under {registry_number}, "
+                f"{own_count} of them this institution's"
             )
         NUMBERS.put(
             state, Namesakes([*listed_trials, Namesake(body.trial, owner)]), number_key(registry_number)

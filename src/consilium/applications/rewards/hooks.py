@@ -11,7 +11,9 @@ from consilium.ledger.api import StateReader
 
 
 class ProgrammeTags:
-    """The policy for enrolment tags: only an admitting institution may look one up, and only while the programme runs."""
+    """The policy for enrolment tags: only an admitting institution may look one up, and only while the
+    programme runs.
+    """
 
     def may_find(self, state: StateReader, scope: bytes, via: bytes, institution: bytes, now_ms: int) -> bool:
         """Return whether an institution may look up tags: it admits members, and the programme is still running."""

@@ -32,7 +32,8 @@ def run_application_demo(application_name: str, teller: Teller) -> None:
 async def _run_demo(demo: ModuleType, teller: Teller) -> None:
     institution_names: Sequence[str] = demo.INSTITUTIONS
     teller.say(
-        f"{len(institution_names)} institutions start a network on this computer: {', '.join(institution_names[:-1])} and {institution_names[-1]}."
+        f"{len(institution_names)} institutions start a network on this computer: "
+        f"{', '.join(institution_names[:-1])} and {institution_names[-1]}."
     )
     async with AsyncExitStack() as stack:
         witnessed_cluster = None

@@ -290,7 +290,8 @@ class Demo:
                 logged_verdicts = await access_log(self._cluster.clients[node_index], patient)
                 if logged_verdicts != verdicts:
                     raise DemoFailed(
-                        f"node {node_index + 1} logged {len(logged_verdicts)} access decisions, but {len(verdicts)} were "
+                        f"node {node_index + 1} logged {len(logged_verdicts)} access decisions, "
+                        f"but {len(verdicts)} were "
                         "made"
                     )
         decision_count = sum(len(verdicts) for verdicts in self._verdicts.values())

@@ -95,7 +95,9 @@ def accepted_parts(
     is_patient_specified: bool,
     is_check: bool,
 ) -> list[Part]:
-    """Return the parts to import, and report the rest. `is_patient_specified` is true if the user specified the patient.
+    """Return the parts to import, and report the rest.
+
+    `is_patient_specified` is true if the user specified the patient.
 
     Raises:
         Refused: `bundle.*` if there are errors and `partial` is false, or if nothing is left to import.

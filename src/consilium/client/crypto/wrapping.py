@@ -84,7 +84,10 @@ def unwrap_as_author(head: EnvelopeHead, context: Context, secret: bytes) -> byt
 def wrap_key(
     data_key: bytes, recipient: Recipient, recipient_point: bytes, context: Context, header: SealedHeader
 ) -> Wrap:
-    """Wrap a data key (32 bytes) to `recipient_point`. Raises Refused `sealing.bad_point` for a point outside the group."""
+    """Wrap a data key (32 bytes) to `recipient_point`.
+
+    Raises Refused `sealing.bad_point` for a point outside the group.
+    """
     secret = group.random_scalar()
     ephemeral_point = group.multiply_base(secret)
     wrapping_key = _derive_wrapping_key(

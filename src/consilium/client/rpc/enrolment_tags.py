@@ -56,7 +56,9 @@ async def find(
     locator: bytes,
     time_ms: int,
 ) -> TagValue:
-    """Ask an institution for the tag that it stores under a locator, in order to enrol a person in `enrolling_scope_id`."""
+    """Ask an institution for the tag that it stores under a locator, in order to enrol a person in
+    `enrolling_scope_id`.
+    """
     signed_request = requester.question(
         institution, FIND, scope.payload(enrolling_scope_id, locator), time_ms
     )

@@ -128,7 +128,10 @@ class Outbox(Generic[_E]):
             raise
 
     async def resume(self, entry: _E) -> Committed | None:
-        """Resubmit a saved entry. Return None if its transaction was rejected or has expired, so that a retry is safe."""
+        """Resubmit a saved entry.
+
+        Return None if its transaction was rejected or has expired, so that a retry is safe.
+        """
         try:
             return await self.resubmit(entry)
         except Refused:

@@ -123,7 +123,10 @@ from consilium.ledger.weight import Weight
 
 
 def next_validators(state: StateReader, current: ValidatorSet) -> ValidatorSet:
-    """Return the newest decided validator set from state, or else `current_set`. It votes from the height after next."""
+    """Return the newest decided validator set from state, or else `current_set`.
+
+    It votes from the height after next.
+    """
     decided_set = VALIDATORS.get(state)
     if decided_set is None or decided_set.validators == list(current.validators):
         return current

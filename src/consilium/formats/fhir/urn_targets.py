@@ -29,8 +29,9 @@ class UrnTargets:
         )
 
     def resolve(self, urn: str, bundle_ids: Iterable[bytes], recorded_ms: int) -> str | None:
-        """Return the target of a URN that occurs in a record written at `recorded_ms`. The first of `bundle_ids` that has
-        the URN decides.
+        """Return the target of a URN that occurs in a record written at `recorded_ms`.
+
+        The first of `bundle_ids` that has the URN decides.
 
         An entry that the chart already had is not recorded again. If none of the bundles has the URN, the resources
         that had it at that time are therefore used. If several resources match, the result is None, because a guess

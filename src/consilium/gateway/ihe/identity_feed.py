@@ -42,7 +42,8 @@ def hold_merge(
 ) -> None:
     """Hold a sender's assertion that an account was replaced. A retry adds no second item. This blocks.
 
-    `survivor_reference` is the reference in the sender's link, and `surviving_account` is its account, if that is known.
+    `survivor_reference` is the reference in the sender's link, and `surviving_account` is its account, if
+    that is known.
     """
     identifiers = [dict(identifier) for identifier in parts(survivor_reference.get("identifier"))]
     survivor_name = text(survivor_reference.get("reference")) or "".join(

@@ -114,7 +114,8 @@ class ActiveRecordStore:
     ) -> None:
         """Apply a batch's pending retractions after the queue accepted it, and retire their references. Idempotent.
 
-        `patient_reference` is the reference of the message's patient, and `traits` are their demographics if these changed.
+        `patient_reference` is the reference of the message's patient, and `traits` are their demographics if
+        these changed.
         """
         parameters = {"of": batch_key(self.database, idempotency_key)}
         with self.database.write() as transaction:

@@ -46,8 +46,8 @@ def routes(
 ) -> list[web.RouteDef]:
     """Return the metadata and health routes.
 
-    The CapabilityStatement lists an interaction or operation of `declared_capabilities` only if one of the `other_routes` serves it.
-    `health` returns a status object with the key `healthy`.
+    The CapabilityStatement lists an interaction or operation of `declared_capabilities` only if one of the
+    `other_routes` serves it. `health` returns a status object with the key `healthy`.
     """
     start_time = instant(wall_ms())
     routed_capabilities = {capability for route in other_routes for capability in capabilities_of(route)}

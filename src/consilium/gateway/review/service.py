@@ -179,7 +179,10 @@ def _require_allowed(review_item: Item, action: str, reason: str) -> None:
     allowed_actions = actions_of(review_item, is_proposal=review_item.kind in CONFIRMATIONS)
     if action not in allowed_actions:
         allowed_text = ", ".join(allowed_actions) or "nothing"
-        message = f"item {review_item.number} ({review_item.kind}, {review_item.state}) allows {allowed_text}, but not {action}"
+        message = (
+            f"item {review_item.number} ({review_item.kind}, "
+            f"{review_item.state}) allows {allowed_text}, but not {action}"
+        )
         raise Refused("review.wrong_action", message)
     if not 0 < len(reason.strip()) <= REASON_CHARS_MAX:
         raise Refused("review.no_reason", f"the reason must have 1 to {REASON_CHARS_MAX} characters")

@@ -40,7 +40,10 @@ def read(element: Any, data_type: str, target_types: Collection[str] = ()) -> It
 
 
 def parse_reference_predicate(text: str, base: str, target_type: str = "") -> ValuePredicate:
-    """Parse `Patient/1`, `1` or a URL. URLs under `base` are local. `target_type` is the type modifier. Raises Refused."""
+    """Parse `Patient/1`, `1` or a URL.
+
+    URLs under `base` are local. `target_type` is the type modifier. Raises Refused.
+    """
     reference = remove_escapes(text).removeprefix(f"{base}/")
     match = _LITERAL.fullmatch(reference)
     if match and not match["server"]:

@@ -15,9 +15,9 @@ def find_encounter(
 ) -> str | None:
     """Resolve an encounter to its id in the chart. This does blocking I/O.
 
-    `encounter_reference` is an id that the client assigned, a `system|value` identifier, or already a chart id. The first two must
-    match exactly one of the patient's encounters, or the result is None. A chart id is returned without a lookup,
-    because only an access decision reveals its type.
+    `encounter_reference` is an id that the client assigned, a `system|value` identifier, or already a chart
+    id. The first two must match exactly one of the patient's encounters, or the result is None. A chart id is
+    returned without a lookup, because only an access decision reveals its type.
     """
     encounter_reference = encounter_reference.removeprefix("Encounter/")
     is_identifier = "|" in encounter_reference.lstrip("|")

@@ -269,7 +269,8 @@ class Store:
     ) -> None:
         """Store tokens, and their grant if it is new. Raises Refused `smart.busy`.
 
-        `tokens_by_kind` maps each kind to a token, scope and expiry. `used_token` is the refresh token that was exchanged.
+        `tokens_by_kind` maps each kind to a token, scope and expiry. `used_token` is the refresh token that
+        was exchanged.
         """
         with self.database.write() as transaction:
             if rows.first(transaction, GRANTS, GRANTS.c.id == grant.id) is None:

@@ -215,7 +215,10 @@ class _References:
 
 def wrong_target_message(target_type: str, allowed_types: frozenset[str]) -> str:
     """Return the error message for a reference to a disallowed type."""
-    return f"may not refer to {'an' if target_type[0] in 'AEIO' else 'a'} {target_type} (only to: {', '.join(sorted(allowed_types))})"
+    return (
+        f"may not refer to {'an' if target_type[0] in 'AEIO' else 'a'} {target_type} (only to: "
+        f"{', '.join(sorted(allowed_types))})"
+    )
 
 
 def _identified(identifier: Any) -> Iterator[str]:

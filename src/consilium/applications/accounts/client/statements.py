@@ -115,7 +115,8 @@ def to_csv(
 ) -> bytes:
     """Return the statement as CSV (RFC 4180, UTF-8), oldest entry first.
 
-    `name_of` maps an id to a display name and `note_of` maps a transaction to its note. Both return "" if there is none.
+    `name_of` maps an id to a display name and `note_of` maps a transaction to its note. Both return "" if
+    there is none.
     """
     digits = account_statement.currency.digits
     rows = (

@@ -221,6 +221,7 @@ def _read_codes(code_or_path: str) -> list[bytes]:
 def _single_code(codes: set[bytes], code_or_path: str) -> bytes:
     if len(codes) != 1:
         raise BAD_CODE(
-            f"{code_or_path}: expected one member card but found {len(codes) or 'none'}; type the code of the card to use"
+            f"{code_or_path}: expected one member card but found {len(codes) or 'none'}; "
+            "type the code of the card to use"
         )
     return next(iter(codes))

@@ -169,8 +169,9 @@ async def _with_card(office: ClaimsContext, bill: Bill) -> tuple[Bill, KnownCove
 
 
 async def _parse_single(request: Request, read: Callable[[Resource], _T], resource_type: str) -> _T:
-    """Parse the one resource of type `resource_type` in the request. Raises `claims.bad_document` unless there is exactly
-    one.
+    """Parse the one resource of type `resource_type` in the request.
+
+    Raises `claims.bad_document` unless there is exactly one.
     """
     input_items = (
         await asyncio.to_thread(InputItems, _document(request, resource_type), read, resource_type)

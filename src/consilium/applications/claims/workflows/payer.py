@@ -437,8 +437,8 @@ class PayerService:
     ) -> list[KnownPayment]:
         """Settle a remittance in one transaction, with one payment for each provider.
 
-        `first_payment_id` is the id of the first payment. `recoupment_flags` marks the recoupments, or is None to derive them
-        from the document.
+        `first_payment_id` is the id of the first payment. `recoupment_flags` marks the recoupments, or is
+        None to derive them from the document.
         """
         states = await client.look(self.session, [claim.id for claim in claims])
         recoupment_flags = (

@@ -133,7 +133,10 @@ def _sentences(plot: Plot) -> Iterator[str]:
         yield from _describe_series(series, summary, plot, is_only_series=len(plot.series) == 1)
     plot_gaps = plot.gaps()
     for since_ms, until_ms in plot_gaps[:GAPS_LISTED_MAX]:
-        yield f"No readings from {_moment(since_ms, plot)} to {_moment(until_ms, plot)} ({length(until_ms - since_ms)})."
+        yield (
+            f"No readings from {_moment(since_ms, plot)} to "
+            f"{_moment(until_ms, plot)} ({length(until_ms - since_ms)})."
+        )
     if len(plot_gaps) > GAPS_LISTED_MAX:
         yield f"{len(plot_gaps) - GAPS_LISTED_MAX} more gaps."
     if plot.late:

@@ -157,7 +157,8 @@ def bind(transaction: DatabaseTransaction, device_id: int, binding: Binding, now
         if not (ends_before or begins_after):
             verb_phrase = "has it" if existing_binding.until_ms is None else "had it at that time"
             raise BOUND_ALREADY(
-                f"{label_of(transaction, device_id)}: {existing_binding.person.hex() or 'an erased patient'} {verb_phrase}"
+                f"{label_of(transaction, device_id)}: "
+                f"{existing_binding.person.hex() or 'an erased patient'} {verb_phrase}"
             )
     if stopped_ms is not None:
         transaction.execute(devices.update().where(devices.c.id == device_id).values(revoked_ms=None))

@@ -198,7 +198,8 @@ def measured(names: Names, number: Decimal | None, unit: str, *, where: str, bou
         if unit_code or len(measurement_type.scale.units.keys() - {"1"}) > 1:
             problem = f"{unit_code[:40]!r} is not a unit" if unit_code else "it has no unit"
             raise WRONG_UNIT(
-                f"{where}: {problem} for {measurement_type.title.lower()}, which is measured in {measurement_type.scale.format_units()}"
+                f"{where}: {problem} for {measurement_type.title.lower()}, "
+                f"which is measured in {measurement_type.scale.format_units()}"
             )
         unit_code = measurement_type.scale.default_unit
     if measurement_type is OXYGEN and unit_code == "%" and number is not None and 0 < number <= 1:

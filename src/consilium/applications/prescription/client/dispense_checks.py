@@ -101,7 +101,8 @@ def _require_product(
         ordered_product, dispensed_product, allowed_substitution, declared_substitution, has_brands=has_brands
     ):
         strict.note(
-            f"No drug table confirms that {dispensed_product} is equivalent to {ordered_product}. The pharmacist must check it."
+            f"No drug table confirms that {dispensed_product} is equivalent to {ordered_product}. "
+            "The pharmacist must check it."
         )
 
 

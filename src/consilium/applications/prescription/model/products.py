@@ -117,7 +117,8 @@ def require_permitted(
             else (dispensed, f"{ordered} ({', '.join(code.code for code in ordered.codes)})")
         )
         raise SUBSTITUTION_FORBIDDEN(
-            f"{product_labels[0]} instead of {product_labels[1]}: the prescription allows {_ALLOWED[allowed_substitution]}"
+            f"{product_labels[0]} instead of {product_labels[1]}: "
+            f"the prescription allows {_ALLOWED[allowed_substitution]}"
         )
     if is_suspect and not declared_substitution:
         raise SUBSTITUTION_FORBIDDEN(

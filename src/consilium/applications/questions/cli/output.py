@@ -209,7 +209,10 @@ def _rows(question_number: int, question_result: QuestionResult) -> list[tuple[o
     ]
     if question_result.mean is not None:
         (bar,) = question_result.bars
-        mean_text = f"{question_result.mean:.2f}{_format_margin(question_result.mean_margin, 2)}, of {_format_count(bar)}"
+        mean_text = (
+            f"{question_result.mean:.2f}{_format_margin(question_result.mean_margin, 2)}, "
+            f"of {_format_count(bar)}"
+        )
         rows = [(question_number, question_result.label, mean_text, bar.of)]
     return rows
 

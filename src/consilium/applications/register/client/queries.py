@@ -155,7 +155,10 @@ async def all_trials(source: Source) -> list[bytes]:
 
 
 def registration_of(content: bytes) -> Registration | None:
-    """Parse a published registration, or return None if it is invalid. An invalid file still counts as a trial version."""
+    """Parse a published registration, or return None if it is invalid.
+
+    An invalid file still counts as a trial version.
+    """
     try:
         registration = readers.read_published(content)
     except (Refused, ValueError):

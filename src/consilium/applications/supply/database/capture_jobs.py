@@ -32,7 +32,9 @@ def find(database: Database, job_id: str) -> bytes | None:
 
 
 def page(database: Database, before_sequence: int | None, count: int) -> tuple[list[bytes], int | None]:
-    """Return up to `count` capture reports, newest first, and the `before_sequence` of the next page, if there is one."""
+    """Return up to `count` capture reports, newest first, and the `before_sequence` of the next page, if
+    there is one.
+    """
     query = CAPTURE_JOBS.select().order_by(_JOBS.sequence.desc()).limit(count + 1)
     with database.read() as transaction:
         rows = transaction.execute(

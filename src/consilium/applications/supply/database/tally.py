@@ -68,7 +68,8 @@ def is_counted_until_sold(store: Inventory, lot_id: bytes) -> bool:
 def track_individually(store: Inventory, pack: Pack, states: Sequence[State], *, may_unpack: bool) -> Pack:
     """Start to track a pack by serial number, and subtract it from the stock that is tracked only by quantity.
 
-    The pack comes from a quantity of its lot in one of `states`. If `may_unpack` is true, that quantity may be in a case.
+    The pack comes from a quantity of its lot in one of `states`. If `may_unpack` is true, that quantity may
+    be in a case.
 
     Raises Refused `supply.more_than_there`, `supply.inside_another`, or the error for the pack's own state.
     """

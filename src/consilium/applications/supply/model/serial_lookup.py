@@ -96,8 +96,8 @@ async def manufacturer_of(session: Session, gs1_number: str) -> Manufacturer | N
     for prefix, accreditation in zip(prefixes, accreditations, strict=True):
         if accreditation is not None:
             manufacturer_id = await certified_state.judge(
-                lambda state: contract.maker_of(state, prefix, time_ms)
-            )  # noqa: B023
+                lambda state: contract.maker_of(state, prefix, time_ms)  # noqa: B023
+            )
             if manufacturer_id is not None:
                 return Manufacturer(prefix, manufacturer_id)
     return None

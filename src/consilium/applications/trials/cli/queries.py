@@ -217,7 +217,10 @@ async def mine(session: Session, code: CodeArgument) -> Answer:
             if current_form.again_by_ms is None
             else f" Sign it by {when(current_form.again_by_ms)}, or leave."
         )
-        message += f" Form {current_form.form} is in force now: `consilium documents get {document_digest}`.{deadline_text}"
+        message += (
+            f" Form {current_form.form} is in force now: "
+            f"`consilium documents get {document_digest}`.{deadline_text}"
+        )
     return Answer(json_output, message)
 
 

@@ -186,7 +186,9 @@ def require_form(progress: Course, form_version: int, time_ms: int) -> None:
 
 
 def lapsed(progress: Course, form_version: int, time_ms: int) -> InForce | None:
-    """Return a newer form whose re-consent deadline has passed, which invalidates consent to `form_version`, or None."""
+    """Return a newer form whose re-consent deadline has passed, which invalidates consent to `form_version`,
+    or None.
+    """
     newer_forms = [
         newer_form
         for newer_form in progress.forms

@@ -65,7 +65,8 @@ def read(raw: bytes) -> list[Item]:
             earlier_line, value = values_seen.get(key, (line_number, item.value))
             if value != item.value and not item.reason:
                 raise BAD_FILE(
-                    f"lines {earlier_line} and {line_number} give {item.subject[:40]} different values for {item.what[:80]}: "
+                    f"lines {earlier_line} and {line_number} give "
+                    f"{item.subject[:40]} different values for {item.what[:80]}: "
                     "add a column `visit` that tells the rows apart, or a `reason` for the correction"
                 )
             values_seen[key] = line_number, item.value

@@ -96,7 +96,8 @@ def answer(certificates: Sequence[WrittenCertificate], refusals: Sequence[tuple[
         (written_certificate,) = certificates
         repeat_note = "" if written_certificate.issued.done else ", which was certified before"
         message = (
-            f"{written_certificate.path}: give it to {written_certificate.vaccination.name}{repeat_note}. Anyone who has the file can show its "
+            f"{written_certificate.path}: give it to {written_certificate.vaccination.name}{repeat_note}. "
+            "Anyone who has the file can show its "
             "contents."
         )
         return Answer(json_output, message)

@@ -80,7 +80,8 @@ def _figures(title: str, partial_certificate: Certificate) -> str:
     qr_texts = qr_codes.write(partial_certificate)
     has_several = len(qr_texts) > 1
     return "".join(
-        f"<figure>{qr.inline(text)}<figcaption>{escape(title)}{f' ({number} of {len(qr_texts)})' if has_several else ''}"
+        f"<figure>{qr.inline(text)}"
+        f"<figcaption>{escape(title)}{f' ({number} of {len(qr_texts)})' if has_several else ''}"
         "</figcaption></figure>"
         for number, text in enumerate(qr_texts, 1)
     )

@@ -66,10 +66,16 @@ class Contradiction:
                     f"{validator_text} prepared two blocks {position_text}: {first_hash}… and {second_hash}…"
                 )
             case VoteKind.COMMIT:
-                return f"{validator_text} signed commits for two blocks {position_text}: {first_hash}… and {second_hash}…"
+                return (
+                    f"{validator_text} signed commits for two blocks {position_text}: "
+                    f"{first_hash}… and {second_hash}…"
+                )
             case VoteKind.VIEW_CHANGE:
                 view_text = f"for view {evidence.view} at height {evidence.height}"
-                return f"{validator_text} sent two conflicting view changes {view_text}: {first_hash}… and {second_hash}…"
+                return (
+                    f"{validator_text} sent two conflicting view changes {view_text}: "
+                    f"{first_hash}… and {second_hash}…"
+                )
 
 
 async def contradictions(rpc: RpcClient, chain_id: bytes, time_ms: int) -> list[Contradiction]:

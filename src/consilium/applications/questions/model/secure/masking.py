@@ -91,7 +91,10 @@ def encrypt(vector: bytes, public_keys: Sequence[bytes]) -> bytes:
 
 
 def decrypt(message: bytes, secret: bytes, position: int, participant_count: int) -> bytes | None:
-    """Decrypt a message as the participant at `position` among `participant_count`. Return None if the message is malformed."""
+    """Decrypt a message as the participant at `position` among `participant_count`.
+
+    Return None if the message is malformed.
+    """
     own_box = message[position * _KEY_BOX_BYTES : (position + 1) * _KEY_BOX_BYTES]
     try:
         return boxes.unlock(

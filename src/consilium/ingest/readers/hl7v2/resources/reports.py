@@ -67,7 +67,10 @@ def report_times(order: Order) -> Json:
 def report(
     order: Order, obr: Segment, content_segments: Sequence[Segment], result_references: Sequence[str]
 ) -> Json:
-    """Convert an order's OBR. `content_segments` are its text and files, and `result_references` are its observations' references."""
+    """Convert an order's OBR.
+
+    `content_segments` are its text and files, and `result_references` are its observations' references.
+    """
     active_segments = [obx for obx in content_segments if status_of(obx) != IN_ERROR]
     for obx in content_segments:
         lookup(obx, 11, STATUSES)
