@@ -215,7 +215,7 @@ def test_custom_delimiters_are_honoured():
         ((result() + admission("A01") + result())[:-60].encode(), "the message has no end: it is cut off"),
         (f"\x0b{result()}\x1c\r\x0b{result()}"[:-9].encode(), "the message has no end: it is cut off"),
         (f"BHS|^~\\&\r{result()}".encode(), "BHS has no trailer: the file is cut off"),
-        (f"BHS|^~\\&\r{result()}BTS|2\r".encode(), "says that it has 2 messages, and 1 are there"),
+        (f"BHS|^~\\&\r{result()}BTS|2\r".encode(), "the batch declares 2 messages, but has 1"),
         (b"MSH|^~\\&|LAB|K\r", "MSH-9: it has no message type"),
         (result().encode("latin-1"), "MSH-18: it declares 'UNICODE UTF-8', but the text is not in that"),
         (result(charset="EBCDIC").encode(), "MSH-18: it names an unknown character set: 'EBCDIC'"),
