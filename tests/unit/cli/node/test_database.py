@@ -206,7 +206,7 @@ def test_the_request_to_reapply_erasures_survives_a_crash_after_the_import(tmp_p
         request.unlink()
         return mark(*arguments)
 
-    monkeypatch.setattr(legacy, "_mark", answer_the_first_request)
+    monkeypatch.setattr(legacy, "_mark_imported", answer_the_first_request)
     monkeypatch.setattr(legacy, "sync_folder", lambda _: 1 / 0)
     with opened(folder) as database, pytest.raises(ZeroDivisionError):
         database.prepare(CLAIMS_SCHEMA)
