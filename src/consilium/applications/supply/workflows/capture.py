@@ -469,8 +469,8 @@ class _EventBatch:
             temporary_id = new_id()
             return operations(
                 pending_operation._replace(of=(temporary_id,)),
-                {temporary_id: shipments[pending_operation.of[0]]},
-            )  # type: ignore[index]
+                {temporary_id: shipments[pending_operation.of[0]]},  # type: ignore[index]
+            )
         return operations(pending_operation, shipments)
 
     async def _submit(self) -> None:
