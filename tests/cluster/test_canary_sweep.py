@@ -11,7 +11,7 @@ import pytest
 from consilium import sdk
 from consilium.appkit import plugins
 from consilium.applications.claims.database.tables import ClaimsTables
-from consilium.cli.demo.canaries import STEM, forms_of
+from consilium.cli.demo.canaries import CANARY_PREFIX, forms_of
 from consilium.client.crypto.envelope import Context
 from consilium.client.operations.charts import patient_data
 from consilium.client.operations.records.erasure_certificate import verify_certificate
@@ -83,7 +83,7 @@ def test_the_search_finds_a_planted_canary(tmp_path, encode):
 
 @pytest.mark.parametrize("padding", [b"", bytes(1_000)], ids=["alone", "padded"])
 def test_the_search_finds_every_form_of_the_longest_word(padding):
-    canaries, name = Canaries(), "x" * (FORM_BYTES_MAX // 2 - len(STEM) - 2)
+    canaries, name = Canaries(), "x" * (FORM_BYTES_MAX // 2 - len(CANARY_PREFIX) - 2)
     canaries.word("absent")
     for form in forms_of(canaries.word(name)).values():
         assert canaries.found_in(padding + form + padding) == {name}
