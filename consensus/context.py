@@ -47,7 +47,11 @@ class HeightContext:
         return first_view(self.generation)
 
     def admits(self, height: int, generation: int) -> bool:
-        """Return whether the known recoveries allow this generation to decide this height."""
+        """Return whether votes of this generation may decide the block at this height.
+
+        Each recovery from a lost quorum starts a new voting generation, and the known recovery plans determine the
+        answer.
+        """
         return admits(self.recoveries, height, generation)
 
     @property

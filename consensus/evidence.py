@@ -112,7 +112,9 @@ def vote_kind(message: Signed) -> VoteKind:
 
 
 def content(message: Signed) -> Digest:
-    """Return the 32 bytes that must be equal in all messages with the same kind, height, view and sender."""
+    """Return the 32-byte value that a vote is for. Two votes with the same kind, height, view and sender conflict if
+    their values differ.
+    """
     if isinstance(message, ViewChange):
         return claim_hash(prepared_at(message.prepared))
     return Digest(message.block_hash)

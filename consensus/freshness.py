@@ -121,7 +121,8 @@ def corrected_time(local_ms: int, earliest_ms: int, latest_ms: int) -> int:
 class Apart:
     """The local clock's skew from the clocks of other validators.
 
-    It is `ahead_ms` ahead of `clocks` of the `validators` validators. A negative value means that it is behind.
+    `ahead_ms` is how far the local clock is ahead, and is negative if it is behind. `clocks` is the number of
+    validators that show this skew, and `validators` is the total number of validators.
     """
 
     ahead_ms: int

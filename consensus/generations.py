@@ -85,9 +85,9 @@ def lineage(plans: Iterable[RecoveryPlan]) -> tuple[RecoveryPlan, ...]:
 
 
 def admits(plans: Sequence[RecoveryPlan], height: int, generation: int) -> bool:
-    """Return whether the recovery plans in force allow this generation to decide this height.
+    """Return whether votes of this generation may decide the block at this height, given the recovery plans in force.
 
-    A generation above all plans is allowed, because its certificate proves a later recovery.
+    A generation that is newer than all known plans is allowed, because its commit certificate proves a later recovery.
     """
     if plans and generation > plans[-1].generation:
         return True

@@ -108,9 +108,10 @@ class WorkPending:
 
 @dataclass(frozen=True, slots=True)
 class Advanced:
-    """The parent of `context.height` is executed and committed, after Decide or a catch-up.
+    """An input that tells the replica that the host has executed and committed the block before `context.height`.
 
-    `work_pending` is as in WorkPending. `certificate` is the parent's, and may reveal equivocation.
+    It follows a Decide effect or a catch-up. `work_pending` says whether the node has uncommitted batches or
+    transactions. `certificate` is the commit certificate of that block, and may reveal equivocation.
     """
 
     context: HeightContext
@@ -134,9 +135,10 @@ class Censored:
 
 @dataclass(frozen=True, slots=True)
 class VoteFloor:
-    """Allow the replica to vote from this height, as computed by `restart.judge` and subject to its vote log.
+    """An input that allows a restarted replica to vote from this height on, unless its vote log forbids it.
 
-    Until then, `abstain_below` applies. Logged votes at this height are resent.
+    `restart.judge` computes the height. Until this input arrives, the replica does not vote below `abstain_below`. The
+    replica resends the votes that it has logged at this height.
     """
 
     height: int

@@ -15,7 +15,10 @@ VIEW_TIMEOUT_MAX_MS: Final = 10_000
 VIEW_TIMEOUT_GROWTH: Final = (3, 2)
 """Each view's timeout is 3/2 of the previous one, up to the maximum."""
 FAILURES_MAX: Final = 12
-"""The cap on counted view failures. The timeout is at its maximum by then and must be able to recover."""
+"""The maximum number of failed views that the replica counts when it computes the view timeout.
+
+The timeout has reached its maximum by then, and the cap lets it shrink again once blocks are decided.
+"""
 RESEND_FIRST_MS: Final = 250
 RESEND_MS: Final = 1_000
 """A stalled replica resends its last votes after RESEND_FIRST_MS, and then at this interval."""
@@ -31,7 +34,7 @@ CATCH_UP_EVERY_MS: Final = 1_000
 """The minimum interval between catch-up requests to the host."""
 
 VOTES_PER_VALIDATOR_MAX: Final = 4
-"""The number of views (the highest) for which each validator's votes of each kind are kept."""
+"""The number of views for which a replica keeps each validator's votes of each kind. It keeps the highest views."""
 FUTURE_PER_VALIDATOR_MAX: Final = 8
 """The number of next-height messages buffered per validator."""
 PEERS_MAX: Final = 256

@@ -78,8 +78,9 @@ class OtherHeights:
         return [message for message in messages if not isinstance(message, Decided)]
 
     def advance(self, height: int, validators_hash: bytes) -> list[Message]:
-        """Discard everything that is not above `height`, and return the buffered messages for it, ordered by sender
-        key.
+        """Move to a new height, and return the messages that were buffered for it, ordered by sender key.
+
+        This empties the buffer, and stops tracking the peers that are not above `height`.
         """
         self._heights_by_peer = {
             peer: peer_height for peer, peer_height in self._heights_by_peer.items() if peer_height > height

@@ -20,7 +20,9 @@ from consilium.ledger.errors import InvariantBroken
 
 VOTES_BYTES_MAX: Final = CERTIFICATE_BYTES_MAX + 256
 PROPOSALS_MAX: Final = 2
-"""The last block voted for and the last block prepared, if they differ."""
+"""The maximum number of blocks in a vote log entry: the last block voted for and the last block prepared, if they
+differ.
+"""
 PROMISE_BYTES_MAX: Final = VOTES_BYTES_MAX + PROPOSALS_MAX * BLOCK_BYTES_MAX + 16
 
 

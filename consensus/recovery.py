@@ -18,7 +18,9 @@ from consilium.ledger.errors import PeerFault
 from consilium.ledger.validators import VALIDATORS_MAX, Validator, ValidatorSet
 
 CONFIRMATIONS_MAX: Final = 2 * VALIDATORS_MAX
-"""The validators at the time of the recovery can confirm it, and so can the current ones."""
+"""The maximum number of confirmations of one recovery. Both the validators at the time of the recovery and the current
+validators can confirm it.
+"""
 RECOVERY_BYTES_MAX: Final = 256 + VALIDATORS_MAX * (64 + 112) + CONFIRMATIONS_MAX * 128
 NOTICE_BYTES_MAX: Final = 384
 
@@ -27,9 +29,10 @@ _CONFIRMATION_TAG: Final = Tag("consilium/recovery-confirmation/1")
 
 
 class Approval(codec.Wire, frozen=True):
-    """A validator's signature of a plan.
+    """A validator's signature on a plan to recover the network after it has lost its quorum.
 
-    A *witness* also states that its vote log is intact and has no commit vote above the base block.
+    If `witness` is set, the validator also states that its vote log is intact and has no commit vote above the plan's
+    base block.
     """
 
     validator: codec.Bytes32
@@ -45,7 +48,10 @@ class Confirmation(codec.Wire, frozen=True):
 
 
 class Recovery(codec.Wire, frozen=True):
-    """A recovery certificate. `validators` is the set that the plan names."""
+    """A recovery certificate: a plan to resume the chain after a lost quorum, with its approvals and confirmations.
+
+    `validators` is the validator set that the plan names.
+    """
 
     plan: RecoveryPlan
     validators: Annotated[list[Validator], msgspec.Meta(min_length=1, max_length=VALIDATORS_MAX)]
@@ -54,15 +60,19 @@ class Recovery(codec.Wire, frozen=True):
 
     @property
     def may_have_lost_blocks(self) -> bool:
-        """Whether blocks may have been lost, because the non-witness validators could have decided one above the
-        base.
+        """Whether the recovery may have discarded a decided block above the plan's base block.
+
+        That is possible if the validators that did not vouch for their vote logs (as witnesses) are enough to form a
+        quorum.
         """
         validators = ValidatorSet(self.validators)
         return validators.n - sum(approval.witness for approval in self.approvals) >= validators.quorum
 
     @property
     def confirmed_by(self) -> list[bytes]:
-        """The institutions that have confirmed."""
+        """The institutions that have confirmed that they resubmitted the revocations and erasures that this recovery
+        lost.
+        """
         return [confirmation.validator.institution for confirmation in self.confirmations]
 
     def is_approved_by(self, validators: ValidatorSet) -> bool:
@@ -96,10 +106,11 @@ class SignedPlan(codec.Wire, frozen=True):
 
 
 class Notice(codec.Wire, frozen=True):
-    """A node's periodic message to its peers.
+    """The recovery status that a node periodically sends to its peers.
 
-    `remembers` is false for a validator that lost its vote log. `pending` is the plan for which the sender awaits a
-    quorum. `digest` covers its certificates, and a peer with a different digest sends its own.
+    `remembers` is false for a validator that lost its vote log. `pending` is the recovery plan for which the sender
+    awaits a quorum. `digest` covers the sender's recovery certificates, and a peer with a different digest responds
+    with its own certificates.
     """
 
     remembers: bool
@@ -108,7 +119,7 @@ class Notice(codec.Wire, frozen=True):
 
 
 def approve(key: SigningKey, plan: RecoveryPlan, *, witness: bool) -> Approval:
-    """Sign a plan."""
+    """Sign a validator's approval of a recovery plan."""
     return Approval(key.public, witness, key.sign(_approval_digest(plan, witness)))
 
 

@@ -146,7 +146,7 @@ class Replica:
     # Inputs -------------------------------------------------------------------------------------------------------
 
     def suspend(self) -> None:
-        """Stop this replica from voting permanently.
+        """Permanently stop this replica from voting.
 
         This takes effect immediately, so the caller can rely on `sealed_height` afterwards.
         """

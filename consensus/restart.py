@@ -46,7 +46,8 @@ SEARCHED_HEIGHTS: Final = 8
 SILENT_HEIGHTS: Final = 2
 """The maximum number of heights above the newest certified block at which any vote can exist."""
 NEVER: Final = codec.UINT_MAX
-"""The voting floor of a replica that has not yet completed the restart check."""
+"""A height that no chain reaches. It keeps a restarted replica from voting until its peers have reported their status.
+"""
 REQUEST_BYTES_MAX: Final = 32
 STATUS_BYTES_MAX: Final = HEADER_BYTES_MAX + CERTIFICATE_BYTES_MAX + REPORTED_VOTES_MAX * 160 + 64
 
@@ -231,7 +232,8 @@ class Verdict:
 def judge(
     vote_log: Promise | None, statuses: Mapping[bytes, VerifiedStatus], validator_sets: Sequence[ValidatorSet]
 ) -> Verdict | None:
-    """Compute the voting floor, or return None until a quorum of each validator set has responded.
+    """Compute the lowest height at which a restarted validator may vote (its floor), or return None until a quorum of
+    each validator set has responded.
 
     `statuses` is keyed by validator key and includes the requester's own status. `validator_sets` holds the sets of the
     current and next height. Responses from non-validators and from validators that lost their logs can only raise

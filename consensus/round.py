@@ -38,7 +38,7 @@ class Phase(Enum):
 class Proposal:
     """The block that this replica votes for in its view.
 
-    If it is the primary, `own` is true and `justification` is sent with the block.
+    If this replica is the primary, `own` is true and the replica sends `justification` with the block.
     """
 
     block: Block

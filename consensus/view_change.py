@@ -29,11 +29,11 @@ class Mandate:
 
 
 def mandate(view_changes: list[tuple[int, ViewChange]], quorum: int) -> Mandate | None:
-    """Build a justification from a view's verified view changes and their validator indexes, or return None without a
-    quorum.
+    """Determine which block the new primary must propose, and build the proof for it. Return None without a quorum of
+    view changes.
 
-    View changes with the highest prepared blocks are preferred, because re-proposing a prepared block wastes no
-    work.
+    `view_changes` holds the view's verified view change messages with their senders' validator indexes. Those with the
+    highest prepared blocks are preferred, because re-proposing a prepared block wastes no work.
     """
     if len(view_changes) < quorum:
         return None

@@ -38,7 +38,7 @@ REPLAY_TIMEOUT_S = 1_200
 SHOWN_AS_FAILED_MAX = 100
 
 Task = tuple[int, int, bool]
-"""The seed, the number of validators, and whether it is a recovery schedule."""
+"""One simulation run: the seed, the number of validators, and whether it is a recovery scenario."""
 
 
 def parse() -> argparse.Namespace:
@@ -74,7 +74,7 @@ def parse() -> argparse.Namespace:
 
 
 def regressions() -> list[tuple[int, int]]:
-    """Return the recorded regression schedules, in file order."""
+    """Return the seed and the number of validators of each recorded regression run, in file order."""
     lines = [line.split() for line in REGRESSIONS.read_text().splitlines() if line and line[0] != "#"]
     return [(int(line[0]), int(line[1])) for line in lines]
 

@@ -122,7 +122,9 @@ def search_all(arguments: argparse.Namespace) -> dict[str, object]:
 
 
 def cross_check(arguments: argparse.Namespace, search: Walk) -> tuple[int, int]:
-    """Run scenarios without merging. Return how many ran, and how many ended in a state that the search missed."""
+    """Cross-check the search by running scenarios without merging equal states. Return how many ran, and how many ended
+    in a state that the search missed.
+    """
     rng = random.Random(arguments.seed)
     reached_states = {state.portrait for state in search.layer}
     partitions = two_way(len(search.council.keys))

@@ -45,12 +45,13 @@ REFERENCED_TYPES = (
     "Substance",
     "Task",
 )
-"""Resource types that are served with the charts that refer to them, and Task, which HL7 left out of the compartment.
+"""The searchable resource types outside HL7's Patient compartment: shared types that are served with the charts that
+refer to them, and Task, which HL7 left out.
 """
 
 TESTS = PROJECT / "tests" / "unit" / "gateway" / "search"
 EXAMPLES = re.compile(r"/example|-extensions-|-genetic-")
-"""Parameters for elements that only a profile has."""
+"""Matches HL7's example and extension search parameters, whose elements exist only in a profile."""
 
 NOT_SERVED = ("_content", "_filter", "_query", "_text", "near", "phonetic")
 """Parameters that have no expression or need more than a comparison: full text, named queries, distance and phonetics.

@@ -20,8 +20,9 @@ from pathlib import Path
 from typing import IO, Final
 
 RING_BYTES_MAX: Final = 4 * 1024**3
-"""This is six times the size of the buckets of ten million keys. One bucket in 400 is overwritten before it changes
-again.
+"""The maximum size of the ring buffer file, which is six times the size of the trie buckets of ten million keys.
+
+At this size, one bucket in 400 is overwritten before it changes again.
 """
 FREE_PARTS: Final = 10
 """The file uses at most 1/FREE_PARTS of the disk's available space."""

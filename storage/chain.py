@@ -131,11 +131,15 @@ class ChainStore:
 
     @property
     def is_warm(self) -> bool:
-        """Whether the state has been scanned since startup. Until then, changing a key costs ten times as much."""
+        """Whether the state's keys have been preloaded into the caches since startup. Until then, changing a key costs
+        ten times as much.
+        """
         return self._state.is_warm
 
     def warm(self) -> None:
-        """Scan a little more of the state, as each commit does. A concurrent `commit` waits a few milliseconds."""
+        """Preload the next state keys into the caches, as each commit does. A concurrent `commit` waits a few
+        milliseconds.
+        """
         with self._write_lock:
             if not self._state.is_warm:
                 self._state.preload()
@@ -351,7 +355,10 @@ class ChainStore:
         return cached_page or read_events_of_kinds(self._store, after, limit, kinds, tip_height)
 
     def events_of(self, subject: bytes, after: Place, limit: int) -> list[tuple[Place, Event]]:
-        """Like `events`, but only for one 16-byte subject id."""
+        """Return the events about one 16-byte subject id, such as a patient, after a cursor and in order.
+
+        Raises the same errors as `events`.
+        """
         self._check_after_base(after)
         return self._up_to_tip(read_events_of(self._store, subject, after, limit))
 

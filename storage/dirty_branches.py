@@ -15,9 +15,9 @@ from consilium.ledger import trie_nodes
 from consilium.ledger.trie_proof import DEPTH_MAX
 
 WAITING_BRANCHES_MAX: Final = 98_304
-"""The limit of dirty branches, beyond which all are written.
+"""The maximum number of changed trie branches that are buffered in memory. Beyond it, all of them are flushed to disk.
 
-It covers fifteen million keys in about 60 MB.
+The limit is enough for a state of fifteen million keys, and takes about 60 MB.
 """
 TURNS: Final = 8
 
@@ -70,7 +70,9 @@ class DirtyBranches:
         return due_branches
 
     def committed(self, height: int, changed_branches: Branches) -> None:
-        """Record a height's changes, and clear the branches that it wrote."""
+        """Buffer the trie branches that a committed block changed, and drop the groups that were flushed to disk with
+        that block.
+        """
         due_groups = self._groups_due_at(height, changed_branches)
         with self._lock:
             self._add(changed_branches)

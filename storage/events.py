@@ -127,7 +127,7 @@ def read_events_of_kinds(
 def read_events_of(
     store: KeyValueReader, subject: bytes, after: Place, limit: int
 ) -> list[tuple[Place, Event]]:
-    """Like `read_events`, but only for one 16-byte subject id."""
+    """Return the events about one 16-byte subject id, such as a patient, after a cursor and in order."""
     positioned_events: list[tuple[Place, Event]] = []
     limit = min(limit, EVENTS_READ_MAX)
     loaded_row_key, row = b"", list[bytes]()

@@ -46,7 +46,9 @@ class SeenAt(NamedTuple):
 def height_writes(
     block: Block, batches: Sequence[bytes], outcome: Outcome, state_root: bytes, history: MountainRange
 ) -> tuple[list[Write], Tip]:
-    """Return a height's writes, except its certificate and state, and the new tip."""
+    """Return the database writes that store a block, and the new chain tip. The writes exclude its commit certificate
+    and state changes.
+    """
     height, block_hash = block.height, block.hash
     height_bytes = height.to_bytes(8, "big")
     new_history, completed_nodes = history.grow(merkle.leaf_hash(block_hash))

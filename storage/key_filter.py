@@ -21,9 +21,9 @@ FILTER_BYTES_MIN: Final = 256 * 1024
 FILTER_BYTES_MAX: Final = 64 * 1024 * 1024
 """Beyond this size, the filter saturates. False positives increase, but there are no false negatives."""
 WORD_BYTES: Final = 8
-"""The filter doubles to keep one word per key.
+"""The size of one word of the Bloom filter, which doubles in size to keep one word per key.
 
-Both halves keep all bits, so after eight doublings the false positive rate is one in a hundred.
+Doubling copies all bits into both halves, so after eight doublings the false positive rate is one in a hundred.
 """
 EVERYTHING: Final = b"\xff" * 33
 """A sentinel that sorts after every key hash."""
@@ -32,7 +32,10 @@ _LOW: Final = tuple(1 << (byte & 15) | 1 << 16 + (byte >> 4) for byte in range(2
 _HIGH: Final = tuple(bits << 32 for bits in _LOW)
 """Two bytes of a key's hash select one bit in each quarter of its word."""
 _HASH_TAIL: Final = struct.Struct(">26xBBI")
-"""The end of the hash selects the bits and word, because its start is constant within a range of the store."""
+"""The layout of the last bytes of a key hash, which select the key's word and bits in the filter.
+
+The first bytes are unsuitable, because neighbouring keys in the store share them.
+"""
 
 
 class KeyFilter:
@@ -85,7 +88,9 @@ class KeyFilter:
             table[word_selector & mask] |= _LOW[low_byte] | _HIGH[high_byte]
 
     def make_room(self, key_count: int) -> None:
-        """Grow the filter for this many keys. Growing early duplicates fewer bits."""
+        """Grow the filter to hold `key_count` keys. Growing copies the bits that are already set, so growing early
+        causes fewer false positives.
+        """
         while len(self._table) < min(key_count, self._words_max):
             # Both halves keep all bits, so a key is found whatever its new index bit is.
             self._table = self._table + self._table

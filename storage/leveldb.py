@@ -328,8 +328,10 @@ class LevelKV(_LevelReader):
             raise _closed_error(self.folder) from None
 
     def purge(self, prefixes: Sequence[bytes]) -> bool:
-        """Purge in two passes. LevelDB does not rewrite a bottom-level table that holds both a row and its deletion,
-        so new deletion markers above it force the rewrite.
+        """Remove deleted data under these prefixes from LevelDB's files, in two compaction passes.
+
+        LevelDB does not rewrite a bottom-level table that holds both a row and its deletion, so new deletion markers
+        above it force the rewrite.
         """
         had_no_readers = not self._handles
         opened_before = self._handles.opened_count

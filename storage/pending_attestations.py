@@ -1,6 +1,6 @@
-"""Track the erasures that this institution has applied but not yet attested.
+"""Track the erasures that this institution has carried out but not yet confirmed (attested) on the ledger.
 
-They are stored with the envelopes, so that a crash before attestation loses none.
+The list is stored in the same database as the encrypted records, so that a crash before the attestation loses none.
 """
 
 from __future__ import annotations

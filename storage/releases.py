@@ -1,4 +1,5 @@
-"""The custodian's journal of releases to attest, which is synced before any data leaves the node.
+"""The custodian's journal of the records that it has released to readers and must still report (attest) on the ledger.
+The journal is synced before any data leaves the node.
 
 The share store has one row per verdict. It holds one bit per record position, so a refetched record counts once,
 and the number of records already attested. A crash between the sync and the response journals a release that was
@@ -22,7 +23,9 @@ from consilium.storage.kv import KeyValue
 POSITIONS_MAX: Final = 65_536
 """The maximum number of records per verdict."""
 ROWS_MAX: Final = 65_536
-"""The journal's row limit. At the limit, releases stop until rows are attested and their windows have closed."""
+"""The journal's row limit. At the limit, the custodian releases no records until rows have been attested on the ledger
+and their access verdicts have expired.
+"""
 _BITMASK_BYTES_MAX: Final = POSITIONS_MAX // 8
 _ROW_BYTES_MAX: Final = _BITMASK_BYTES_MAX + 64
 
@@ -53,7 +56,9 @@ class ReleaseNote:
 
 @dataclass(frozen=True, slots=True)
 class PendingRelease:
-    """An unattested release: the number of records released under a verdict, and the time of the last."""
+    """A release of records that the custodian has not yet reported on the ledger: the number of records released under
+    one access verdict, and the time of the last release.
+    """
 
     key: ReleaseKey
     epoch: int
@@ -146,7 +151,9 @@ class ReleaseJournal:
             self._store.write(writes, sync=False)
 
     def forget(self, before_ms: int) -> int:
-        """Delete fully attested rows whose windows ended before this time, and return how many."""
+        """Delete the fully attested rows whose access verdicts expired before `before_ms`, and return how many were
+        deleted.
+        """
         with self._lock:
             expired_keys = [
                 key

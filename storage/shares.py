@@ -107,7 +107,9 @@ class ShareVault:
         return self._store.get(schema.share_key(compartment, epoch))
 
     def candidates(self, compartment: bytes, epoch: int) -> list[bytes]:
-        """Return an epoch's stored share, followed by its staged shares."""
+        """Return the encrypted key shares of a compartment's epoch: the stored share, followed by those of uncommitted
+        re-sharings.
+        """
         staged_shares = [staged_share.encrypted_share for staged_share in self.staged((compartment, epoch))]
         stored_share = self.share(
             compartment, epoch
@@ -144,7 +146,9 @@ class ShareVault:
         return [share for shares in list(self._staged.values()) for share in shares]
 
     def settle(self, adopted: Sequence[StagedShare], dropped: Sequence[StagedShare]) -> None:
-        """Atomically replace stored shares by the `adopted` staged ones, and delete the `dropped` ones."""
+        """Finish re-sharings atomically: the staged key shares in `adopted` replace the stored shares, and those in
+        `dropped` are deleted.
+        """
         with self._lock:
             adopted_by_epoch = {
                 share.epoch_id: share for share in adopted if share in self.staged(share.epoch_id)

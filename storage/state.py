@@ -49,7 +49,10 @@ ROW_BYTES: Final = 150
 PRELOADED_PER_COMMIT: Final = 2_048
 """The number of existing keys that each commit loads into the caches after startup, in about 5 ms."""
 PRELOADED_PER_CHANGE: Final = 16
-"""Extra keys loaded per changed key. One random lookup costs as much as scanning fifty keys."""
+"""The number of additional existing keys that a commit preloads into the caches for each key that it changes.
+
+One random lookup costs as much as scanning fifty keys.
+"""
 
 _MISSING: Final = b"missing"
 _undo_decoder = msgspec.msgpack.Decoder(dict[bytes, bytes | None])

@@ -69,7 +69,9 @@ class PreparedTrie(NamedTuple):
 
 
 class TrieHistoryReaders(NamedTuple):
-    """The functions that read a height's moves and undo data from a given source."""
+    """The functions that read a past block's trie changes (`moves`) and overwritten values (`undo`) from a store or
+    snapshot.
+    """
 
     moves: Callable[[int, KeyValueReader], Moves]
     undo: Callable[[int, KeyValueReader], Undo]
@@ -331,9 +333,9 @@ def read_moves(height: int, source: KeyValueReader) -> Moves:
 
 
 def _moves_on_path(path: bytes | None, moves: Moves) -> Moves:
-    """Filter moves to the children of the branches on a path.
+    """Keep only the recorded node changes (moves) of the children of the branches on one key's path.
 
-    A changed branch always appears in its parent's moves.
+    A changed branch always appears among the changes of its parent's children.
     """
     if path is None:
         return moves

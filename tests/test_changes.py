@@ -14,13 +14,13 @@ def plan(*paths):
     return changes.paths_by_tier(map(changes.selection_for, paths))
 
 
-def test_an_application_selects_its_own_tests_in_every_tier():
+def test_a_change_to_an_application_selects_its_own_tests_in_every_tier():
     assert plan("src/consilium/applications/timestamps/manifest.py") == {
         key: ["src/consilium/applications/timestamps/tests"] for key in changes.TIERS
     }
 
 
-def test_an_application_also_selects_the_applications_that_use_its_hooks():
+def test_a_change_to_an_application_also_selects_the_tests_of_its_hook_users():
     selection = changes.selection_for("src/consilium/applications/accounts/contract/__init__.py")
     assert ("integration", f"{CLAIMS}/tests") in selection.targets
     assert "claims" in selection.reason
@@ -36,18 +36,18 @@ def test_an_application_also_selects_the_applications_that_use_its_hooks():
         ("node/sync/snapshots.py", "node/sync"),
     ],
 )
-def test_the_kernel_selects_the_whole_default_and_safety_tiers(path, package):
+def test_a_change_to_the_kernel_selects_all_default_and_safety_tests(path, package):
     assert plan(path) == {"default": [], "integration": [f"tests/unit/{package}"], "safety": []}
 
 
 @pytest.mark.parametrize(
     ("path", "package"), [("src/consilium/gateway/gate/new.py", "gateway"), ("node/custody/new.py", "node")]
 )
-def test_another_package_selects_the_default_tier_and_its_integration_tests(path, package):
+def test_a_change_outside_the_kernel_selects_default_tests_and_its_own_integration_tests(path, package):
     assert plan(path) == {"default": [], "integration": [f"tests/unit/{package}"]}
 
 
-def test_a_page_selects_the_link_checks_and_the_tests_that_run_its_examples():
+def test_a_documentation_change_selects_the_link_checks_and_the_tests_of_its_examples():
     assert plan("src/native/README.md")["default"] == sorted(changes.PAGE_CHECKS)
     assert "tests/cluster/test_pages.py" in plan("docs/guides/integrators/sdk.md")["integration"]
     assert f"{CLAIMS}/tests/test_cluster.py" in plan(f"{CLAIMS}/README.md")["integration"]
@@ -61,12 +61,12 @@ def test_a_page_selects_the_link_checks_and_the_tests_that_run_its_examples():
         (f"{CLAIMS}/model/plans/README.md", f"{CLAIMS}/tests/test_terms.py"),
     ],
 )
-def test_a_page_selects_a_test_that_reads_it_indirectly(page, reader):
+def test_a_documentation_change_selects_a_test_that_reads_the_page_indirectly(page, reader):
     assert reader in plan(page)["integration"]
 
 
 @pytest.mark.parametrize("path", ["pyproject.toml", "tests/cluster/desk.py", "src/native/src/lib.rs", "new"])
-def test_a_path_without_a_rule_selects_everything(path):
+def test_a_changed_path_without_a_selection_rule_selects_all_tests(path):
     assert plan(path, "README.md") == {"default": [], "integration": [], "safety": []}
 
 
@@ -117,7 +117,7 @@ def test_the_runner_prints_its_reasons_and_passes_other_options_on(
     assert "Changed: tests/test_changes.py\n  a test file: its own tests\n" in capsys.readouterr().out
 
 
-def test_an_unknown_revision_is_an_error_and_no_change_is_not(monkeypatch, capsys):
+def test_the_changed_option_fails_for_an_unknown_revision_but_not_if_nothing_changed(monkeypatch, capsys):
     def fail(revision):
         raise changes.UnknownChanges("no such revision")
 

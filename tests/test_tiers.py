@@ -202,7 +202,7 @@ def test_strict_skips_fail_for_an_expected_failure(sample) -> None:
     assert run_pytest(folder, "--strict-skips").returncode == pytest.ExitCode.TESTS_FAILED
 
 
-def test_all_runs_three_tiers_after_a_failure_and_adds_them_up(sample) -> None:
+def test_running_all_tiers_continues_after_a_failure_and_sums_the_results(sample) -> None:
     folder = sample(
         """
 def test_default(): assert False

@@ -26,7 +26,8 @@ from consilium.runtime.periodic import periodically
 NAMES_EVERY_S: Final = 3_600.0
 """The interval between state scans for member names.
 
-Live votes are seen immediately, but those in a snapshot need a scan.
+The node learns a name immediately from an admission vote that it executes, but must scan for names that arrived in a
+snapshot.
 """
 MEMBERS_MAX: Final = PEERS_MAX + LEDGER_MEMBERS_MAX
 """The mesh's peer limit, which covers configured peers, two validator sets and all candidates."""

@@ -81,7 +81,9 @@ def build_status(
 
 
 def _non_voting_status(services: Services) -> dict[str, Any]:
-    """Return why this node does not vote, if it does not. A joining node prefers the status from its inviter."""
+    """Return why this node does not vote, if it does not. A joining node prefers the admission progress that the
+    inviting member reports.
+    """
     validator_status, admission = services.validator_status, services.admission
     if services.duplicate_key_watch.warning:
         return {"removed": False, "doubled": True, "reason": services.duplicate_key_watch.warning}

@@ -38,8 +38,9 @@ FORGED_WEIGHT: Final = 50
 NON_VALIDATOR_DIVISOR: Final = 16
 """A non-validator's mempool quota is a validator's quota divided by this."""
 SPENT_REST_SHARE: Final = 4.0
-"""After verifying a batch with nothing left to execute, pause its sender's channel for this multiple of the time
-spent. Such a batch is not a fault and is not stored, so neither scoring nor quotas would limit it.
+"""If a peer's batch turns out to have no executable transaction, its channel is paused for this multiple of the
+verification time. Such a batch is not a peer fault and is not stored, so neither peer scoring nor quotas would limit
+it.
 """
 SPENT_REST_S_MAX: Final = 0.25
 INLINE_PROPOSAL_BATCHES: Final = 64
@@ -187,10 +188,12 @@ class Router:
             self._driver.batch_arrived()
 
     def _may_forward(self, peer: bytes) -> bool:
-        """Rate-limit the batches that a validator forwards before it alleges censorship.
+        """Return whether a validator may forward another overdue batch now. Validators forward such a batch before they
+        accuse the primary of censorship.
 
-        A forwarded batch is proposed first and always gets space. Otherwise an author could keep its quota here
-        full and have this node deposed for a batch that it never stored or had queued behind hundreds.
+        A forwarded batch is proposed first and always gets mempool space. Otherwise a batch's author could keep its
+        quota on this node full, and cause a view change over a batch that this node never stored or had queued behind
+        hundreds.
         """
         height = self._executor.context.height
         last_height = self._forward_heights.get(peer)

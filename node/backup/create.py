@@ -1,7 +1,8 @@
 """Set up a backup target, take a backup, and delete expired ones.
 
-The snapshots are taken in the order database, chain, vault, shares, and the key store is copied last. Whatever the
-queue marks as recorded is therefore in the chain, whatever the chain anchors is in the vault, and every key exists.
+The snapshots are taken in the order database, chain, vault, shares, and the key store is copied last. Every write that
+the ingestion queue marks as recorded is therefore in the chain, every anchored record is in the vault, and every key
+exists.
 """
 
 from __future__ import annotations

@@ -30,7 +30,8 @@ from consilium.runtime.clock import wall_ms
 
 SEGMENT_CHANGES_MAX: Final = 2_000
 COUNTS_EVERY_MS: Final = 5_000
-"""How often the head is written if only tables outside the journal change."""
+"""How often the change journal's head object is uploaded if only tables that the journal does not cover have changed.
+"""
 
 Change: TypeAlias = tuple[str, dict[str, Any], bool]
 """A table's name, a row's values, and whether the row exists. A deleted row has only its primary key."""
@@ -338,7 +339,7 @@ def _repeat_erasures(
     versions: Mapping[str, int],
     schemas: Sequence[StoreSchema],
 ) -> None:
-    """Repeat a segment's erasures before its deletions are applied.
+    """Apply the patient erasures in a journal segment again, before the segment's row deletions are applied.
 
     The erasure hooks find some rows and keys through the patient's record numbers, which the segment deletes.
     """

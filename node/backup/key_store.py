@@ -89,7 +89,9 @@ def save_key_store(repository: Repository, key_store: KeyStore, last_segment: in
 
 
 def destroy_other_copies(repository: Repository, copy_number: int, last_segment: int) -> None:
-    """Destroy the older copies, and the keys of the journal segments up to `last_segment`."""
+    """Destroy the key store's older backup copies, and the patient keys that were uploaded with the journal segments up
+    to `last_segment`.
+    """
 
     def is_current(name: str) -> bool:
         if part_match := _PART_NAME.fullmatch(name):

@@ -149,7 +149,7 @@ class Restore:
         return database
 
     def _restore_data(self, config: Config, roots: dict[str, Path]) -> None:
-        """Restore the chain, the vault, the shares and the files below these roots."""
+        """Restore the chain, the vault, the key shares and the files that belong in the folders of `roots`."""
         staging_folder = config.data_dir / backup.RESTORING_FOLDER
         staging_folder.mkdir(0o700, parents=True)
         folders.restore_files(self._reader, Section.DATA, roots)

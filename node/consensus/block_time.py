@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any, Final
 
 AHEAD_MS_MAX: Final = 60_000
-"""How far block time may be ahead of the clock before commands reject durations that count from block time."""
+"""How far block time may be ahead of this node's clock. Beyond this, commands reject durations that are measured from
+block time.
+"""
 
 
 def block_time_status(tip_ms: int, now_ms: int) -> dict[str, Any]:

@@ -15,13 +15,15 @@ from consilium.consensus.limits import CENSORED_HEIGHTS
 from consilium.node.mempool.pool import Mempool
 
 FORWARD_HEIGHTS: Final = 16
-"""A batch is forwarded after this many heights. A primary that ignores it for as many again is censoring."""
+"""A batch that has waited this many blocks is forwarded to the primary. A primary that ignores it for as many blocks
+again is considered to be censoring it.
+"""
 FORWARD_EVERY_HEIGHTS: Final = 8
 """The minimum number of heights between batches forwarded to a primary."""
 ACCEPT_EVERY_HEIGHTS: Final = 2
-"""The minimum number of heights between forwarded batches accepted from a validator.
+"""The minimum number of blocks between two overdue batches that this node accepts from one forwarding validator.
 
-It allows for height differences.
+It is lower than FORWARD_EVERY_HEIGHTS, because nodes may be at different heights.
 """
 CHECK_EVERY_HEIGHTS: Final = 4
 """All nodes check for censorship at multiples of this height.

@@ -78,9 +78,10 @@ def open_decided(
 def open_until_fault(
     blocks: Sequence[DecidedBlock], chain_id: bytes, find_batch: BatchLookup, validators: ValidatorSet
 ) -> tuple[list[VerifiedDecision], PeerFault | None]:
-    """Run `open_decided` on blocks until the first fault, and return the results and that fault.
+    """Verify blocks with `open_decided` until one is invalid, and return the verified blocks and the peer fault, if
+    any.
 
-    Certificates from the given set are verified too, to save time later.
+    Commit certificates from the given validator set are verified too, to save time later.
     """
     decisions: list[VerifiedDecision] = []
     for decided_block in blocks:
@@ -99,7 +100,7 @@ def open_until_fault(
 
 
 def sealed_by(decision: VerifiedDecision, validators: ValidatorSet) -> bool:
-    """Return whether the block's certificate was already verified against this set."""
+    """Return whether the block's commit certificate was already verified against this validator set."""
     return decision.sealers == validators.hash
 
 

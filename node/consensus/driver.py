@@ -69,12 +69,14 @@ SEAL_DELAY_S_MAX: Final = 0.1
 Transactions would wait for their block anyway, and a batch costs each validator as much as three transactions.
 """
 BACKLOG_TRANSACTIONS: Final = 256
-"""The backlog of batched transactions from which even the first new batch waits for half the batching interval.
+"""If this many batched transactions are waiting for a block, even the first new batch is delayed by half the batching
+interval.
 
-The clients of one block submit again almost together, and their transactions then share a batch.
+Clients whose transactions were in the same block submit their next ones almost together, and the delay lets those share
+a batch.
 """
 SEALS_AT_ONCE_MAX: Final = 8
-"""The maximum number of batches created in one turn, because each hashes up to a megabyte on the event loop."""
+"""The maximum number of batches created in one event loop iteration, because each hashes up to a megabyte."""
 
 _log = structlog.get_logger("consilium.driver")
 

@@ -13,7 +13,8 @@ import structlog
 
 WINDOW_CHECKS: Final = 20
 PER_PEER_MIN: Final = 10
-"""The number of displacements per peer, within WINDOW_CHECKS seconds, that indicates a duplicate.
+"""How often per peer this node's connections must be replaced within WINDOW_CHECKS seconds to indicate that another
+node uses its key.
 
 A network failure causes about 6, and a duplicate node 20 or more.
 """

@@ -24,7 +24,7 @@ QUEUED_MAX: Final = 64
 KNOWN_MAX: Final = 1_024
 TRIES_MAX: Final = 5
 TURN_S: Final = 0.5
-"""The delay per position in the reporting order."""
+"""How long a validator delays its equivocation report for each validator that is due to report before it."""
 PAUSE_S: Final = 2.0
 FINAL_CODES: Final = (
     OK,

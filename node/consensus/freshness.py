@@ -48,7 +48,9 @@ ASK_AGAIN_S: Final = 0.25
 SPACING_S: Final = 0.01
 """The minimum interval between requests. Callers that arrive in between share the next one."""
 FIRST_RELEASE_SPACING_S: Final = 0.06
-"""The interval if a first-release validator is queried, because it answers a peer at most every 50 ms."""
+"""The minimum interval between freshness requests if a validator runs the first release, which answers a peer at most
+every 50 ms.
+"""
 CLOCK_CHECK_S: Final = 1.0
 """The interval between checks for a jump of the local clock."""
 ASK_EVERY_S: Final = 10.0
@@ -359,7 +361,8 @@ class Freshness:
         pending_request.changed.set()
 
     def take_status(self, peer: bytes, body: bytes) -> bool:
-        """Handle a first-release validator's status, and return whether it matched a request.
+        """Handle the status message with which a validator of the first release answers a freshness request, and return
+        whether it matched a pending request.
 
         Raises Refused `codec.*`.
         """

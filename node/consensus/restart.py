@@ -150,8 +150,8 @@ class Restart:
 
     @property
     def trusts_vote_log(self) -> bool:
-        """Whether `remembers` is true, and no peer has reported a vote that is missing from this validator's vote
-        log.
+        """Whether this validator has a vote log, its chain has reached that log's height, and no peer has reported a
+        vote that is missing from the log.
         """
         reported_votes = [vote for peer_status in self._answers.values() for vote in peer_status.votes]
         return self.remembers and (
@@ -257,7 +257,7 @@ class Restart:
         return self._founding_verdict or check_result
 
     def _current_votes(self, votes: Iterable[Said]) -> tuple[Said, ...]:
-        """Drop the votes of generations that a recovery has ended."""
+        """Return the votes without those that were cast before the network's latest recovery from a lost quorum."""
         return tuple(vote for vote in votes if generation_of(vote.view) >= self._executor.context.generation)
 
     def _trusted_validator_sets(self) -> tuple[ValidatorSet, ...]:

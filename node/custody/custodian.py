@@ -147,7 +147,9 @@ class ShareCache:
     def deposited(
         self, epoch_id: tuple[bytes, int], ciphertext: bytes, public_key: bytes
     ) -> ShareParcel | None:
-        """Return the cached share if it was deposited as exactly these bytes, encrypted to this key."""
+        """Return the cached key share if it was deposited as exactly this ciphertext for this public key, or
+        else None.
+        """
         with self._lock:
             return (
                 self._shares.get(epoch_id)
@@ -162,7 +164,11 @@ class ShareCache:
     def remember(
         self, compartment: bytes, epoch: int, share: ShareParcel, deposit: tuple[bytes, bytes] = (b"", b"")
     ) -> None:
-        """Cache a share, evicting the oldest if the cache is full. `deposit` is what `deposited` compares."""
+        """Cache a key share, evicting the oldest if the cache is full.
+
+        `deposit` is the share's ciphertext and the public key that it was encrypted to, by which a repeated deposit is
+        recognised.
+        """
         with self._lock:
             if len(self._shares) >= SHARES_CACHED_MAX:
                 oldest_epoch_id = next(iter(self._shares))

@@ -199,7 +199,9 @@ class Custody:
 
     @property
     def scanning_envelopes(self) -> bool:
-        """Whether more envelopes may be missing, because no pass has ended since the start or the last re-sharing."""
+        """Whether more envelopes may be missing, because no verification pass over the vault has finished since startup
+        or the last re-sharing.
+        """
         return not self._replicator.verification.is_complete
 
     @property

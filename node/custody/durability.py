@@ -148,7 +148,7 @@ class Durability:
         }
 
     def _count_under_replicated(self) -> int:
-        """Return how many of this node's records have too few reachable custodians for the factor.
+        """Return how many of this node's records have fewer reachable custodians than the replication factor requires.
 
         If the network has too few members to replicate, only records with a split key count, because the loss of
         any member would make them unreadable. A network that has shrunk to two members has only such records.

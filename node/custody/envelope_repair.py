@@ -118,7 +118,11 @@ class EnvelopeRepair:
         return len(self._lost_record_ids)
 
     def is_lost(self, record_id: bytes) -> bool:
-        """Return whether waiting will not bring a record's envelope. This blocks, and any thread may call it."""
+        """Return whether a record's envelope is not expected to arrive: no validator has it, or it is missing here and
+        a newer version has replaced the record.
+
+        This blocks, and any thread may call it.
+        """
         if record_id in self._lost_record_ids:
             return True
         state = self._state()

@@ -125,7 +125,10 @@ class EnvelopeTransfer:
         with_envelopes: bool,
         within_s: float = PIECE_TIMEOUT_S,
     ) -> list[Holding] | None:
-        """Return what a peer holds of the first records in `record_holders`, or None if it does not answer."""
+        """Ask a peer which of these records' envelopes and key shares it holds. Return None if it does not answer.
+
+        The answer may cover only the first records in `record_holders`.
+        """
         request = HoldingsAsk(
             UNSENT, [(holders.identifier, holders.digest) for holders in record_holders], with_envelopes
         )

@@ -60,7 +60,7 @@ class Holding(codec.Wire, frozen=True):
 
 
 class Holdings(codec.Wire, frozen=True):
-    """The holdings for the first records of a `HoldingsAsk`, in its order."""
+    """What a node holds of each record in a `HoldingsAsk`, in request order. It may cover only the first records."""
 
     holdings: Annotated[list[Holding], msgspec.Meta(max_length=HOLDINGS_RECORDS_MAX)]
 

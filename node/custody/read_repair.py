@@ -1,4 +1,6 @@
-"""Report the envelopes that a release finds missing or damaged, so that their repair does not wait for a pass."""
+"""Report the envelopes that a release finds missing or damaged, so that they are repaired before the next verification
+pass over the vault.
+"""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ class Page:
     custody_by_epoch: dict[tuple[bytes, int], bool] = field(default_factory=dict)
     """A cache of whether this institution is the custodian of each (compartment, epoch)."""
     envelope_bytes_max: int = ENVELOPE_BYTES_MAX
-    """A larger envelope is only listed, and the reader streams it."""
+    """The size limit of an envelope in the page. A larger envelope is only listed, and the reader streams it."""
     proofs: bool = True
     """Whether the partial decryptions carry proofs."""
     shares: dict[tuple[bytes, int], ShareParcel] = field(default_factory=dict)
@@ -97,7 +97,7 @@ class Page:
             )
 
     def refuse_empty(self, start: int) -> None:
-        """Raise Refused if nothing is released and there is a single reason.
+        """Raise Refused if the whole release is empty and all of its records were withheld for the same reason.
 
         Oversized records are listed instead, so that the reader can stream them.
         """

@@ -244,7 +244,8 @@ class Replicator:
 
     @property
     def current(self) -> bool:
-        """Whether this node has reached a quorum's height, or a block made since startup.
+        """Whether this node has caught up: it has reached the height that a quorum announced, or a block made since
+        startup.
 
         If so, it has applied every erasure that was certified before it started.
         """

@@ -30,29 +30,37 @@ STEP_DIGESTS: Final = 1_000
 STEP_BYTES: Final = 16 * 1024 * 1024
 PRESENCE_PAUSE_FACTOR: Final = 1.0
 READING_PAUSE_FACTOR: Final = 4.0
-"""The pause after a step, as a multiple of its duration. A pass that reads takes a fifth of one core."""
+"""The pause after a verification step, as a multiple of its duration. A pass that reads envelopes thus uses a fifth of
+one core.
+"""
 REST_FACTOR: Final = 50.0
-"""The rest after a pass, as a multiple of the time that its steps took."""
+"""The pause between two verification passes, as a multiple of the time that the last pass's steps took."""
 REST_S_MIN: Final = 2.0
 REST_S_MAX: Final = 24 * 3_600.0
 UNTRIED_MAX: Final = 2_000
-"""A pass waits while more envelopes than this wait for their first attempt, so that it cannot overflow the queue."""
+"""Verification pauses while more envelopes than this await their first fetch attempt, so that it cannot overflow the
+repair queue.
+"""
 POLL_S: Final = 0.05
 BULK_RECORDS_PER_S: Final = 200
-"""A rest lasts until the average rate of new records during it is below this, so that a bulk load is not reread."""
+"""The next verification pass waits until the average rate of new records since the last pass is below this, so that a
+bulk load is not reread.
+"""
 
 _log = structlog.get_logger("consilium.replication")
 
 
 class Findings(NamedTuple):
-    """The examined records that belong here, and those of them whose envelope is missing or damaged."""
+    """The examined records that this node should hold, and those of them whose envelope is missing or damaged."""
 
     assigned: list[Holders]
     missing: list[Holders]
 
 
 class Verification:
-    """The verification passes. `institution` is None for an observer, which only deletes erased envelopes."""
+    """Scans the vault repeatedly for missing or damaged envelopes. `institution` is None for an observer, which only
+    deletes erased envelopes.
+    """
 
     def __init__(
         self,
@@ -79,7 +87,9 @@ class Verification:
         """The number of envelopes that the repair queue dropped before this pass and that this pass has yet to find."""
         self._is_outdated = self._is_recounting = False
         self.placements: Counter[Placement] = Counter()
-        """The records that belong here: those of the last complete pass, and those anchored since."""
+        """The number of records that this node should hold, by placement. It covers the last complete pass and the
+        records anchored since.
+        """
         self.finished_ms: int | None = None
         """When the last pass ended, or None before the first has."""
         self.duration_s: float | None = None
@@ -93,11 +103,13 @@ class Verification:
         return self._dropped_unseen + self._repair.dropped
 
     def note_arrivals(self, count: int) -> None:
-        """Note new anchors of any custodian, because a pass reads them all. Any thread may call this."""
+        """Count newly anchored records of any custodian, because a verification pass reads all anchors. Any thread may
+        call this.
+        """
         self._arrival_count += count
 
     def count_new(self, anchored_records: Sequence[Holders]) -> None:
-        """Count newly anchored records that belong here."""
+        """Add newly anchored records that this node should hold to the counts by placement."""
         self.placements.update(holders.placement for holders in anchored_records)
         if self._cursor:
             self._pass_placements.update(
@@ -106,11 +118,11 @@ class Verification:
 
     @property
     def is_complete(self) -> bool:
-        """Whether a pass has ended since the start, and none is due because custodians have changed."""
+        """Whether a verification pass has finished since startup, and no change of custodians requires another."""
         return self.finished_ms is not None and not self._is_outdated and not self._is_recounting
 
     def recount_soon(self) -> None:
-        """Shorten the rest before the next pass, because custodians have changed. Any thread may call this."""
+        """Start the next verification pass sooner, because custodians have changed. Any thread may call this."""
         self._is_outdated = True
 
     async def run(self, is_current: Callable[[], bool]) -> None:

@@ -42,9 +42,9 @@ def filled_block(
 ) -> list[bytes]:
     """Choose batch digests for a block from (batch, weight) pairs, oldest first.
 
-    Authors take turns, and each author's batches stay in order. A single batch may exceed `transactions_max`. The
-    author that least recently led an overweight block (`led_at`) goes first, because the end of such a block is
-    postponed.
+    Authors take turns, and each author's batches stay in order. A single batch may exceed `transactions_max`. A block
+    that exceeds the weight limit postpones its last transactions, so the first position rotates: it goes to the author
+    that least recently came first in such a block (`led_at`).
     """
     queues_by_author: dict[bytes, deque[tuple[VerifiedBatch, int]]] = {}
     for weighted_batch in batches:

@@ -120,7 +120,9 @@ class Mempool:
         self._pinned: dict[bytes, VerifiedBatch] = {}
         self._pinned_height = 0
         self._led_at: dict[bytes, int] = {}
-        """The block time at which each recent author last led an overweight block."""
+        """For each recent author, the time of the last block that began with its batch and had to postpone
+        transactions.
+        """
 
     # Admission
 
@@ -197,7 +199,9 @@ class Mempool:
         return True
 
     def make_room(self, author: bytes, batch_bytes: int, parts: int = 1) -> None:
-        """Drop a peer's newest batches until an older, forwarded one fits."""
+        """Drop an author's newest batches until its quota has space for an older batch that another peer
+        has forwarded.
+        """
         author_digests = [
             digest
             for digest, pooled_batch in self._batches.items()
@@ -344,7 +348,9 @@ class Mempool:
     def readmit_postponed(
         self, batches: Sequence[VerifiedBatch], postponed_ids: Collection[bytes], tip_time_ms: int
     ) -> None:
-        """Readmit postponed local transactions at the front of the queue, and record which author led their block."""
+        """Readmit the local transactions that a block postponed at the front of the queue, and record whose batch came
+        first in that block.
+        """
         if batches and postponed_ids:
             self._led_at.pop(batches[0].author, None)
             self._led_at[batches[0].author] = tip_time_ms

@@ -140,7 +140,11 @@ class RecoveryCoordinator:
 
     @property
     def is_halted(self) -> bool:
-        """Whether lost vote logs or approvals of a recovery leave too few voters. Founders have no vote log yet."""
+        """Whether too few validators can vote to form a quorum, because some have lost their vote logs or approved a
+        recovery.
+
+        A missing vote log does not count at genesis, when no validator has one yet.
+        """
         context = self._executor.context
         is_affected = any(
             notice.pending is not None or (not notice.remembers and context.parent.height > 0)
@@ -247,7 +251,9 @@ class RecoveryCoordinator:
         return _DIGEST_TAG.digest(b"".join(parts))
 
     async def _advance(self) -> None:
-        """Take the steps that the chain and the peers' notices allow."""
+        """Advance the recovery: drop an obsolete approval or follow a peer's later plan, and certify a plan that a
+        quorum has approved.
+        """
         async with self._state_lock:
             if self._restart_due:
                 return
@@ -275,7 +281,9 @@ class RecoveryCoordinator:
         return is_later and not self.lacks_certificate
 
     def _later_plan(self, own_approval: Consent) -> RecoveryPlan | None:
-        """Return the latest plan that a peer has approved for the same base, if this validator can still follow."""
+        """Return the latest recovery plan that a peer has approved for the same base block, if this validator can still
+        approve it too.
+        """
         own_plan = own_approval.plan
         if self._executor.context.parent.hash != own_plan.block_hash:
             return None
@@ -377,7 +385,11 @@ class RecoveryCoordinator:
                 _log.warning("recovery.certified", generation=plan.generation, height=plan.height)
 
     def _with_own_testimony(self, recovery: Recovery) -> Recovery:
-        """Add this validator as a witness of a certified plan, which can show that no block was lost."""
+        """Add this validator's witness signature to a recovery certificate, if it can attest that it sent no commit
+        vote above the base block.
+
+        Such signatures can show that no block was lost.
+        """
         plan, own_approval = recovery.plan, self.state.consent
         is_distrusted = own_approval is not None and not own_approval.witness
         if is_distrusted or not self._is_validator or not self._is_witness(plan):

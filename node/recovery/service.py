@@ -1,4 +1,6 @@
-"""The operator's side of a recovery: requests, the status section, and the hold on releases."""
+"""The operator's interface to a recovery: handle their requests, report the status, and suspend the release
+of records.
+"""
 
 from __future__ import annotations
 

@@ -20,7 +20,9 @@ DIVERGED: Final = "recovery.diverged"
 
 
 def follows(chain: ChainStore, plans: tuple[RecoveryPlan, ...], height: int | None = None) -> bool:
-    """Return whether the chain's block at a height, by default its tip, is consistent with a lineage of plans."""
+    """Return whether the chain's block at a height, by default its tip, is consistent with these successive recovery
+    plans.
+    """
     header = chain.header(chain.tip.height if height is None else height)
     generation = certified_in(chain.certificate(header.height))
     if plans and generation > plans[-1].generation:
@@ -81,7 +83,8 @@ def resume_vote_log(
 
 
 def rewind_indexes(store: RecoveryStore, chain: ChainStore, rewind: Callable[[Place], None]) -> None:
-    """Make the node process the blocks after a recovery's base, although it has seen others at those heights.
+    """Rewind the event indexes to a recovery's base block, so that the node processes the new blocks that replace the
+    discarded ones.
 
     `rewind` must durably move each index of events back to the given position.
     """

@@ -117,23 +117,33 @@ class NodeApi(Protocol):
         signed: Signed,
         selector: bytes | None = None,
     ) -> PageValue:
-        """Answer a patient's request. Raises Refused `readings.not_yours`, and as `PatientDataService.page`."""
+        """Return one encrypted page of a patient's data or disclosures. Raises Refused `readings.not_yours`, and as
+        `PatientDataService.page`.
+        """
         ...
 
     async def deposit(self, sealed: bytes, signed: Signed) -> bool:
-        """Store a patient's text. Raises Refused `readings.not_yours`, and as `PatientDataService.deposit`."""
+        """Store or delete a text that a patient deposits for an application. Raises Refused `readings.not_yours`, and
+        as `PatientDataService.deposit`.
+        """
         ...
 
     async def patient_call(self, sealed: bytes) -> bytes:
-        """Run a patient's call. Raises Refused `readings.not_yours`, and as `PatientDataService.call`."""
+        """Run a patient's encrypted call to an application. Raises Refused `readings.not_yours`, and as
+        `PatientDataService.call`.
+        """
         ...
 
     async def deposited(self, sealed: bytes) -> bytes | None:
-        """Return a deposited text. Raises Refused `readings.not_yours`, and as `PatientDataService.deposited`."""
+        """Return a text that a patient has deposited, encrypted for the holder of its ticket. Raises Refused
+        `readings.not_yours`, and as `PatientDataService.deposited`.
+        """
         ...
 
     async def patient_request(self, method: str, request: SignedRequest) -> object:
-        """Answer a signed request. Raises Refused `readings.not_yours`, and as `PatientRequests.answer`."""
+        """Answer a signed request about uploads, corrections or notifications. Raises Refused `readings.not_yours`, and
+        as `PatientRequests.answer`.
+        """
         ...
 
     async def gateway_clients(self) -> Sequence[object]:
@@ -233,7 +243,10 @@ class NodeApi(Protocol):
     async def exposed_patients(
         self, institution: bytes, until_ms: int, after: bytes
     ) -> tuple[list[bytes], bytes | None]:
-        """Search one page of the state for exposed patients. Also return where the next page begins, or None."""
+        """Search one page of the state for patients with a compartment whose whole secret an institution held.
+
+        Also return where the next page begins, or None.
+        """
         ...
 
     async def state_receipt(self, key: bytes, height: int | None, since: int | None = None) -> bytes:

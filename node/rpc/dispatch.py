@@ -73,8 +73,10 @@ class Subscriber(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """The origin of a call. `privileged` means that it presented the bearer token, and `passed_on` that it arrived
-    encrypted through another node. `is_outdated` means that it counts as a package of release ef180154.
+    """The origin of an RPC call.
+
+    `privileged` means that it presented the bearer token, and `passed_on` that it arrived encrypted through another
+    node. `is_outdated` means that the node treats the caller as the outdated Python client of release ef180154.
     """
 
     privileged: bool

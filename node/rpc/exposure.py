@@ -1,4 +1,4 @@
-"""The RPC method that finds the patients whose compartments are exposed to an institution."""
+"""The RPC method that finds the patients with a compartment whose whole secret an institution held."""
 
 from __future__ import annotations
 

@@ -59,7 +59,8 @@ if TYPE_CHECKING:
 
 EVENTS_PAGE: Final = 1_000
 PAGES_TOGETHER_MAX: Final = 32
-"""The number of queries about single subjects that share a thread switch."""
+"""The maximum number of event queries, each about a single subject, that run together in one call to a worker thread.
+"""
 SEARCHES_MAX: Final = 1_024
 """The number of long event searches whose progress is remembered."""
 STREAM_PAGE: Final = 128

@@ -1,4 +1,6 @@
-"""Search one page of the state for patients whose compartments are exposed to an institution."""
+"""Search one page of the state for patients with a compartment that is exposed to an institution, which means that the
+institution once held its complete current secret.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,8 @@ from consilium.storage.chain import ChainStore
 def exposed_page(
     chain: ChainStore, institution: bytes, until_ms: int, after_hash: bytes
 ) -> tuple[list[bytes], bytes | None]:
-    """Return the patients on one page of state whose compartments are exposed to an institution. This blocks.
+    """Return the patients on one page of state who have a compartment whose complete current secret the institution
+    once held. This blocks.
 
     The page begins after the key hash `after_hash`. Its last hash is returned too if more pages may follow.
     """

@@ -1,6 +1,7 @@
 """Build receipts from the chain store. `ledger/receipt.py` verifies them.
 
-A fact must be certified by the next header. `since` is the height of a header that the verifier trusts, or None for
+A state value or a transaction's outcome must be
+certified by the next header. `since` is the height of a header that the verifier trusts, or None for
 genesis. The receipt starts from that header, and needs no signatures if that header is the later one. Calls block
 on disk I/O, so use a thread.
 """
@@ -147,7 +148,9 @@ class ReceiptBuilder:
     def _receipt(
         self, statement: Statement, header: Header, to_height: int | None, trusted_height: int | None
     ) -> bytes:
-        """Encode a receipt that ends at `to_height`, by default the statement's own or a later trusted one."""
+        """Encode a receipt whose proof extends to the header at `to_height`. The default is the height of `header`, or
+        the verifier's trusted height if that is later.
+        """
         if to_height is None:
             to_height = header.height if trusted_height is None else max(header.height, trusted_height)
         top_header, extension = header, None

@@ -204,9 +204,10 @@ class Snapshots:
             await in_thread(store.close)
 
     def _give_head_start(self) -> None:
-        """Pause block sync for a while, because it would overtake every available snapshot.
+        """Pause block sync while the node looks for a snapshot, because the local chain would otherwise grow past every
+        available snapshot.
 
-        It resumes if no peer offers one in time.
+        Block sync resumes if no peer offers a snapshot in time.
         """
         self._has_head_start = True
         self._pause_blocks()

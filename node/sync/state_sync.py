@@ -153,7 +153,9 @@ class StateSync:
 
     @property
     def hopeless(self) -> bool:
-        """Whether several consecutive snapshots have yielded nothing."""
+        """Whether the node has received no usable data from several consecutive snapshots, and so should
+        stop trying.
+        """
         return self._fruitless_attempts >= FRUITLESS_MAX
 
     async def run(self) -> bool:

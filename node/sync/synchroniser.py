@@ -65,7 +65,9 @@ TOGETHER_TRANSACTIONS_MAX: Final = 4_096
 NO_BLOCKS: Final = codec.encode(Blocks([]))
 """The response of a peer that has pruned the requested height."""
 STARVED_AFTER_S: Final = 10.0
-"""How long the next block must be unavailable because of pruning before the node counts as starved."""
+"""How long the next block must be unavailable, because peers have pruned it, before `Synchroniser.starved` becomes
+true.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,8 +243,8 @@ class Synchroniser:
             raise
 
     async def _commit(self, run: _Run) -> bool:
-        """Commit the blocks of one peer's response, and return whether the chain has advanced, through them or
-        otherwise.
+        """Commit the blocks of one peer's response, and return whether the local chain now includes the first requested
+        height, from this response or another source.
         """
         if run.checking is not None:
             await self._verify_and_deliver(run.peer, await run.checking)

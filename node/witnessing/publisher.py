@@ -28,7 +28,7 @@ from consilium.runtime.periodic import Pause, periodically
 from consilium.storage.chain import ChainStore
 
 COMMIT_WAIT_MS: Final = 5_000
-"""How long after a fixed time the node waits for the blocks from before that time."""
+"""How long the node waits after a scheduled checkpoint time, so that the blocks from before that time can commit."""
 
 _log = structlog.get_logger("consilium.node")
 
@@ -50,7 +50,7 @@ class Publisher:
 
     @property
     def is_enabled(self) -> bool:
-        """Whether the configuration names a log."""
+        """Whether this node publishes checkpoints, which requires a transparency log name in its configuration."""
         return bool(self._section.origin)
 
     def status(self) -> dict[str, Any]:

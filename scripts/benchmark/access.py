@@ -346,7 +346,9 @@ async def _listen(
 
 
 async def _grant(cluster: LocalCluster, options: argparse.Namespace) -> tuple[dict[str, Any], None]:
-    """Anchor a long chart, reusing one envelope, and measure a consent grant for it."""
+    """Record a chart with many records that all share one encrypted payload, and measure a consent grant for that
+    chart.
+    """
     owner, home = await _patient(cluster), cluster.session(HOME)
     imported = await recording.import_records(home, owner.identity, [Payload(b"{}", HEADER)])
     await home.rpc.wait(imported.transactions[-1], certified=True)

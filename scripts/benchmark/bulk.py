@@ -49,7 +49,7 @@ MIB: Final = 1024**2
 
 
 class _Imported(msgspec.Struct):
-    """The part of a patient's result that the checks need."""
+    """The fields of the import command's result for one patient that the benchmark checks."""
 
     file: str
     bundle: str = ""
@@ -143,7 +143,7 @@ async def _measure(
 def tenths(
     times_ms: Sequence[int], resources_per_patient: int, memory_samples: Sequence[_Memory]
 ) -> dict[str, list[int]]:
-    """Return the import rate and the peak memory for each tenth of the patients, given their sorted import times."""
+    """Return the import rate and the peak memory for each 10% of the patients, given their sorted import times."""
     edges = [round(tenth * (len(times_ms) - 1) / 10) for tenth in range(11)]
     figures: dict[str, list[int]] = {"tenths_per_s": [], "tenths_importer_mib": [], "tenths_nodes_mib": []}
     for first_index, last_index in pairwise(edges):

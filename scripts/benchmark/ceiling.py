@@ -103,7 +103,7 @@ class SpeedProbe:
 
     @property
     def verify_cpu_us(self) -> float:
-        """The time that corresponds to the mean speed of the samples."""
+        """The CPU time of one signature verification in microseconds, as the harmonic mean of the samples."""
         return statistics.harmonic_mean(self._samples_us)
 
     def _sample(self) -> None:

@@ -17,14 +17,18 @@ NAME: Final = "cometbft"
 GO: Final = Path("/usr/local/go/bin")
 """The folder of Go's official packages, which is often not on the path."""
 SETTINGS: Final = {"SIGNATURES": "once", "TX_BYTES": "327", "INDEX": "kv", "APP_SYNC": "1"}
-"""Like Consilium, the peer then verifies each signature once per node, indexes transactions and syncs its state."""
+"""The driver settings that make CometBFT do the same work as Consilium: verify each signature once per node, index
+transactions and sync its state to disk.
+"""
 IGNORED_VARIABLES: Final = frozenset(("TIMEOUT_COMMIT", "GOSSIP_SLEEP", "FLUSH_THROTTLE", "MEMPOOL"))
-"""Variables that the driver reads, but that may have another meaning in this environment."""
+"""The environment variables that are not passed to the CometBFT driver, because they may have been set for another
+purpose.
+"""
 REPEATED_KEYS: Final = "make([]ed25519.PrivKey, 64)"
 FRESH_KEYS: Final = "make([]ed25519.PrivKey, total+batch)"
 """The one change to the driver's `load.go` that gives each transaction a key of its own."""
 RUN_MAX_S: Final = 900.0
-"""The first run builds the peer."""
+"""The timeout for one run of the driver. It is long because the first run compiles CometBFT."""
 
 
 def missing() -> str | None:
@@ -47,7 +51,7 @@ async def measure(
     pool: int,
     fresh_keys: bool = False,
 ) -> dict[str, Any]:
-    """Load a new network with at most `pool` transactions, and return the driver's figures.
+    """Send at most `pool` transactions to a new CometBFT network, and return the driver's measurements.
 
     Raises RuntimeError if the driver fails.
     """

@@ -26,10 +26,12 @@ P50_TARGET: Final = 0.38
 WARM_UP_S: Final = 1.5
 LATENCY_CLIENTS: Final = 4
 LATENCY_SHARE: Final = 0.5
-"""The length of the latency run and its warm-up, as a share of the others'."""
+"""The duration of the latency run and its warm-up, as a fraction of the duration of the other runs."""
 LATENCY_TPS_MAX: Final = 1_000
 FIRST_TPS_MAX: Final = 8_000
-"""The number of transactions to sign for each second of a load in the first round. Later rounds know its rate."""
+"""The number of transactions to sign in advance for each second of load in the first round. Later rounds use the
+measured rate.
+"""
 POOL_SPARE: Final = 1.5
 CEILING_S: Final = 0.15
 

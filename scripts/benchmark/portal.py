@@ -48,7 +48,7 @@ LOG_ENTRIES_AT_ONCE: Final = 250
 """The number of access log entries that one transaction creates."""
 CHART_RESOURCES: Final = 1_145
 RECORD_TARGET_MS: Final = 3.5
-"""The target for each record of *chart*, which is 3.5 s for 1,000 records."""
+"""The target time per record for showing a whole chart in the portal, which is 3.5 s for 1,000 records."""
 CLINIC: Final = 1
 CLINICIAN: Final = "Dr Lee"
 DAY_MS: Final = 86_400_000
@@ -56,7 +56,7 @@ SUMMARY: Final = (
     ".chart:has([data-section='medications.current'] :is(li, .availability:not(.busy)))"
     " [data-section='allergies.current']:not(:has(.busy))"
 )
-"""Matches once the summary shows medications, and its allergies are complete."""
+"""A CSS selector that matches once the patient summary shows medications and has loaded all allergies."""
 PASSPHRASE: Final = "a sentence of several words"
 FIRST_PAINT_SCRIPT: Final = """
 () => performance.getEntriesByType("paint").find((one) => one.name === "first-contentful-paint")?.startTime

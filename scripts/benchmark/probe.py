@@ -20,7 +20,9 @@ _LINE = re.compile(r"^([a-z_]+)(?:\{([^}]*)\})? ([-+0-9.eEinfNa]+)$", re.MULTILI
 _PRIVATE = re.compile(r"^RssAnon:\s+(\d+) kB$", re.MULTILINE)
 _BOUND = re.compile(r'le="([^"]+)"')
 _THREAD_GROUPS = {"durable": "commit", "checking": "signatures", "agreement": "event_loop"}
-"""The part of the profile to which a thread pool belongs. The other pools follow the chain in the background."""
+"""Maps a thread pool's name to its group in the CPU profile. Pools that are not listed do background work on committed
+blocks.
+"""
 
 Series = dict[str, float]
 

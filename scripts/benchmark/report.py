@@ -78,7 +78,7 @@ def require_plots() -> None:
 
 
 def plot(results: dict[str, Any], path: Path) -> None:
-    """Plot each round's throughput over time against the ceiling, and the latencies."""
+    """Plot each round's throughput over time against the machine's theoretical maximum, and plot the latencies."""
     pyplot: Any = importlib.import_module("matplotlib.pyplot")
     figure, (throughput_axes, latency_axes) = pyplot.subplots(1, 2, figsize=(12, 4.5))
     for number, round_figures in enumerate(results["rounds"], 1):

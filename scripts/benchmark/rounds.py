@@ -32,7 +32,7 @@ from scripts.benchmark.workload import Request, Signer, set_up_institutions
 POOL_SPARE: Final = 1.5
 """The factor by which more transactions are signed than a round is expected to use."""
 FIRST_GUESS: Final = 0.6
-"""The fraction of the ceiling that the first round is expected to reach."""
+"""The fraction of the machine's theoretical maximum throughput that the first round is expected to reach."""
 DRAIN_S: Final = 30.0
 SAMPLE_S: Final = 0.25
 
@@ -336,9 +336,10 @@ def figures(
 
 
 def by_cpu(checks_us: float, spent_us: list[float]) -> float | None:
-    """Return the share of a transaction's CPU time that signature verification needs.
+    """Return the fraction of a transaction's CPU time that signature verification needs.
 
-    This is the ratio to the ceiling on an otherwise idle machine, and other load hardly affects it.
+    On an otherwise idle machine, this equals the ratio of the measured throughput to the theoretical maximum. Other
+    load hardly affects it.
     """
     return checks_us / sum(spent_us) if sum(spent_us) else None
 
@@ -421,7 +422,7 @@ def fresh_keys(options: argparse.Namespace) -> list[list[SigningKey]]:
 
 @cache
 def _key(node_index: int, key_number: int) -> SigningKey:
-    """Return a random key, which is the same for every cluster of this program."""
+    """Return a random signing key. It is cached, so every cluster in this process gets the same key."""
     return SigningKey(os.urandom(32))
 
 

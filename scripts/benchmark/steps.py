@@ -190,7 +190,9 @@ def _process_block(chain: LoneChain, meter: Meter, raw_transactions: list[bytes]
 
 
 def _floors(raw: bytes) -> dict[str, float]:
-    """Measure the lower bounds on this machine: signature verification and hashing."""
+    """Measure the CPU time of signature verification and hashing, which is the lower bound for processing a transaction
+    on this machine.
+    """
     return {
         "one check of a signature": _check_us(2_000),
         "SHA-256 of the transaction": _mean_cpu_us(lambda: hashlib.sha256(raw).digest(), 20_000),

@@ -42,7 +42,9 @@ BATCH: Final = 64
 LIVE_BATCH: Final = 10
 LIVE_CLIENTS: Final = 8
 HELD_SHARE: Final = 0.95
-"""If less than this share of the offered rate is committed, the machine was saturated and the ratio is unreliable."""
+"""The minimum fraction of the offered transaction rate that must be committed. Below it, the machine was saturated and
+the result is unreliable.
+"""
 
 Progress = Callable[[str], None]
 

@@ -44,7 +44,9 @@ DRAINING: Final = Retry(first_s=0.2, within_s=600.0)
 TARGET_A_SECOND: Final = 300.0
 TARGET_READ_P99_MS: Final = 15.0
 RESULT_RESOURCES: Final = 3
-"""A result message becomes an Observation, a DiagnosticReport and the original."""
+"""The number of FHIR resources that one HL7 v2 result message creates: an Observation, a DiagnosticReport and the
+stored original message.
+"""
 
 Progress = Callable[[str], None]
 Send = Callable[[int, int], Awaitable[None]]
@@ -173,7 +175,7 @@ class _Hospital:
         await self.open(self._patients[:READ_CHARTS] if is_read else self._patients[-READ_CHARTS:])
 
     async def open(self, accounts: Sequence[str]) -> None:
-        """Open the charts that the readers read."""
+        """Open these patients' charts, and collect the resource paths that the simulated readers will request."""
         for account in accounts:
             chart = await self._endpoint.get(f"Patient/{account}/$everything")
             resources = [

@@ -42,7 +42,7 @@ KINDS: Final = {
     "no-space": 3,
     "no-sync": 4,
 }
-"""Kinds of cycles with their weights."""
+"""The kinds of crash cycles, with their weights in the random choice."""
 HEAD_TIMEOUT_S: Final = 300.0
 STRIKE_TIMEOUT_S: Final = 15.0
 HALT_TIMEOUT_S: Final = 20.0

@@ -17,7 +17,9 @@ class Report:
     strikes: dict[str, int] = field(default_factory=dict)
     """The number of injected faults that triggered, by action and disk operation."""
     corruption: dict[str, int] = field(default_factory=dict)
-    """What became of flipped bits: refused at the start, halted when read, found by a full check, or harmless."""
+    """The number of flipped bits by outcome: the node refused to start, it halted on reading the damage, a full check
+    found the damage, or it was harmless.
+    """
     restarts: int = 0
     restarts_at_head: int = 0
     resynced: int = 0

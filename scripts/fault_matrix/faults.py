@@ -42,11 +42,11 @@ Repair = Callable[[], None]
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One fault, and how to inject it.
+    """One infrastructure fault, and how to inject it.
 
-    `running` and `starting` inject it and return the repair; None means that the case does not exist. `code` is the
-    error with which the node must stop, or "" if it must keep running. `program` is the fault that `struck_node`
-    injects from the start.
+    `running` injects it into a running node and `starting` into a starting one. Each returns the repair, and is None if
+    that case does not exist. `code` is the error with which the node must stop, or "" if it must keep running.
+    `program` is the fault that `struck_node` injects from the start.
     """
 
     name: str

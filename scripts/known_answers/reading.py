@@ -28,17 +28,17 @@ LARGE_STEPS: Final = 500
 LINE_SUFFIXES: Final = (".ndjson", ".jsonl")
 ACCEPT, REFUSE, EITHER = "accept", "refuse", "either"
 TIME_FIELDS: Final = ("at", "arrived")
-"""Fields in which a step says when it happened."""
+"""The fields of a test case's step that hold its time."""
 ADAPTER_FIELDS: Final = ("regime", "kind", "by", "read")
-"""Fields of a case that an adapter sees."""
+"""The fields of a test case that are passed to the application's replay adapter."""
 RESERVED_FIELDS: Final = (
     *("id", "title", "situation", "files", "steps", "expect", "expect_all_but", "why", "final", "refused"),
     *("refused_by_reason", "verdict_by", "rule", "rules", "source", "note"),
 )
-"""Fields of a case that are descriptive or are parsed separately. The remaining fields are expected facts."""
+"""The fields of a test case that are descriptive or are parsed separately. All other fields are expected values."""
 STEP_ANSWERS: Final = ("expect", "why", "answer", "source_says", "http")
 PROSE_FIELDS: Final = ("answer", "accepted", "reader", "how", "why")
-"""The fields of `expect` that explain a case to people, and are not compared as facts."""
+"""The fields of `expect` that explain a test case to people, and are not compared with the actual result."""
 _AS: Final = re.compile(r"\s*(?:accepted|refused) as ", re.IGNORECASE)
 _RANGE: Final = re.compile(r"(\d+)(?: to (\d+))?(?: \(\d+\))?", re.ASCII)
 
@@ -271,7 +271,8 @@ def _verdict(raw_step: Mapping[str, Any]) -> str:
 
 
 def _answer(answer: Any) -> tuple[str, dict[str, Any]]:
-    """Derive a verdict from the first word of a sentence. Any other answer is a fact to compare.
+    """Derive the expected verdict from the first word of a sentence, `accepted` or `refused`. Any other answer is
+    returned as a value to compare.
 
     In `accepted as FHIR; refused as a registration`, the last clause applies.
     """

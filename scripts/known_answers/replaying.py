@@ -28,7 +28,9 @@ LEAD_MS: Final = 60_000
 """How long before the first step a network's clock begins, which leaves time for the network to start."""
 QUIET: Final = {"log": {"level": "warning"}}
 STEP_TIMEOUT_S: Final = 600.0
-"""A step may wait for a whole file's other steps, as a remittance waits for its claims."""
+"""The timeout for one replayed step. It is long because a step may wait for all other steps of its file, as a
+remittance waits for its claims.
+"""
 ORIGIN_LABELS: Final = {"client": "client", "ledger": "ledger", "reader": "other"}
 """The name that the report uses for each origin of an error."""
 
@@ -124,9 +126,10 @@ def order_by_time(outcomes: Iterable[Outcome], adapter: type[Adapter]) -> list[t
 def group_by_time(
     timed_steps: Sequence[tuple[int, Outcome, Asked]], adapter: type[Adapter]
 ) -> Iterator[list[tuple[int, Outcome, Asked]]]:
-    """Group the steps that run together, at the time of the last of them.
+    """Group the steps that can run together. Each group runs at the time of its last step.
 
-    Small cases group equal times. A large case groups steps whose answers do not depend on the exact day.
+    Small test cases group steps with equal times. A large case groups steps whose answers do not depend on the exact
+    day.
     """
     group: list[tuple[int, Outcome, Asked]] = []
     until_ms = 0

@@ -221,7 +221,7 @@ def class_names() -> str:
 
 
 def reasons() -> str:
-    """Return a table of the reasons why each field of the shared contracts is on the chain."""
+    """Return a table that explains why each field of the core contracts is stored on the chain."""
     return _reasons(CONTRACTS)
 
 

@@ -80,7 +80,9 @@ KINDS: Final[Mapping[str, type[msgspec.Struct]]] = {
     "proof of state": trie_proof.TrieProof,
     "proof of a place": merkle.InclusionProof,
 }
-"""The types that unlabelled bytes are tried against, with the most distinctive first."""
+"""The types that `consilium inspect` tries in turn to decode bytes without a type label, with the most distinctive
+first.
+"""
 PARTS: Final[Sequence[type[msgspec.Struct]]] = (
     backup_format._Frame,
     envelope.EnvelopeHead,
@@ -91,7 +93,7 @@ PARTS: Final[Sequence[type[msgspec.Struct]]] = (
     obligations.SealedConditions,
     snapshot.StateRow,
 )
-"""Types that follow a name or a length prefix in their files."""
+"""The types that are stored inside a file, after a format name or a length prefix."""
 
 VERSIONS: Final[Mapping[type[msgspec.Struct], int]] = {
     transaction.Transaction: transaction.TRANSACTION_VERSION,
@@ -124,7 +126,7 @@ DOCUMENTS: Final[Mapping[str, int]] = {
     disclosures.PROOF_FORMAT: disclosures.PROOF_VERSION,
     "consilium-wallet": int(file.MAGIC_5.removeprefix(file.MAGIC_WORD)),
 }
-"""The newest version of each file format that names itself in text."""
+"""The newest version of each file format whose files contain the format's name as text."""
 
 
 def page(builder: ShapeBuilder | None = None) -> str:

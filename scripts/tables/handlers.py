@@ -22,7 +22,7 @@ from consilium.ledger.catalogue import CATALOGUE
 
 PACKAGE: Final = "consilium."
 HARMLESS: Final = frozenset({"current", "remove", "standing"})
-"""Methods of an expiring list that never raise an error."""
+"""The methods of `ExpiringList` that never raise an error."""
 
 
 class Outcomes(NamedTuple):

@@ -44,7 +44,7 @@ def families() -> dict[bytes, Family]:
 
 
 def slots() -> dict[bytes, tuple[Contract, Slot[Any]]]:
-    """Return the slots that the contracts declare, by prefix."""
+    """Return the typed state tables (`Slot`) that the contracts declare, by key prefix."""
     all_contracts = (*CONTRACTS, *plugins.contracts())
     return {slot.prefix: (contract, slot) for contract in all_contracts for slot in contract.slots}
 

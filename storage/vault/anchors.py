@@ -1,4 +1,5 @@
-"""A local index of the envelopes that the chain anchors, built from its events.
+"""A local index of the encrypted records (envelopes) whose digests are recorded on the chain, built from the chain's
+events.
 
 It is stored with the envelopes and written atomically with its cursor, so indexing resumes after a crash.
 """
@@ -44,7 +45,7 @@ class AnchorIndex:
         self._store.write([*writes, (schema.ANCHORS_SEEN, raw_cursor)], sync=sync)
 
     def rewind(self, position: Place) -> None:
-        """Durably move the cursor back to `position`, unless it has not passed it."""
+        """Durably move the event cursor back to `position`. Do nothing if the cursor is not beyond that position."""
         if self.followed() > position:
             self.follow([], position, sync=True)
 

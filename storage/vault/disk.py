@@ -40,7 +40,9 @@ __all__ = ["EnvelopeStore", "Incoming", "Totals", "Vault"]
 
 _STREAM_ID_BYTES: Final = 8
 BULK_ENVELOPES_MIN: Final = 16
-"""The smallest batch that is stored in arrival order."""
+"""The minimum number of envelopes in one write for the vault to store them under consecutive ids instead of under their
+digests.
+"""
 RESUMED_WITHIN_MS: Final = 24 * 3_600 * 1_000
 """How long a partial upload can be resumed."""
 

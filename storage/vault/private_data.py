@@ -1,4 +1,5 @@
-"""Index a vault's private data by the digests in state, and track each institution's usage.
+"""Index a vault's private data (encrypted off-chain documents whose digests are in the ledger state), and track each
+institution's usage.
 
 The data is stored in the vault like envelopes. The index is in the same store, so a backup includes both.
 """

@@ -178,9 +178,9 @@ class S3Vault:
         )
 
     def _clean_up(self, pending_rows: Sequence[bytes]) -> tuple[set[bytes], dict[bytes, Refused]]:
-        """Clean up the objects and uploads in RECEIVING rows.
+        """Abort the unfinished uploads and delete the unindexed objects that `pending_rows` lists.
 
-        Return the digests that are being uploaded, and the errors by digest.
+        Return the digests that were skipped because they are being uploaded, and the errors by digest.
         """
         busy_digests, errors = set[bytes](), dict[bytes, Refused]()
         for start in range(0, len(pending_rows), DELETED_AT_ONCE):

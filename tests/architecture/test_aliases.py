@@ -54,7 +54,7 @@ def test_the_product_imports_no_alias():
 
 
 @pytest.mark.integration
-def test_a_program_can_raise_a_code_of_a_package_that_it_has_not_imported():
+def test_an_error_code_can_be_raised_without_importing_the_package_that_declares_it():
     program = "from consilium.ledger.errors import Refused; print(Refused('gateway.denied').code)"
     result = subprocess.run([sys.executable, "-P", "-c", program], capture_output=True, text=True, check=True)
     assert result.stdout == "gateway.denied\n"

@@ -139,14 +139,14 @@ def test_a_module_only_raises_codes_that_are_declared_when_it_is_imported() -> N
     assert missing == []
 
 
-def test_the_import_check_distinguishes_raising_from_comparing() -> None:
+def test_the_error_code_scan_counts_raised_codes_and_ignores_compared_ones() -> None:
     source = 'code = "mllp.too_large" if error.code == "gateway.denied" else "rpc.busy"'
     assert _package_codes_in(ast.parse(source)) == {"mllp.too_large"}
     assert _loads("consilium.gateway.mllp", "consilium.gateway.errors")
     assert not _loads("consilium.cli.start", "consilium.gateway.errors")
 
 
-def test_a_plain_client_knows_every_code_of_a_node_or_a_contract() -> None:
+def test_nodes_clients_and_contracts_raise_only_codes_from_the_core_catalogue() -> None:
     contracts = {_module_name(path) for path in agreed_files()}
     assert {
         module: codes

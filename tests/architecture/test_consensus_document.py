@@ -91,7 +91,7 @@ def test_every_rule_names_a_section_and_scenarios_that_exist() -> None:
         assert [name for name in names if not (SCENARIOS / f"{name}.txt").exists()] == []
 
 
-def test_every_scenario_is_cited_by_a_rule() -> None:
+def test_every_consensus_test_scenario_is_cited_by_a_documented_rule() -> None:
     named = {name for names in shown().values() for name in names}
     assert {path.stem for path in SCENARIOS.glob("*.txt")} - named == set()
 
@@ -113,5 +113,5 @@ RULES = (
 
 
 @pytest.mark.parametrize("title", RULES)
-def test_every_section_with_rules_has_scenarios(title: str) -> None:
+def test_every_section_with_consensus_rules_cites_test_scenarios(title: str) -> None:
     assert shown().get(title), title

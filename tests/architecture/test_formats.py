@@ -11,7 +11,7 @@ EXCEPTIONS = {
 }
 
 
-def test_only_formats_parses_csv_and_dates():
+def test_only_the_formats_package_parses_csv_and_dates():
     parsing = {
         path.relative_to(PACKAGE).as_posix()
         for path in product_files()

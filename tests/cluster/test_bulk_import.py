@@ -19,7 +19,7 @@ from tests.cluster.desk import Desk
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
-async def test_workers_validate_and_record_groups_of_patients(tmp_path, monkeypatch):
+async def test_bulk_import_validates_and_records_patient_groups_in_worker_processes(tmp_path, monkeypatch):
     monkeypatch.setattr(workers, "WORKERS_MAX", 2)
     monkeypatch.setattr(input_files, "PARALLEL_BYTES_MIN", 0)
     monkeypatch.setattr(import_run, "WORKER_RESOURCES_MIN", 0)

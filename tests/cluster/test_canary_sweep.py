@@ -82,7 +82,7 @@ def test_the_search_finds_a_planted_canary(tmp_path, encode):
 
 
 @pytest.mark.parametrize("padding", [b"", bytes(1_000)], ids=["alone", "padded"])
-def test_the_search_finds_every_form_of_the_longest_word(padding):
+def test_the_canary_search_finds_every_encoding_of_a_maximum_length_canary(padding):
     canaries, name = Canaries(), "x" * (FORM_BYTES_MAX // 2 - len(STEM) - 2)
     canaries.word("absent")
     for form in forms_of(canaries.word(name)).values():

@@ -150,7 +150,7 @@ def signed(south, path=SIGN, key=None, **claims):
     return Caller(gateway.endpoint.http, gateway.url, token)
 
 
-async def test_medplum_gets_the_cards_that_consent_allows(south, node_tools):
+async def test_medplum_gets_only_the_cds_cards_that_the_patients_consent_allows(south, node_tools):
     ada = await Patient.new(south.cluster, allergy(), POOR)
     request, (node, environment) = hook(ada.id, *ORDERS), node_tools
 
@@ -199,7 +199,7 @@ async def test_withheld_records_change_nothing_in_the_cards(south):
     assert shown[0] == shown[1]
 
 
-async def test_a_signed_token_reads_as_the_user_and_an_override_reaches_the_chart(south):
+async def test_a_cds_hooks_jwt_acts_as_its_user_and_a_card_override_is_saved_in_the_chart(south):
     ada = await Patient.new(south.cluster, allergy(), POOR)
     await ada.consent(south.doctor.wallet.identity, compartments=sdk.consent.EVERYTHING)
     await settled(south.service, hook(ada.id, *ORDERS), ["not-checked"])
@@ -324,7 +324,7 @@ async def test_decision_support_covers_own_patients_shared_charts_and_patient_gr
     )
 
 
-async def test_a_command_reads_the_same_chart_without_a_gateway(south):
+async def test_decision_support_also_works_from_the_client_without_a_gateway(south):
     ada = await Patient.new(south.cluster, allergy(), POOR)
     doctor = south.cluster.session(SOUTH, south.doctor.wallet)
 
@@ -336,7 +336,7 @@ async def test_a_command_reads_the_same_chart_without_a_gateway(south):
     assert await alerts() == ["allergy", "gene"]
 
 
-async def test_a_record_without_a_basis_is_unconfirmed_until_the_patient_hides_it(south):
+async def test_an_unconfirmed_allergy_is_labelled_in_its_alert_until_the_patient_hides_it(south):
     ada, doctor = await Patient.new(south.cluster), south.cluster.session(SOUTH, south.doctor.wallet)
     await ada.consent()
     header = sdk.records.HeaderFields("AllergyIntolerance", "", "application/fhir+json")
@@ -356,7 +356,7 @@ async def test_a_record_without_a_basis_is_unconfirmed_until_the_patient_hides_i
     assert [one.kind for one in await advise(doctor, ada.wallet.identity, ORDERS[:1])] == ["no-alerts"]
 
 
-async def test_consent_for_one_gene_gives_its_card_and_no_hint_of_the_others(south):
+async def test_consent_for_one_gene_shows_its_alert_and_reveals_nothing_about_other_genes(south):
     ada, doctor = await Patient.new(south.cluster), south.cluster.session(SOUTH, south.doctor.wallet)
     await import_sample(south.cluster.session(NORTH), ada.session, sample.vcf())
     await ada.consent()

@@ -64,7 +64,7 @@ def test_the_demo_runs_and_its_suggested_commands_work(home: Path) -> None:
 @pytest.mark.parametrize(
     ("moment", "presses"), [("Four hospitals", 1), ("Four hospitals", 3), ("1. ", 3), ("4. ", 1)]
 )
-def test_ctrl_c_leaves_nothing_behind(moment: str, presses: int, home: Path) -> None:
+def test_interrupting_the_demo_leaves_no_processes_or_files(moment: str, presses: int, home: Path) -> None:
     with begun(home) as demo:
         assert demo.stdout is not None
         next(line for line in demo.stdout if line.startswith(moment))

@@ -88,7 +88,9 @@ async def test_a_large_sensitive_file_arrives_in_pieces(hospitals: Hospitals, tm
         assert file.path.read_bytes() == scan.read_bytes()
 
 
-async def test_a_program_hands_out_key_shares_through_its_own_node(hospitals: Hospitals) -> None:
+async def test_an_sdk_client_distributes_key_shares_to_all_custodians_through_its_own_node(
+    hospitals: Hospitals,
+) -> None:
     wallets = [Wallet.create("Ada", "patient")]
     async with session_at(hospitals["east"]) as east:
         bundle = json.dumps(chart(4)).encode()
@@ -103,7 +105,9 @@ async def test_a_program_hands_out_key_shares_through_its_own_node(hospitals: Ho
         assert {one.record async for part in slices for one in part.opened} == set(recorded.records)
 
 
-async def test_every_institution_answers_a_patients_question(hospitals: Hospitals, tmp_path: Path) -> None:
+async def test_the_patients_seen_command_gets_a_response_from_every_institution(
+    hospitals: Hospitals, tmp_path: Path
+) -> None:
     patient = await import_chart(hospitals["west"], 5, tmp_path)
     kept = hospitals["west"] / "patients"
     wallet = ("--wallet", kept / patient, "--passphrase-file", kept / "passphrase")

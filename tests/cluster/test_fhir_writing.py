@@ -50,7 +50,7 @@ async def test_resources_written_over_fhir_are_anchored_on_the_ledger() -> None:
             assert read["content"] == note["content"]
 
 
-async def test_a_patched_record_keeps_the_category_of_its_imported_reason(
+async def test_a_patched_record_stays_sensitive_if_its_reason_refers_to_a_sensitive_record(
     consilium_cluster: Any, tmp_path: Path
 ) -> None:
     cluster, desk, kim = (

@@ -36,7 +36,7 @@ async def backup_age_s(cluster):
     return found and float(found[1])
 
 
-async def test_a_restore_reconciles_erasures(endpoint, tmp_path):  # noqa: F811
+async def test_restoring_a_backup_reapplies_later_erasures(endpoint, tmp_path):  # noqa: F811
     store = await asyncio.to_thread(Store, endpoint)
     recovery_key = tmp_path / "recovery.key"
     url, reach = f"s3://{BUCKET}/west", [f"backup.endpoint={endpoint}", f"backup.access_key_id={KEY}"]

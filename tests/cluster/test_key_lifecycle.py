@@ -205,7 +205,9 @@ async def test_an_old_copy_of_a_nodes_folder_cannot_decrypt_new_records(tmp_path
                     ManagedWallets(database).of_account(patient.identity)
 
 
-async def test_a_successor_takes_over_although_its_renewal_is_interrupted(tmp_path, monkeypatch):
+async def test_a_successor_institution_takes_over_accounts_despite_an_interrupted_key_renewal(
+    tmp_path, monkeypatch
+):
     async with LocalCluster(4, names=NAMES) as cluster:
         network = Network(cluster, tmp_path)
         managed, absent = await network.enrol(is_managed=True), await network.enrol(is_managed=False)

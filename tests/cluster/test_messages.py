@@ -54,7 +54,9 @@ async def subscribed(endpoint: Endpoint, address: str) -> None:
         assert answer.status == 201, await answer.text()
 
 
-async def test_a_laboratory_result_reaches_an_application_elsewhere(measured, reserved_port):
+async def test_an_hl7v2_laboratory_result_reaches_an_application_at_another_institution(
+    measured, reserved_port
+):
     async with LocalCluster(nodes=4) as cluster, hook() as (taker, address):
         clinic, lee = cluster.session(CLINIC), Wallet.create("Lee", "practitioner")
         await sdk.records.enrol(clinic, "practitioner", lee)

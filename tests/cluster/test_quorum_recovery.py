@@ -54,7 +54,7 @@ def network(tmp_path_factory):
         yield founded_network
 
 
-async def test_two_and_then_three_institutions_restore_backups_and_continue(network, tmp_path):
+async def test_the_network_recovers_after_two_and_then_three_institutions_restore_backups(network, tmp_path):
     operators, folders = Operators(network), network.folders
     west, north = folders["west"], folders["north"]
 

@@ -43,7 +43,7 @@ def test_each_runbook_section_fits_on_one_screen(section: str) -> None:
     assert len(SECTIONS[section].strip().splitlines()) <= LINES_MAX
 
 
-def test_every_secret_setting_is_in_the_table() -> None:
+def test_the_secrets_table_in_the_docs_lists_every_secret_setting() -> None:
     """The table names each setting that points to a secret, or the file that the setting names by default."""
     listed_as_files = {"node.key_file", "rpc.token_file", "custodian.passphrase_file"}
     secret = {

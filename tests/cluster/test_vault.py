@@ -104,7 +104,7 @@ async def test_envelopes_are_replicated_and_repaired() -> None:
         assert sorted(one.payload for one in opened) == sorted(PAYLOADS)
 
 
-async def test_a_study_is_recorded_replicated_and_read_in_pieces(tmp_path: Path) -> None:
+async def test_a_large_imaging_study_is_recorded_replicated_and_read_in_chunks(tmp_path: Path) -> None:
     original = tmp_path / "study.dcm"
     with original.open("wb") as file:
         for _ in range(STUDY_MIB):

@@ -189,7 +189,7 @@ async def test_export_status_manifest_and_files_follow_the_specification(client,
         assert await fhir_validator.errors(sample) == []
 
 
-async def test_every_name_of_ndjson_starts_an_export_that_can_be_cancelled(client):
+async def test_every_ndjson_output_format_value_starts_an_export_that_can_be_cancelled(client):
     client.is_running.clear()
     for name in ("application/fhir+ndjson", "application/fhir%2Bndjson", "application/ndjson", "ndjson"):
         location = await client.start(f"?_outputFormat={name}&_since=2023-11-01T00:00:00-05:00")

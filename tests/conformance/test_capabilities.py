@@ -75,7 +75,7 @@ async def test_the_declared_search_parameters_are_the_accepted_ones(gateway):
 
 
 @pytest.mark.integration
-async def test_subscriptions_are_searched_as_declared(database, monkeypatch):
+async def test_subscription_searches_match_the_capability_statement(database, monkeypatch):
     (rest,) = statement([*server.SERVED, subscriptions.SERVED], "", "")["rest"]
     (declared,) = (one for one in rest["resource"] if one["type"] == "Subscription")
     assert (declared["versioning"], declared["readHistory"]) == ("no-version", False)

@@ -22,7 +22,7 @@ async def test_exports_and_query_results_are_valid(tmp_path, node_tools):
     assert list(schema_errors(node_tools, documents | {"broken": broken})) == ["broken"]
 
 
-def test_the_export_of_every_shared_file_is_valid(test_data, node_tools):
+def test_the_epcis_export_of_every_sample_file_matches_the_schema(test_data, node_tools):
     with strict.collect():
         documents = {name: json.loads(rewritten(raw)) for name, raw in valid_files(test_data).items()}
     errors = schema_errors(node_tools, documents)

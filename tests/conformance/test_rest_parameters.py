@@ -131,7 +131,9 @@ async def test_a_client_can_register_to_get_the_partial_results_warning_as_a_tag
         assert tagged.get("entry", []) == usual["entry"][:-1]
 
 
-async def test_only_the_registered_client_gets_the_tag(database, tmp_path):
+async def test_only_a_client_that_registered_for_it_gets_the_partial_results_warning_as_a_tag(
+    database, tmp_path
+):
     async with smart_gateway(database, tmp_path) as north:
         for name, as_tag in (("flattening", True), ("ordinary", False)):
             north.clients.add(Client(name, name, (BACK,), outcome_as_tag=as_tag))
@@ -141,6 +143,6 @@ async def test_only_the_registered_client_gets_the_tag(database, tmp_path):
             assert outcomes(found) == ([] if as_tag else [partial_results.outcome()])
 
 
-def test_the_warning_about_missing_records_stays_an_entry():
+def test_the_missing_records_warning_stays_a_bundle_entry_instead_of_becoming_a_tag():
     bundle = {"entry": [partial_results.missing_entry(), partial_results.entry()]}
     assert partial_results.as_tag(bundle)["entry"] == [partial_results.missing_entry()]

@@ -375,7 +375,7 @@ async def test_a_long_conclusion_and_a_bill_are_shown_completely(chart):
             await expect(chart.page.locator(f"[data-record={record}]")).to_contain_text(text)
 
 
-async def test_names_and_scripts_stay_text(chart):
+async def test_names_html_markup_and_right_to_left_text_are_shown_as_plain_text(chart):
     page, markup = chart.page, "<img src=x onerror=alert(1)><script>alert(2)</script>"
     names = [
         {"use": "maiden", "family": "Oldname", "given": ["Layla"]},

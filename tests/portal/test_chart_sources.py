@@ -214,12 +214,12 @@ async def check_charts(mounted, texts):
     return checked
 
 
-async def test_a_generated_chart_equals_its_source(chart):
+async def test_the_displayed_chart_matches_its_generated_fhir_bundle(chart):
     await check_charts(chart, [generate_bundle(seed=3)])
 
 
 @pytest.mark.parametrize("folder", ["synthea", "fhir-exports"])
-async def test_real_charts_equal_their_source(chart, test_data, folder):
+async def test_displayed_charts_match_their_real_fhir_exports(chart, test_data, folder):
     checked = await check_charts(chart, [path.read_text("utf-8") for path in exports(test_data, folder)])
     assert checked["doses"] > 10 * checked["dosages that refer to their source"]
 

@@ -110,7 +110,9 @@ async def test_a_parent_acts_for_a_child(consilium_cluster: Any, visitor: Visito
     await page.get_by_role("button", name="Block someone").wait_for()
 
 
-async def test_a_relative_reads_in_their_own_portal(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_a_relative_reads_a_patients_records_from_their_own_portal_login(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
     cluster, page, ada = consilium_cluster, visitor.page, consilium_cluster.patient
     brother = await cluster.new_patient("Ben")
     await import_chart(cluster, allergy("Penicillin"), LETTER)

@@ -29,7 +29,7 @@ MEDICATION: Final = "Amoxicillin 500 mg"
 CLAIM: Final = "4711"
 
 
-async def test_the_story_continues_after_the_primary_is_killed(
+async def test_the_visit_to_payment_workflow_continues_after_the_primary_is_killed(
     talkers: Alone, portal_is_built: None, tmp_path: Path
 ) -> None:
     async with demo_of(tmp_path, "visit", "prescription", "supply", "claims") as demo:

@@ -17,7 +17,7 @@ from tests.unit.ledger.world import key_of
 pytestmark = pytest.mark.integration
 
 
-async def test_a_policy_accepts_the_true_receipt_and_names_what_is_wrong_with_others(visitor, tmp_path):
+async def test_a_witness_policy_accepts_a_valid_receipt_and_explains_why_others_fail(visitor, tmp_path):
     page, case = visitor.page, {one.name: one for one in cases()}
     await page.context.set_offline(True)
     (tmp_path / "portal.html").write_bytes(single_file())

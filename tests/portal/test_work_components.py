@@ -121,7 +121,7 @@ async def test_a_worklist_pages_sorts_and_filters(clerk: Visitor) -> None:
     await expect(page.get_by_label("Status")).to_have_value("")
 
 
-async def test_the_export_has_all_matching_rows_and_text_stays_text(clerk: Visitor) -> None:
+async def test_the_csv_export_has_all_matching_rows_and_escapes_spreadsheet_formulas(clerk: Visitor) -> None:
     assert (await exported(clerk.page)).count(b"\r\n") == 61
     await clerk.page.get_by_label("Status").select_option("Denied")
     content = await exported(clerk.page)
@@ -183,7 +183,7 @@ async def test_a_form_lists_its_errors_and_sends_nothing(clerk: Visitor, gateway
     assert gateway.writes == []
 
 
-async def test_a_submission_keeps_its_key_until_the_server_decides(
+async def test_a_form_reuses_its_idempotency_key_until_the_server_accepts_or_rejects_it(
     clerk: Visitor, gateway: FakeGateway
 ) -> None:
     page, send = clerk.page, clerk.page.get_by_role("button", name="Send")

@@ -15,7 +15,7 @@ def test_every_function_class_command_and_error_is_still_offered() -> None:
     assert broken(offered.gone(before, now)) == []
 
 
-def test_every_corrected_result_is_named_with_its_reason() -> None:
+def test_every_intentional_change_from_the_released_behaviour_is_listed_with_a_reason() -> None:
     assert all(told and reason for told, reason in corrected().items())
 
 

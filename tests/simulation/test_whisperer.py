@@ -62,12 +62,12 @@ def deposed() -> int:
 
 
 @pytest.mark.integration
-def test_a_whisperer_attack_deposes_no_honest_primary() -> None:
+def test_a_node_that_hides_its_batches_from_the_primary_cannot_depose_an_honest_primary() -> None:
     assert deposed() <= NODES  # itself, at most
 
 
 @pytest.mark.integration
-def test_without_transaction_forwarding_a_whisperer_deposes_honest_primaries(
+def test_without_forwarding_a_node_that_hides_batches_from_honest_primaries_deposes_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """What the rule is there for."""

@@ -20,7 +20,7 @@ def published_key(entry: dict[str, Any]) -> bytes:
     return base58.b58decode(entry["publicKeyBase58"])
 
 
-def test_ed25519_identifiers(vectors) -> None:
+def test_ed25519_did_keys_match_the_published_vectors(vectors) -> None:
     document = vectors("did-key/ed25519-x25519.json")
     assert document
     for text, entry in document.items():
@@ -36,7 +36,7 @@ def test_ed25519_identifiers(vectors) -> None:
         assert did.did_of_encryption_key(converted) == "did:key:" + agreement["id"].rpartition("#")[2]
 
 
-def test_x25519_identifiers(vectors) -> None:
+def test_x25519_did_keys_match_the_published_vectors(vectors) -> None:
     documents = vectors("did-key/x25519.json")["didDocument"]
     assert documents
     for text, document in documents.items():

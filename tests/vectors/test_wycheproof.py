@@ -68,7 +68,9 @@ RFC_8032 = [
 
 
 @pytest.mark.parametrize(("seed", "key", "message", "signature"), RFC_8032)
-def test_rfc_8032(seed: str, key: str, message: str, signature: str) -> None:
+def test_ed25519_signatures_match_the_rfc_8032_vectors(
+    seed: str, key: str, message: str, signature: str
+) -> None:
     signing = crypto.SigningKey(bytes.fromhex(seed))
     digest = Digest(bytes.fromhex(message))
     assert signing.public.hex() == key
@@ -131,11 +133,11 @@ STEPS = {
 
 
 @pytest.mark.parametrize(("scalar", "coordinate", "result"), RFC_7748)
-def test_rfc_7748(scalar: str, coordinate: str, result: str) -> None:
+def test_x25519_matches_the_rfc_7748_vectors(scalar: str, coordinate: str, result: str) -> None:
     assert bindings.crypto_scalarmult(bytes.fromhex(scalar), bytes.fromhex(coordinate)).hex() == result
 
 
-def test_rfc_7748_iterated() -> None:
+def test_iterated_x25519_matches_the_rfc_7748_vectors() -> None:
     scalar = coordinate = (9).to_bytes(32, "little")
     for step in range(1, 1_001):
         scalar, coordinate = bindings.crypto_scalarmult(scalar, coordinate), scalar
@@ -160,7 +162,7 @@ def test_wycheproof_xchacha20_poly1305(vectors) -> None:
         assert refused.value.code == "sealing.damaged", name
 
 
-def test_xchacha_draft() -> None:
+def test_xchacha20_poly1305_matches_the_ietf_drafts_vector() -> None:
     """draft-irtf-cfrg-xchacha-03 appendix A.3.1."""
     key, nonce = bytes(range(0x80, 0xA0)), bytes(range(0x40, 0x58))
     associated = bytes.fromhex("50515253c0c1c2c3c4c5c6c7")

@@ -36,7 +36,7 @@ def _with_packages(web_packages: None) -> None:
     """The build's own packages."""
 
 
-def test_pages_styles_and_workers_come_from_the_folder(tmp_path: Path) -> None:
+def test_the_portal_build_includes_an_applications_pages_styles_and_workers(tmp_path: Path) -> None:
     styles = {"style_css": ".visits { color: var(--good); }"}
     brought = bring(tmp_path / "a", index_js=INDEX, patient_js=PATIENT, workers__count_js=WORKER, **styles)
     _portal.build(tmp_path / "built", brought)

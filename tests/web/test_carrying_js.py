@@ -29,7 +29,9 @@ def sample() -> dict[str, Any]:
     return {"operations": operations, "types": found.types(), "state": state}
 
 
-def test_a_page_signs_as_python_does(run_node: Callable[..., str], web_packages: None) -> None:
+def test_javascript_signs_a_relayed_operation_to_the_same_bytes_as_python(
+    run_node: Callable[..., str], web_packages: None
+) -> None:
     chain_id, clinic = some("chain", 32), some("clinic")
     body = prescription.Claim(some("name"), some("next"), carried.UNSIGNED)
     for carrier in (None, clinic):

@@ -133,12 +133,12 @@ def check_copies(built):
             assert record_id in listed or entry["voided"] or entry["title"].startswith("No information")
 
 
-def test_generated_charts_equal_their_source(run_node):
+def test_displayed_values_of_generated_charts_match_their_fhir_resources(run_node):
     counts = check(run_node, [generate_bundle(seed=seed) for seed in (1, 2, 3)])
     assert min(counts[name] for name in ("values", "dosages", "statuses")) > 0
 
 
-def test_real_charts_equal_their_source(run_node, test_data):
+def test_displayed_values_of_real_charts_match_their_fhir_resources(run_node, test_data):
     files = [
         path for folder in ("synthea", "fhir-exports") for path in sorted((test_data / folder).glob("*.json"))
     ]

@@ -74,7 +74,7 @@ def test_clinical_lists_match_the_test_vectors_in_either_record_order(run_node):
         assert set(row["contradictions"]) <= {text for line in lines for text in texts(line["warnings"])}
 
 
-def test_courses_are_displayed_as_the_test_vectors_expect(run_node):
+def test_a_medication_course_that_may_have_ended_gets_a_warning(run_node):
     for row, built in zip(COURSES, build(run_node, *(chart(row["order"]) for row in COURSES)), strict=True):
         [line] = built["medications"]["current"]
         assert any("may have ended" in text for text in texts(line["warnings"])) == row["over"], row
@@ -97,7 +97,7 @@ def test_the_banner_shows_only_the_newest_code_status(describe):
     assert [line["title"] for line in built["banner"]["flags"]] == ["Code status: Full code"]
 
 
-def test_lines_and_series_say_what_they_contain(describe):
+def test_chart_summary_entries_get_descriptive_titles_and_warnings(describe):
     product = {"coding": [{"system": "http://hl7.org/fhir/sid/ndc", "code": "1"}]}
     built = describe(
         request("", medicationCodeableConcept=product),
@@ -265,7 +265,7 @@ def test_times_keep_their_day_and_name_their_zone(describe):
     assert built["order"] == ["0", "4", "2", "1", "5", "3", "6"]
 
 
-def test_the_banner_merges_the_sources(describe):
+def test_the_patient_banner_merges_names_flags_and_devices_from_all_sources(describe):
     def patient(**elements):
         return {"resourceType": "Patient", "gender": "female", "birthDate": "1961-12-31"} | elements
 
@@ -325,7 +325,7 @@ def test_the_age_is_as_precise_as_the_date_of_birth(run_node):
     assert [item["banner"]["age"] for item in built] == list(ages.values())
 
 
-def test_family_history_appointments_and_claims(describe):
+def test_family_history_appointments_and_claims_are_displayed_with_their_details(describe):
     condition = {
         "code": {"text": "Stroke"},
         "onsetAge": {"value": 56, "unit": "yr"},

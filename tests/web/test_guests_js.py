@@ -76,7 +76,7 @@ def test_a_link_opens_despite_extra_characters_from_a_mail_program(
         "\U0001d7e2\U0001d7e6\U0001d7e9\U0001d7e3\U0001d7e3\U0001d7eb",  # as mathematicians print them
     ],
 )
-def test_a_passcode_opens_as_people_write_and_paste_it(
+def test_a_share_link_passcode_is_accepted_in_different_typed_and_pasted_forms(
     client: Callable[..., Any], link: dict[str, Any], passcode: str
 ) -> None:
     assert share_link.answer_of(share_link.secret_in(link["token"]), passcode).hex() == link["answer"]

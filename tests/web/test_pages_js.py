@@ -25,7 +25,9 @@ JOINED = "openCompartments(session"
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
-async def test_the_examples_run(consilium_cluster: Any, node_program: Path, web_packages: None) -> None:
+async def test_the_javascript_client_examples_run_against_a_cluster(
+    consilium_cluster: Any, node_program: Path, web_packages: None
+) -> None:
     ward, clinic = consilium_cluster.session(0), consilium_cluster.session(1)
 
     async def enrol(request: web.Request) -> web.Response:

@@ -107,7 +107,7 @@ def test_records_are_described_in_plain_language(words: Words) -> None:
     assert (said[3]["title"], said[3]["warnings"]) == ("Peanut", ["High risk"])
 
 
-def test_numbers_in_other_units_are_drawn_in_the_newest(words: Words) -> None:
+def test_a_series_with_mixed_units_is_plotted_in_the_unit_of_its_newest_value(words: Words) -> None:
     given = [
         weight("2024-01-01", 100, "kg"),
         weight("2025-01-01", 220, "[lb_av]"),
@@ -154,11 +154,13 @@ def test_a_malformed_resource_is_still_displayed(words: Words, odd: Any) -> None
     assert not SLIPS.search(json.dumps(said, ensure_ascii=False).replace('"date": null', ""))
 
 
-def test_invented_charts_have_no_gaps(words: Words) -> None:
+def test_generated_charts_are_displayed_without_missing_titles_or_undefined_values(words: Words) -> None:
     check(words, json.loads(generate_bundle(seed=3))["entry"])
 
 
-def test_real_charts_have_no_gaps(words: Words, test_data: Path) -> None:
+def test_real_charts_are_displayed_without_missing_titles_or_undefined_values(
+    words: Words, test_data: Path
+) -> None:
     files = [path for folder in FOLDERS for path in sorted((test_data / folder).glob("*.json"))]
     if not files:
         pytest.skip(f"no charts in {test_data}: set CONSILIUM_TEST_DATA to a folder that has them")

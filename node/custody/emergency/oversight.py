@@ -32,7 +32,7 @@ from consilium.storage.height import Tip
 
 CHECK_INTERVAL_S: Final = 2.0
 TURN_MS: Final = 10_000
-"""The delay per position in the reporting order."""
+"""How long a node waits to report an overdue review for each node that precedes it in the reporting order."""
 REPORTS_PER_CHECK_MAX: Final = 16
 FINAL_CODES: Final = (OK, "emergency.not_overdue", "emergency.reported_already")
 """The result codes that end the retries."""
@@ -209,7 +209,11 @@ class Oversight:
         self._reported_ids[emergency_id] = None
 
     def _reporting_position(self, emergency_id: bytes, overdue_institution: bytes) -> int:
-        """Return this node's position in the reporting order: other institutions' nodes, by key, starting at the id."""
+        """Return this node's position in the order in which nodes report an overdue review.
+
+        The nodes of the other institutions are sorted by key, and the order starts at the first key that is not below
+        the emergency's id.
+        """
         other_keys = [
             validator.key
             for validator in self._validators().validators

@@ -85,7 +85,10 @@ class OwnReadingLog:
     def write_disclosures(
         self, digests: Sequence[bytes], time_ms: int, key: SigningKey, committed_position: ReadingLog
     ) -> range:
-        """Durably append a leaf for each digest, and return their sequence numbers. Raises like `write`."""
+        """Durably append an anonymous log entry (a leaf) for each disclosure digest, and return their sequence numbers.
+
+        Raises Refused `readings.bad_log`.
+        """
         with self._lock:
             self._prepare_append(committed_position)
             sequences, last_hash, rows = (

@@ -13,7 +13,7 @@ from consilium.node.custody.resharing.holder import Place
 from consilium.runtime.retry import Retry
 
 BACKLOG_MAX: Final = 50_000
-"""The number of items at which the survey pauses."""
+"""The number of backlog items at which the search for more repairs pauses."""
 BACKOFF: Final = Retry(first_s=1.0, max_s=30.0)
 LOST_PAUSE_S: Final = 600.0
 """The pause between attempts for an epoch without records whose shares were never delivered."""
@@ -37,7 +37,7 @@ class Task:
 
     @property
     def is_unused(self) -> bool:
-        """Whether only the patient's wallet can supply the shares, and no record depends on them yet."""
+        """Whether this epoch has no records yet and too few key shares, which only the patient's wallet can supply."""
         return self.failure is not None and self.failure.is_lost and not self.has_records
 
     def postpone(self, now_s: float, failure: Failure | None) -> None:
@@ -64,13 +64,15 @@ class Backlog:
 
     @property
     def is_full(self) -> bool:
-        """Whether the survey must wait."""
+        """Whether the backlog has reached BACKLOG_MAX items, so that the search for more repairs must pause."""
         return (
             len(self.epochs) + len(self.header_keys) + len(self.conditions) + len(self.retired) >= BACKLOG_MAX
         )
 
     def make_room(self, stuck_before_s: float) -> None:
-        """Set aside the items that have been due since before this time, so that they do not starve the others."""
+        """Remove the repairs that have been due since before `stuck_before_s`, so that they do not starve the others. A
+        later scan finds them again.
+        """
         unused_epochs = [epoch_id for epoch_id, task in self.epochs.items() if task.is_unused]
         for epoch_id in unused_epochs:
             del self.epochs[epoch_id]

@@ -1,4 +1,6 @@
-"""The deals of a compartment's re-sharing: create them, choose a sufficient set, and derive a new share from it."""
+"""Create, choose and combine the deals of a re-sharing. A deal is one custodian's key share, split into sub-shares for
+the new custodians.
+"""
 
 from __future__ import annotations
 

@@ -43,7 +43,7 @@ Place = tuple[bytes, int]
 
 
 class LedgerView(NamedTuple):
-    """The newest state and its membership, for one piece of work."""
+    """The newest ledger state, with its membership and time, as one repair step reads it."""
 
     state: StateReader
     network: placement.Membership
@@ -51,10 +51,12 @@ class LedgerView(NamedTuple):
 
 
 class ShareHolder:
-    """Answers the requests of a re-sharing. Methods block, and the caller must know that the ledger is up to date.
+    """Answers other custodians' requests during a re-sharing. Methods block, and the caller must know that the ledger
+    is up to date.
 
-    `may_pass_over` says whether an epoch has waited long enough for a member to be passed over. `forget` evicts a
-    share from the custodian's cache, and `deposited` is that cache's `ShareCache.deposited`.
+    `may_pass_over` returns whether an epoch has waited long enough for an unresponsive member to be skipped as
+    custodian. `forget` evicts a share from the custodian's cache, and `deposited` is that cache's
+    `ShareCache.deposited`.
     """
 
     def __init__(
@@ -117,7 +119,8 @@ class ShareHolder:
         )
 
     def deal(self, sender: bytes, request: DealRequest, reachable: Collection[bytes]) -> DealReply:
-        """Deal this custodian's shares, but only to the custodians that the ledger prescribes.
+        """Split this custodian's key shares into sub-shares, but only for the new custodians that the ledger
+        prescribes.
 
         `reachable` are the institutions that this node is connected to.
         """
@@ -244,10 +247,10 @@ class ShareHolder:
     def _accepts_passing_over(
         self, plan: Plan, step: Step, epoch: records.Epoch, view: LedgerView, reachable: Collection[bytes]
     ) -> bool:
-        """Return False if the plan passes over a member before honest custodians have had time to include it.
+        """Return False if the plan skips a member as custodian before honest custodians have had time to include it.
 
-        A present custodian must also be disconnected from this node. Otherwise a dishonest coordinator could stall a
-        move, blame an honest custodian, and replace it with an accomplice.
+        A current custodian may be skipped only if it is also disconnected from this node. Otherwise a dishonest
+        coordinator could stall a change of custodians, blame an honest custodian, and replace it with an accomplice.
         """
         if placement.target(epoch, view.network).custodians == tuple(plan.terms.custodians):
             return True

@@ -52,7 +52,9 @@ Deals = Annotated[list[Deal], msgspec.Meta(min_length=1, max_length=CUSTODIANS_M
 
 
 class DealRequest(codec.Wire, frozen=True, tag=1):
-    """Asks a custodian to deal its shares, or with `from_wallet` those that patients' wallets have delivered."""
+    """Asks a custodian to split its key shares into sub-shares for the new custodians. With `from_wallet`, it splits
+    the shares that patients' wallets have delivered.
+    """
 
     plan: Plan
     steps: Steps

@@ -53,7 +53,9 @@ PAUSE_S: Final = 0.5
 IDLE_PAUSE_S: Final = 5.0
 """The interval between rounds while nothing waits for repair and no block arrives."""
 SURVEY_S: Final = 0.25
-"""The time that one round spends on the survey. A rest of the same length follows, so that consensus keeps its CPU."""
+"""The time that one round spends searching the ledger for needed repairs. An equal pause follows, to leave CPU time for
+consensus.
+"""
 EPOCHS_PER_ROUND_MAX: Final = 1_024
 BATCHES_AT_ONCE: Final = 2
 SUSPECTS_MAX: Final = 1_000
@@ -273,9 +275,10 @@ class Repair:
     def _passed_over(
         self, epoch_id: Place, epoch: records.Epoch, reachable: frozenset[bytes]
     ) -> bytes | None:
-        """Return the member that blocked the last attempt, if the epoch has waited long enough.
+        """Return the member to skip as custodian because it blocked the last re-sharing attempt, or None if the epoch
+        has not waited long enough.
 
-        A present custodian is passed over only if it is disconnected, because the dealers would decline otherwise.
+        A current custodian is skipped only if it is disconnected, because the other custodians would decline otherwise.
         """
         failure = self._backlog.epochs[epoch_id].failure
         if failure is None or not self._has_waited(epoch_id):
@@ -342,14 +345,16 @@ class Repair:
 
 
 def _due_keys(tasks: Mapping[_K, Task], count: int) -> list[_K]:
-    """Return a random sample of the due tasks, so that custodians with the same backlog rarely duplicate work."""
+    """Return the keys of a random sample of the due repairs, so that custodians with the same backlog rarely duplicate
+    work.
+    """
     now_s = monotonic_s()
     due_keys = [key for key, task in tasks.items() if task.due_s <= now_s]
     return random.sample(due_keys, min(count, len(due_keys)))
 
 
 def _rotated(tasks: dict[_K, Task], count: int = 128) -> list[_K]:
-    """Move the first tasks to the end, and return their keys."""
+    """Move the first `count` repairs to the end of the backlog, and return their keys."""
     first_keys = list(islice(tasks, count))
     for key in first_keys:
         tasks[key] = tasks.pop(key)

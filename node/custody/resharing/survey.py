@@ -29,9 +29,11 @@ STATE_PAGE: Final = 2_000
 RESCAN_S: Final = 24 * 3600.0
 """The interval of routine scans, which find a share that was damaged on disk."""
 RESCAN_SET_ASIDE_S: Final = 600.0
-"""The interval of scans while items are set aside."""
+"""The interval between state scans while some repairs have been dropped from a full backlog."""
 TURN_S: Final = 15.0
-"""How long each custodian leaves a move to the custodian before it, so that usually only one coordinates."""
+"""How long each custodian waits for the previous one to coordinate a change of custodians, so that usually only one
+does.
+"""
 DELIVERY_S: Final = 2.0
 """How long a client has to deliver a consent's conditions, or a wallet's shares, to all custodians."""
 
@@ -51,7 +53,10 @@ _anchored_decoder: Final = msgspec.msgpack.Decoder(records.Anchored)
 
 
 class Survey:
-    """Fills the backlog. Methods block. A new epoch is left alone for `delay_ms`, while its shares are delivered."""
+    """Searches the ledger for needed repairs and adds them to the backlog. Methods block.
+
+    A new epoch is ignored for `delay_ms`, while its shares are delivered.
+    """
 
     def __init__(
         self, chain: ChainStore, holder: ShareHolder, handover: Handover, backlog: Backlog, delay_ms: int
@@ -261,7 +266,9 @@ def _task(wait_s: float) -> Task:
 
 
 def _moves_with(institution: bytes, epoch: records.Epoch, network: placement.Membership) -> bool:
-    """Return whether the epoch must move, and the institution is one of its present or future custodians."""
+    """Return whether the epoch's custodians or threshold must change, and the institution is one of its current or
+    future custodians.
+    """
     target_placement = placement.target(epoch, network)
     if target_placement == placement.current(epoch):
         return False
@@ -270,7 +277,7 @@ def _moves_with(institution: bytes, epoch: records.Epoch, network: placement.Mem
 
 
 def _turn(institution: bytes, epoch: records.Epoch, network: placement.Membership) -> int:
-    """Return how many custodians try to coordinate a move before this one."""
+    """Return how many other custodians try to coordinate the epoch's re-sharing before this institution does."""
     active_custodians = [custodian for custodian in epoch.custodians if custodian in network.operators]
     coordinator_order = sorted(active_custodians, key=lambda custodian: not network.remains(custodian))
     return coordinator_order.index(institution) if institution in coordinator_order else 0

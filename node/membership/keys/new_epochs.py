@@ -49,7 +49,11 @@ class EpochDealer:
 
     @classmethod
     async def of(cls, session: Session, exposed_institution: bytes) -> EpochDealer:
-        """Read the current membership. The exposed institution stays a custodian only if it is the session's own."""
+        """Create a dealer from the current membership.
+
+        The institution whose keys are being replaced (`exposed_institution`) remains eligible as a custodian only if it
+        is the session's own.
+        """
         clients = {**await institutions.discover(session.rpc), session.identity: session.rpc}
         eligible_institutions = [
             institution
@@ -63,7 +67,9 @@ class EpochDealer:
         return cls(session, clients, members, factor, sensitive_threshold_min)
 
     async def generate(self, compartment: bytes, *, general: bool) -> NewEpoch:
-        """Generate a compartment's next epoch. It keeps its custodians and its threshold if they are good enough."""
+        """Generate a compartment's next epoch. It keeps the remaining custodians and the threshold if they meet the
+        network's replication settings.
+        """
         epoch_number, latest_epoch = await current_epoch(self._session, compartment)
         staying_custodians = [
             custodian for custodian in latest_epoch.custodians if custodian in self._members

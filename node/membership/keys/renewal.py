@@ -1,4 +1,4 @@
-"""Renew the keys of all patients who are exposed to an institution, after a theft or its departure.
+"""Renew the keys of all patients whose secrets an institution held, after a theft of its keys or its departure.
 
 A managed patient gets new wallet keys and new epochs in one transaction. Any other patient gets new epochs for the
 compartments whose whole secret the institution held, once a vote allows it. Progress is read from the ledger and from
@@ -47,7 +47,9 @@ _T = TypeVar("_T")
 
 @dataclass(slots=True)
 class Outcome:
-    """The number of patients for each result, and the first failures with their reasons."""
+    """The result of a key renewal run: the number of patients with each result, and the first failures with their
+    reasons.
+    """
 
     counts: Counter[str] = field(default_factory=Counter)
     failures: dict[bytes, str] = field(default_factory=dict)
@@ -104,7 +106,7 @@ async def renew_patients(
     handover: Iterable[Wallet] = (),
     progress: Callable[[Outcome], None] = lambda outcome: None,
 ) -> Outcome:
-    """Renew every patient who is exposed to an institution, as far as the members' vote allows.
+    """Renew the keys of every patient whose secrets an institution held, as far as the members' vote allows.
 
     Args:
         session: The renewer's session, with its own node's token.
@@ -206,7 +208,9 @@ class _RenewalRun:
         )
 
     async def renew_absent(self, authorisation: ballot.Renewal, patient: bytes) -> str | None:
-        """Start new epochs for the exposed compartments of a patient who does not take part."""
+        """Start new epochs, without the patient's wallet, for the compartments whose whole secret the exposed
+        institution held.
+        """
         is_own = self.exposed == self.session.identity == await self._manager_of(patient)
         if is_own and await asyncio.to_thread(self.wallets.of_account, patient) is not None:
             renewed_ms, since_ms = [

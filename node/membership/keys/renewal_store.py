@@ -70,7 +70,7 @@ def signers(wallet: Wallet) -> Iterator[Wallet]:
 
 
 class PendingRenewal(msgspec.Struct, frozen=True):
-    """One patient's new epochs, after their exposure to `institution`.
+    """One patient's new epochs, which replace those whose secrets `institution` held.
 
     `shares` has a list for each epoch, in the order of its custodians. `keys` is None unless the wallet is managed.
     """

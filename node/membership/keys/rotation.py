@@ -55,7 +55,9 @@ async def require_supported(session: Session) -> None:
 
 
 def with_next_keys(wallet: Wallet) -> Wallet:
-    """Return a copy with a next signing key and next encryption keys, which it does not use yet. This is idempotent."""
+    """Return a copy of the wallet with new signing and encryption keys that are pending but not yet in use. This is
+    idempotent.
+    """
     signing = wallet.replacing
     return _with_pending(wallet).with_signing(
         Signing(signing.seed, signing.coming or random(SEED_BYTES), None)
@@ -63,7 +65,7 @@ def with_next_keys(wallet: Wallet) -> Wallet:
 
 
 def on_next_keys(wallet: Wallet) -> Wallet:
-    """Return a copy of the result of `with_next_keys` that uses those keys."""
+    """Return a copy of the wallet in which the pending keys from `with_next_keys` are the active ones."""
     return _activated(wallet).with_signing(Signing(wallet.replacing.coming, None, None))
 
 

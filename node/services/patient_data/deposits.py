@@ -1,4 +1,7 @@
-"""The texts that patients have deposited. A patient's key encrypts their texts, and their erasure deletes them."""
+"""The texts that patients store at an institution for an application, such as a backup of their sensitivity categories.
+
+A patient's key encrypts their texts, and their erasure deletes them.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,9 @@ def put(transaction: DatabaseTransaction, deposit: Deposit, now_ms: int) -> None
 
 
 def text_of(transaction: DatabaseTransaction, ticket: bytes, now_ms: int) -> str | None:
-    """Return the text that has this ticket, or None if there is none or it has expired."""
+    """Return the deposited text that this lookup token (`ticket`) identifies, or None if there is none or it has
+    expired.
+    """
     query = TEXTS.select().where(
         TEXTS.c.ticket == transaction.database.lookup("deposits.ticket", ticket),
         TEXTS.c.last_day >= now_ms // DAY_MS,

@@ -269,7 +269,9 @@ class PatientDataService:
     def _disclosures(
         self, transaction: DatabaseTransaction, patient: bytes, after: int
     ) -> Iterator[ProvedDisclosure]:
-        """Yield the log's entries, and then the disclosures that only an application's store shows."""
+        """Yield a patient's entries in the disclosure log, and then the unlogged disclosures that the applications
+        report from their own stores.
+        """
         from consilium.node.services.patient_data import tables
 
         entries = list(tables.entries_of(transaction, patient))
@@ -287,7 +289,9 @@ class PatientDataService:
         yield from map(ProvedDisclosure, unlogged_disclosures[max(0, after - len(entries)) :])
 
     def _with_proof(self, entry: DisclosureEntry, sequence: int) -> ProvedDisclosure:
-        """Add an entry's leaf and proof, unless a restore of the node's stores has lost them."""
+        """Return a disclosure entry with its signed leaf from the hash-chained log and its inclusion proof, unless a
+        restore of the node's stores has lost them.
+        """
         without_proof = ProvedDisclosure(entry.disclosure, entry)
         if (leaf := self._leaf(entry, sequence)) is None:
             return without_proof
@@ -299,7 +303,9 @@ class PatientDataService:
             return without_proof
 
     def _leaf(self, entry: DisclosureEntry, sequence: int) -> LoggedDisclosure | None:
-        """Return an entry's leaf, or None if a restore of the node's stores has lost it."""
+        """Return a disclosure entry's signed leaf from the hash-chained log, or None if a restore of the node's stores
+        has lost it.
+        """
         try:
             log_record = self._reads.log.line(sequence)
         except Refused as refusal:

@@ -37,7 +37,10 @@ class EnrolmentTags(Protocol):
     async def find(
         self, question: SignedLookup, scope: ScopeValue, via: bytes, locator: bytes
     ) -> tuple[bytes | None, bytes]:
-        """Return the tag under a locator, if any, and a nonce for a new tag. The requester must enrol in `via`."""
+        """Return the enrolment tag stored under a locator, if any, and a nonce for a new tag.
+
+        The requester must be entitled to enrol people in the trial or programme `via`.
+        """
         ...
 
     async def store(
@@ -53,11 +56,13 @@ class EnrolmentTags(Protocol):
         ...
 
     async def lookups(self, question: SignedLookup, scope: ScopeValue) -> tuple[int, list[LookupLogEntry]]:
-        """Return the number of links to the requester's tag, and who obtained it."""
+        """Return how many national identifiers link to the requester's enrolment tag, and the lookups that obtained the
+        tag.
+        """
         ...
 
     async def unlink(self, question: SignedLookup, scope: ScopeValue) -> int:
-        """Destroy the links to the requester's tag, and return their number."""
+        """Delete the links from national identifiers to the requester's enrolment tag, and return their number."""
         ...
 
 

@@ -1,6 +1,7 @@
 """The node's patient discovery service. It logs every lookup before answering it.
 
-The tag key's deals are in a file (`key_file`), and the index and its log are in the database (`directory`). A
+The key generation contributions that define the tag key
+are in a file (`key_file`), and the index and its log are in the database (`directory`). A
 requester must be a member institution or one of its staff in the newest state. Rate limits apply per institution.
 """
 
@@ -127,7 +128,9 @@ class PatientIndexService:
         return await asyncio.to_thread(self._with_directory, lambda index: index.forget(question.requester))
 
     async def leave_card(self, key_hash: bytes, card: str) -> None:
-        """See `PatientDiscovery`. This node stores at most one card per patient."""
+        """Store a patient's signed card for the holder of its one-time key, as `PatientDiscovery` describes. This node
+        stores at most one card per patient.
+        """
         self._requests.require_wallet()
         parsed_card, state, now_ms = read_card(card), self._state(), self._clock()
         account = identity.require(state, parsed_card.patient)
@@ -157,7 +160,9 @@ class PatientIndexService:
         self._cards[key_hash] = _StoredCard(parsed_card.patient, card, parsed_card.not_after_ms, None)
 
     async def take_card(self, question: SignedLookup, key_hash: bytes) -> str | None:
-        """See `PatientDiscovery`. Repeating the same request returns the same card, in case a response was lost."""
+        """Return a stored patient card once, as `PatientDiscovery` describes. Repeating the same request returns the
+        same card, in case a response was lost.
+        """
         digest, _ = await asyncio.to_thread(self._requests.from_member, question, "patients.take", key_hash)
         stored_card = self._cards.get(key_hash)
         if (
@@ -176,7 +181,9 @@ class PatientIndexService:
             self.tags.erase(patient)
 
     def expire(self, block_ms: int = 0) -> None:
-        """Delete expired log entries, and the links that are unused at the newest block's time. This blocks."""
+        """Delete expired lookup log entries, and the links from identifiers to enrolment tags that the ledger does not
+        use at block time `block_ms`. This blocks.
+        """
         if self._has_index:
             self._with_directory(lambda index: index.expire(self._clock()))
             self.tags.expire(block_ms)

@@ -1,4 +1,8 @@
-"""The node's service for enrolment tags. The application's `TagPolicy` decides who may obtain or unlink one."""
+"""The node's service for enrolment tags, which are random values that represent a person in a trial or programme.
+
+The node stores the link from a person's national identifier to each tag. The application's `TagPolicy` decides who may
+obtain a tag or delete its link.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,9 @@ NONCE_KEPT_MS: Final = 10 * 60 * 1000
 """How long after its last use a nonce stays in memory, so that concurrent enrolments derive the same tag."""
 NONCES_MAX: Final = 16_384
 UNUSED_KEPT_MS: Final = 7 * DAY_MS
-"""The age at which a link is deleted if the ledger has no enrolment with its tag."""
+"""The age at which the link from an identifier to an enrolment tag is deleted if no enrolment on the ledger uses that
+tag.
+"""
 SWEEP_INTERVAL_MS: Final = 60 * 60 * 1000
 
 _T = TypeVar("_T")
@@ -70,15 +76,17 @@ class EnrolmentTagService:
         return await asyncio.to_thread(self._unlink, question, scope)
 
     def assign(self, directory_locator: bytes, patient: bytes) -> None:
-        """Attach the links of a newly registered identifier to its account. This blocks."""
+        """Assign the enrolment tag links of a newly registered national identifier to the patient's account. This
+        blocks.
+        """
         self._with_table(lambda table: table.assign(directory_locator, patient))
 
     def erase(self, patient: bytes) -> None:
-        """Delete an erased patient's links. This blocks."""
+        """Delete the links from an erased patient's identifier to their enrolment tags. This blocks."""
         self._with_table(lambda table: table.erase(patient))
 
     def expire(self, block_ms: int) -> None:
-        """Delete the links whose tags the ledger does not use. This blocks.
+        """Delete old links from identifiers to enrolment tags if no enrolment on the ledger uses the tag. This blocks.
 
         Ages are measured in block time, so that a node that is catching up deletes no link of a later enrolment.
         """
@@ -163,7 +171,9 @@ class EnrolmentTagService:
         return len(link_keys)
 
     def _links_of(self, request: SignedLookup, method: str, scope: ScopeValue) -> list[bytes]:
-        """Verify a request that a person signed under their pseudonym, and return the keys of their links."""
+        """Verify a request that a person signed under their pseudonym, and return the row keys of their enrolment tag
+        links in this trial or programme.
+        """
         pseudonym, scope_id = request.requester, bytes(scope.id)
         is_persons_key = _policy(scope.application).signs_for(
             self._requests.state(), scope_id, pseudonym, request.key
@@ -188,7 +198,9 @@ class EnrolmentTagService:
         return self._with_table(lambda table: table.row_key(scope.application, bytes(scope.id), locator))
 
     def _nonce(self, link_key: bytes, now_ms: int) -> bytes:
-        """Return a link's cached nonce, or a new random one. The cache is ordered by last use."""
+        """Return the cached nonce for deriving a person's enrolment tag, or a new random one. The cache is ordered by
+        last use.
+        """
         with self._lock:
             nonces = self._nonces
             while nonces and (len(nonces) >= NONCES_MAX or next(iter(nonces.values()))[1] <= now_ms):

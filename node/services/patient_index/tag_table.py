@@ -48,22 +48,22 @@ class Link(NamedTuple):
 
 
 class TagTable:
-    """The stored links. Methods block, and raise Refused `database.*`."""
+    """The table of links from national identifiers to enrolment tags. Methods block, and raise Refused `database.*`."""
 
     def __init__(self, database: Database) -> None:
         database.prepare(SCHEMA)
         self._database = database
 
     def row_key(self, application: str, scope: bytes, locator: bytes) -> bytes:
-        """Return a link's row key. The key includes the scope, so that access to one scope gives no access to
-        another.
+        """Return the row key of an enrolment tag link. The key includes the scope (a trial or programme), so that
+        access to one scope gives no access to another.
         """
         return self._database.lookup("enrolment_tags.locator", application, scope, locator)
 
     def store(
         self, key: bytes, link: Link, directory_locator: bytes | None, is_used: Callable[[Link], bool]
     ) -> None:
-        """Store a link. A link whose tag is in use is never replaced."""
+        """Store the link from an identifier to an enrolment tag. A link whose tag is in use is never replaced."""
         with self._database.write() as transaction:
             registration = (
                 None if directory_locator is None else directory.find(transaction, directory_locator)
@@ -85,7 +85,7 @@ class TagTable:
             )
 
     def assign(self, directory_locator: bytes, patient: bytes) -> None:
-        """Attach the links of a newly registered identifier to its account."""
+        """Assign the enrolment tag links of a newly registered national identifier to the patient's account."""
         is_unassigned = (LINKS.c.identifier == self._identifier_key(directory_locator)) & LINKS.c.patient.is_(
             None
         )
@@ -94,7 +94,9 @@ class TagTable:
                 _assign(transaction, row.locator, transaction.unpack(row.link, Link), patient)
 
     def find(self, key: bytes, request_digest: bytes, lookup: LookupLogEntry) -> bytes | None:
-        """Return the tag under a key, after durably logging the lookup for the person."""
+        """Return the enrolment tag that is stored under a row key, or None. A match is first logged durably, so that
+        the person can see who looked them up.
+        """
         with self._database.write() as transaction:
             if (link := _get(transaction, key)) is None:
                 return None
@@ -108,7 +110,9 @@ class TagTable:
     def keys_where(
         self, predicate: Callable[[Link], bool], scope: tuple[str, bytes] | None = None
     ) -> list[bytes]:
-        """Return the keys of the links that pass a test, optionally in one application's scope."""
+        """Return the row keys of the enrolment tag links that satisfy `predicate`, optionally only in one application's
+        trial or programme (`scope`).
+        """
         condition = sa.true() if scope is None else LINKS.c.scope == self._scope_key(*scope)
         with self._database.read() as transaction:
             rows = (row for page in transaction.pages(LINKS, condition) for row in page)
@@ -129,7 +133,7 @@ class TagTable:
                     transaction.execute(table.delete().where(table.c.locator == key))
 
     def erase(self, patient: bytes) -> None:
-        """Delete an erased patient's links, even if a hold keeps their other data."""
+        """Delete an erased patient's enrolment tag links, even if a legal hold keeps their other data."""
         with self._database.write() as transaction:
             self.delete([row.locator for row in transaction.rows_of(LINKS, patient)])
 
@@ -151,7 +155,9 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
 
 
 def _assign(transaction: DatabaseTransaction, key: bytes, link: Link, patient: bytes) -> None:
-    """Move a link and its lookups under a patient's key, and show those lookups to the patient."""
+    """Re-encrypt an enrolment tag link and its logged lookups under a patient's key, and show those lookups to the
+    patient.
+    """
     patient_ref = transaction.database.patient_ref(patient)
     packed_link = transaction.pack(patient_ref, link._replace(patient=patient))
     transaction.execute(

@@ -36,10 +36,10 @@ ANSWERED_AT_ONCE: Final = 128
 ASKED_AT_ONCE: Final = 32
 """The limit of concurrent requests from one peer."""
 ELSEWHERE: Final = frozenset({"letters.not_here", "vault.damaged", "vault.unavailable"})
-"""The local errors after which peers are tried."""
+"""The error codes of a local read after which the node requests the private data from its peers."""
 _STORED: Final = b""
 _TRIES_BYTES: Final = 1
-"""The length of a response that holds the number of remaining tries."""
+"""The length in bytes of a wrong-passcode response, which holds only the number of remaining attempts."""
 
 
 class PrivateDataForwarder:

@@ -53,7 +53,7 @@ REFERENCE_WAIT_S: Final = 5.0
 LETTERS: Final = "letters"
 """The name of the thread pool for state checks."""
 OWN_LETTER_BYTES_MAX: Final = THING_LETTER_BYTES_MAX
-"""The size limit for data from patients and object key holders.
+"""The size limit for private data that a patient stores, or that is stored with the referencing state object's own key.
 
 It is small because it counts against an institution's quota: the patient's sponsor, or the first institution among
 the readers.
@@ -63,7 +63,8 @@ READ_AT_ONCE: Final = 4
 
 _T = TypeVar("_T")
 _Right = Callable[[LetterKind, StateReader, bytes, bytes, int], bool]
-"""`LetterKind.may_read` or `LetterKind.may_try`."""
+"""A permission check on private data: `LetterKind.may_read`, or `LetterKind.may_try` for a reader who needs a passcode.
+"""
 
 
 class Ledger(Protocol):
@@ -77,8 +78,8 @@ class Ledger(Protocol):
 
 
 class _StoreRequest(NamedTuple):
-    """Private data to store, with the institution that it is charged to and its bound state object, as in
-    `PrivateDataEntry`.
+    """Private data to store, with the institution whose quota it counts against and the state object that it is bound
+    to, if any. The fields match those of `PrivateDataEntry`.
     """
 
     digest: bytes
@@ -181,9 +182,11 @@ class PrivateDataService:
         return requester or key
 
     def _authorize_store(self, request: LetterRequest, size_bytes: int) -> tuple[bytes, bytes]:
-        """Return the institution to charge, and for guarded data the only object that it is bound to.
+        """Authorise storing private data, and return the institution whose quota it counts against and the state key
+        that it is bound to.
 
-        Otherwise a link holder could reference the data from another object and guess the passcode without limit.
+        Only passcode-protected data is bound to one state object. Otherwise the holder of a share link could reference
+        the data from another object and guess the passcode without limit.
         """
         state, sender = self._ledger.tip_state(), self._verify_request(request, "letters.leave", b"")
         if request.asker is None:
@@ -206,7 +209,9 @@ class PrivateDataService:
         return institution, request.thing if is_guarded else b""
 
     def _authorize_key_holder(self, request: LetterRequest, size_bytes: int, state: StateReader) -> bytes:
-        """Return the institution to charge for data stored with the state object's own key."""
+        """Authorise a request that is signed with the referencing state object's own key, and return the institution
+        whose quota the data counts against.
+        """
         certified_state = _CertifiedState(self._ledger)
         self._require_referenced(request, certified_state)
         for data_type in self._referencing_kinds(request, certified_state):
@@ -249,7 +254,9 @@ class PrivateDataService:
     def _has_right(
         self, grants_right: _Right, request: LetterRequest, reader: bytes, state: StateReader
     ) -> bool:
-        """Return whether the state object passes the check `grants_right` for this reader."""
+        """Return whether the state object that references the private data gives `reader` the permission that
+        `grants_right` checks.
+        """
         time_ms = self._time_ms()
         return any(
             grants_right(data_type, state, request.thing[len(data_type.slot.prefix) :], reader, time_ms)

@@ -102,7 +102,7 @@ class PrivateDataSweep:
         )
 
     def _is_bound_elsewhere(self, digest: bytes, object_key: bytes) -> bool:
-        """Return whether the data is bound to a different object.
+        """Return whether the private data is bound to a state object other than the one at `object_key`.
 
         Any account can reference a digest, so another object's reference must neither retain nor delete the data.
         """

@@ -1,4 +1,4 @@
-"""Forward encrypted calls to their institutions, and answer those for this one.
+"""Forward encrypted calls to the institutions that they address, and answer the calls to this node's own institution.
 
 A browser knows one node, and encrypts its calls to other institutions (`client.rpc.encrypted_calls`). This node sees
 their recipient, timing and size and could drop them, but cannot read or change them. If the target is not a peer,

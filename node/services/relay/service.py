@@ -220,7 +220,9 @@ class RelayService:
     # Helpers
 
     def _sign(self, wallet: Wallet, nonce: bytes, operations: list[Operation]) -> Verified[Transaction]:
-        """Sign the operations deterministically, so that the transaction is the same while `_valid_until` is."""
+        """Sign the operations deterministically, so that retries produce the same transaction for as long as
+        `_valid_until` returns the same expiry time.
+        """
         return sign_transaction(
             wallet.signing,
             chain_id=self._executor.store.chain_id,

@@ -32,7 +32,10 @@ class _Pairing(Generic[_C]):
 
 
 def host_of(state: StateReader, key: bytes, time_ms: int) -> bytes | None:
-    """Return the identity for which a key may open a channel. Guests may not, because anyone can create many."""
+    """Return the identity for which a key may open a pairing channel, or None.
+
+    A guest (a share-link recipient) may not open one, because anyone can create many guests.
+    """
     key_entry = identity.KEYS.get(state, key)
     if key_entry is None or identity.key_standing(state, key_entry.identity, key, time_ms) is not None:
         return None

@@ -87,7 +87,8 @@ class _Channel:
 class SignalingService:
     """The signaling service.
 
-    `institution` is this node's institution, and `is_first` is whether this node hosts its channels. `kinds`
+    `institution` is this node's institution, and `is_first` is whether this node
+    hosts that institution's channels. `kinds`
     returns the contracts' channel types.
     """
 

@@ -35,7 +35,9 @@ def about() -> str:
 
 
 def differing(local_text: str, peer_text: str) -> list[str]:
-    """Compare two results of `about`, and return the rules that have the same version but different digests."""
+    """Compare the contract lists (from `about`) of this node and a peer, and return the contracts that have the same
+    version but different source digests.
+    """
     local_rules = {rule.partition(":")[0]: rule for rule in local_text.split()}
     return [
         versioned_name

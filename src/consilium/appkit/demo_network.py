@@ -143,7 +143,9 @@ class DemoNetwork(Protocol):
         """Wait until another application has finished seeding. Return False if it is absent or has failed."""
 
     def keep(self, value: Any) -> None:
-        """Set what the first patient's browser stores for the calling application (`home.things`), as JSON."""
+        """Set the JSON value that the first demo patient's browser stores for the calling application. The
+        application's portal pages read it from `home.things`.
+        """
 
     def show_code(self, role: str, label: Mapping[str, str], code: str) -> None:
         """Display a code on a role's card, so that a visitor without a scanner can copy it. `label` is by language."""

@@ -92,7 +92,9 @@ class Sale(Protocol):
 
     @property
     def has_serial_numbers(self) -> bool:
-        """Whether a code identifies a single pack, so that the ledger would reject a second sale."""
+        """Whether a scanned barcode identifies a single pack, so that the ledger would reject a second sale of that
+        pack.
+        """
 
     async def product_names(self) -> Sequence[str]:
         """Return a name for each GTIN, or the GTIN if the product has no name."""
@@ -159,7 +161,9 @@ class DemoSlots(Protocol):
     """Hook `demo_slots`: let another application's demo publish a licensed clinician's slots, without a fee."""
 
     async def __call__(self, clinic: Session, issuer: Session, clinician: Wallet, region: str) -> None:
-        """Permit the clinician for the region, and offer slots that begin within a quarter of an hour."""
+        """Authorise the clinician to practise in the region, and offer appointment slots that begin within a quarter of
+        an hour.
+        """
 
 
 class DemoVisit(Protocol):
@@ -199,9 +203,10 @@ class FindPrice(Protocol):
     """Hook `currency_of_price`: find the currency with a given code in which an institution sets its prices."""
 
     async def __call__(self, session: Session, code: str | None) -> Currency:
-        """Return the currency that the institution already holds, or else the only match.
+        """Return the currency with this code that the institution already holds, or else the only currency on the
+        ledger with this code.
 
-        Raises `Refused` if that is ambiguous.
+        Raises `Refused` if the choice is ambiguous.
         """
 
 
@@ -216,9 +221,10 @@ class TakeVoucher(Protocol):
     """Hook `take`: redeem a voucher that a customer presents to an institution as payment."""
 
     async def __call__(self, session: Session, code: str) -> None:
-        """Redeem the voucher's unreserved balance.
+        """Redeem the part of the voucher's balance that is not reserved.
 
-        Inside `client.transactions.atomic.as_one`, it submits exactly once.
+        This function submits exactly once, so the caller can combine it with other operations in
+        `client.transactions.atomic.as_one`.
         """
 
 
@@ -249,9 +255,9 @@ class Payments(Protocol):
     ) -> None:
         """Make all payments in one atomic operation.
 
-        Each part is a recipient, an amount in minor units and a payment reference (16 bytes). The operation creates
-        the facts that `contracts.kernel.payments` describes. Inside `client.transactions.atomic.as_one`, it submits
-        exactly once.
+        Each part is a recipient, an amount in minor units and a payment reference (16 bytes). The operation creates the
+        single-use payment attestations of `contracts.kernel.payments`. This function submits exactly once, so the
+        caller can combine it with other operations in `client.transactions.atomic.as_one`.
         """
 
 
@@ -268,9 +274,10 @@ class GiveMoney(Protocol):
     """Hook `gift`: give a person a voucher in a currency that the session's institution issues."""
 
     async def __call__(self, session: Session, code: str, amount: str, until_ms: int) -> str:
-        """Create the voucher and return its code.
+        """Create a voucher and return its secret code.
 
-        `amount` is decimal text. If needed, create the currency with that limit.
+        `amount` is decimal text. If needed, this function creates the currency or raises its limit to cover the
+        voucher.
         """
 
 
@@ -282,8 +289,8 @@ class FindFunds(Protocol):
 
 
 class Waits(NamedTuple):
-    """The terms of an escrow: `to` receives `amount` minor units if it creates a `fact` about `subject` before
-    `until_ms`.
+    """The terms of an escrow: `to` receives `amount` minor units if it creates a single-use attestation of the kind
+    `fact` about `subject` before `until_ms`.
     """
 
     to: bytes
@@ -296,11 +303,12 @@ class Waits(NamedTuple):
 class Pledge(Protocol):
     """Hook `pledge`: put part of a voucher in escrow for another application's operation in the same transaction.
 
-    That operation relies on the fact `PLEDGED` of `contracts.kernel.payments`.
+    That operation verifies the escrow through the single-use attestation `PLEDGED` of `contracts.kernel.payments`.
     """
 
     def __call__(self, code: str, chain_id: bytes, waits: Waits, not_after_ms: int) -> Carried[Wire]:
-        """Return a relayed operation to submit before `not_after_ms`, ahead of the other operation.
+        """Return the relayed operation that creates the escrow. Submit it before `not_after_ms`, ahead of the operation
+        that relies on the escrow.
 
         Raises:
             Refused: If the code is not a voucher code.
@@ -308,21 +316,25 @@ class Pledge(Protocol):
 
 
 class Collect(Protocol):
-    """Hook `collect`: collect the money that is in escrow for an institution and a subject."""
+    """Hook `collect`: collect the money that is in escrow for an institution. `subject` is the id of what the money
+    pays for.
+    """
 
     async def __call__(
         self, session: Session, subject: bytes, *, is_seen: bool = True, programme: bytes | None = None
     ) -> bool:
         """Collect the escrow, and return whether there was one.
 
-        Inside `client.transactions.atomic.as_one`, it submits at most once. Pass `is_seen=False` if the preceding
-        operation in the same transaction creates the fact. If `programme` is given, it receives the money instead
-        of the institution.
+        This function submits at most once, so the caller can use it in `client.transactions.atomic.as_one`. Pass
+        `is_seen=False` if the preceding operation in the same transaction creates the attestation that releases the
+        escrow. If `programme` is given, that programme receives the money instead of the institution.
         """
 
 
 class Waive(Protocol):
-    """Hook `waive`: give up the money that is in escrow for an institution and a subject."""
+    """Hook `waive`: give up an institution's claim to the money in escrow. `subject` is the id of what the money pays
+    for.
+    """
 
     async def __call__(self, session: Session, subject: bytes) -> bool:
         """Waive the escrow, and return whether there was one. The function submits at most one operation."""
@@ -352,9 +364,11 @@ class MakeEarned(Protocol):
         amount: int,
         not_after_ms: int,
     ) -> Earned:
-        """Derive the voucher from `secret` (16 bytes). Anyone who has the secret can derive the code again.
+        """Derive the reward voucher from `secret` (16 bytes). Anyone who has the secret can derive the voucher's code
+        again.
 
-        Submit its operation before `not_after_ms`, after the one that creates the fact about `earning.grant`.
+        Submit the voucher's operation before `not_after_ms`, and after the operation that attests to the reward
+        (`earning.grant`).
         """
 
 
@@ -376,22 +390,27 @@ class FindBudget(Protocol):
 
 
 class Bind(Protocol):
-    """Hook `bind`: start a reward programme in which facts of one kind earn vouchers for use at given institutions."""
+    """Hook `bind`: start a reward programme in which single-use attestations of one kind, such as an attended visit,
+    earn vouchers that can be spent at the given institutions.
+    """
 
     async def __call__(
         self, session: Session, name: str, until_ms: int, fact: str, places: Sequence[bytes], lifetime_ms: int
     ) -> None:
-        """Start the programme. Call again to add institutions or extend it.
+        """Start the reward programme. Call again to add institutions or extend it.
 
-        Inside `client.transactions.atomic.as_one`, it submits exactly once.
+        This function submits exactly once, so the caller can combine it with other operations in
+        `client.transactions.atomic.as_one`.
         """
 
 
 class EarnedBy(Protocol):
-    """Hook `earned_by`: list the fact kinds that a programme can reward, whose subject is a state object's own key."""
+    """Hook `earned_by`: list the kinds of single-use attestation that a programme can reward, such as an attended
+    visit. Each such attestation is about the key of the visit or other activity.
+    """
 
     def __call__(self) -> Sequence[str]:
-        """Return the names of the fact kinds."""
+        """Return the names of the attestation kinds that a programme can reward."""
 
 
 class EarningKey(Protocol):
@@ -410,9 +429,10 @@ class SetAside(Protocol):
     """
 
     async def __call__(self, session: Session, currency: bytes, waits: Waits, maker: bytes) -> None:
-        """Create the escrow, submitting once.
+        """Create the escrow. This function submits exactly once.
 
-        If the recipient is a programme, `maker` is its owner and creates the fact.
+        If the recipient is a programme, `maker` is the programme's owner, which creates the attestation that releases
+        the escrow.
         """
 
 
@@ -436,11 +456,13 @@ class FindEscrow(Protocol):
     async def __call__(
         self, session: Session, payer: bytes, currency: bytes, waits: Waits
     ) -> HeldEscrow | None:
-        """Return the largest escrow that has these terms apart from the amount, even if it has expired."""
+        """Return the payer's largest escrow that matches `waits` in everything but the amount, even if it
+        has expired.
+        """
 
 
 class Waiting(Protocol):
-    """Hook `waiting`: look up the amount in escrow for a subject."""
+    """Hook `waiting`: look up the amount in escrow for `subject`, which is the id of what the money pays for."""
 
     async def __call__(self, session: Session, subject: bytes) -> int:
         """Return the amount in minor units, including expired escrows that have not been refunded."""
@@ -450,9 +472,9 @@ class GiveBack(Protocol):
     """Hook `give_back`: refund the escrows of the given subjects to their payers."""
 
     async def __call__(self, session: Session, *subjects: bytes) -> int:
-        """Refund them together and return the total in minor units.
+        """Refund the escrows of these subjects together, and return the total in minor units.
 
-        The recipient may do so at any time, others after expiry.
+        The recipient of an escrow may refund it at any time, and others only after it expires.
         """
 
 
@@ -500,7 +522,7 @@ class OpenForeignReaders(Protocol):
     """Hook `foreign_readers`: let an institution's practitioners read in other networks."""
 
     def __call__(self, institution: Session) -> ForeignReaders:
-        """Return their sessions, which the caller must close."""
+        """Return the practitioners' sessions in other networks. The caller must close them."""
 
 
 class ForeignName(NamedTuple):
@@ -517,7 +539,9 @@ class ForeignNames(Protocol):
     async def __call__(
         self, session: Session, patient: bytes, parties: Sequence[bytes]
     ) -> dict[bytes, ForeignName]:
-        """Return the names of the foreign ones among `parties`. Only the patient's session learns people's names."""
+        """Return the names of those `parties` that belong to other networks. Only the patient's own session receives
+        the names of people.
+        """
 
 
 class MakeTagPolicy(Protocol):

@@ -68,7 +68,9 @@ def retained_schemas(end_ms_by_rule: Mapping[bytes, int], time_ms: int) -> list[
 
 
 def schemas_of(name: str) -> list[StoreSchema]:
-    """Return an application's stores, with its erasure hook registered on the first."""
+    """Return the schemas of an application's stores. The application's erasure hook is registered on the
+    first schema.
+    """
     from consilium.database.schema import PATIENT
 
     plugin, store_schemas = installed()[name], []
@@ -178,7 +180,9 @@ def rulebook() -> Rulebook:
 
 
 def missing_libraries(contract: Contract) -> list[str]:
-    """Return the pins of `Contract.requires` whose library is absent, has another version, or cannot be imported."""
+    """Return the pinned requirements in `Contract.requires` whose library is absent, has another version, or cannot be
+    imported.
+    """
     return [pin for pin in contract.requires if not _is_installed(pin)]
 
 

@@ -143,7 +143,7 @@ class Context(JobContext, Protocol):
         """
 
     async def file(self, *resources: Mapping[str, Any]) -> list[str]:
-        """File resources through the ingestion queue, all or none, and return their references in the charts.
+        """Add FHIR resources through the ingestion queue, all or none, and return their references in the charts.
 
         Each resource refers to its patient as `Patient/<account in hex>`, and has an `id` that is unique within the
         application. Filing the same id again adds a version if the content differs, and otherwise changes nothing.

@@ -36,7 +36,9 @@ def categories_in(text: str) -> set[int]:
 
 
 def report(terms: Iterable[str], kinds: tuple[str, ...], tables: Tables) -> None:
-    """Tell the user which of the terms ask about sensitive records."""
+    """Warn the user about each search term that covers sensitive records, because research never reads
+    those records.
+    """
     for term in terms:
         if is_sensitive(term, kinds, tables):
             strict.note(

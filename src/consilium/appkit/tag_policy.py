@@ -17,7 +17,11 @@ class TagPolicy(Protocol):
     """
 
     def may_find(self, state: StateReader, scope: bytes, via: bytes, institution: bytes, now_ms: int) -> bool:
-        """Return whether an institution needs the tags of `scope` in order to enrol people in `via`."""
+        """Return whether an institution may look up the enrolment tags of the trial or programme `scope` in order to
+        enrol people in `via`.
+
+        The two differ if, for example, trial `via` excludes the participants of trial `scope`.
+        """
 
     def hosts(self, state: StateReader, scope: bytes) -> Sequence[bytes]:
         """Return the institutions that may store tags for an enrolling institution that has no validator."""

@@ -281,4 +281,6 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "research": ("RESEARCH", "consenting_patients", "exclusions", "kept_out", "record_use", "rules"),
     "texts": ("LENGTHS", "OPEN_BYTES_MAX", "seal", "unseal"),
 }
-"""The names that applications may use in each exported module. An unlisted module is exported whole."""
+"""The names that applications may use in each exported module. If a module is not listed here, applications may use all
+its names.
+"""

@@ -19,7 +19,9 @@ from consilium.runtime.clock import monotonic_s
 REMEMBERED_S: Final = 10.0
 REMEMBERED_MAX: Final = 10_000
 RULES_AT_ONCE: Final = 128
-"""The number of functions that `judge_all` runs between two requests, so that it never blocks the event loop."""
+"""The number of contract functions that `judge_all` runs between two requests to the node. The limit keeps it from
+blocking the event loop.
+"""
 
 _T = TypeVar("_T")
 
@@ -98,7 +100,9 @@ class CertifiedState:
         return CertifiedState(self._source, {**self._values_by_key, **dict(changes)})
 
     def get(self, key: bytes) -> bytes | None:
-        """Implement `ledger.state.StateReader` for the functions that `judge` runs."""
+        """Return a state key's value to a running contract function, as `ledger.state.StateReader` requires. If the key
+        has not been fetched, raise `_KeyNotFetched`, so that `judge` fetches it and runs the function again.
+        """
         try:
             return self._values_by_key[key]
         except KeyError:

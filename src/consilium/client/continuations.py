@@ -20,7 +20,8 @@ _MASK: Final = b"next-version-ids"
 
 
 def counterpart(record_id: bytes) -> bytes:
-    """Map the id of a full chain's last version to that of the next chain's first version, and the reverse.
+    """Convert between two record ids: that of the last version in a chain that has reached the version limit, and that
+    of the first version in the chain that continues it. The function is its own inverse.
 
     Args:
         record_id: Either id.
@@ -34,7 +35,8 @@ def counterpart(record_id: bytes) -> bytes:
 def chain_links(
     next_versions: Mapping[bytes, bytes], owners: Mapping[bytes, tuple[bytes, bytes]]
 ) -> dict[bytes, bytes]:
-    """Find the full chains that their author has continued.
+    """Find the records that reached the ledger's limit of versions and that their author has continued in a new version
+    chain.
 
     Args:
         next_versions: The id of each corrected record's next version.
@@ -80,7 +82,7 @@ def chain_from(first_version: bytes, next_versions: Mapping[bytes, bytes]) -> li
 
 
 def next_chain(state: StateReader, last_version: bytes, visited_versions: Collection[bytes]) -> bytes | None:
-    """Find the record that continues a chain.
+    """Find the record that continues a version chain which has reached the ledger's limit of versions.
 
     Args:
         state: The ledger's state.

@@ -50,7 +50,9 @@ class Bookmark(NamedTuple):
         return bookmark if fork is None else fork.at(min(bookmark.position, fork.position))
 
     def at(self, position: Cursor) -> Bookmark:
-        """Return the bookmark for another position that was read after this one was resumed."""
+        """Return a copy of this bookmark with a new event position. That position must have been read after `resume`
+        returned this bookmark.
+        """
         return self._replace(position=position)
 
 

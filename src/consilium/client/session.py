@@ -303,7 +303,8 @@ class Session:
         return _decoded(slot, raw)
 
     async def states(self, slot: Slot[_W], parts: Sequence[bytes]) -> list[_W | None]:
-        """Read many entries of a slot with one-part keys, like `state`.
+        """Read and decode many state entries of one kind, as `state` does for a single entry. Their keys must consist
+        of one part.
 
         Args:
             slot: The kind of entry.

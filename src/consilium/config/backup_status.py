@@ -67,7 +67,9 @@ def verified_or_configured_ms(config: Config) -> int | None:
 
 
 def overdue(since_ms: int | None, now_ms: int) -> str:
-    """Return a warning if no backup has been verified since `since_ms` and that is too long ago, or an empty string."""
+    """Return a warning if more than OVERDUE_MS have passed since `since_ms`, the result of `verified_or_configured_ms`.
+    Otherwise return an empty string.
+    """
     if since_ms is None or now_ms - since_ms <= OVERDUE_MS:
         return ""
     return f"a backup is overdue: none from the last {OVERDUE_MS // HOUR_MS} hours has been verified"

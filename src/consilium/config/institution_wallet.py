@@ -123,7 +123,9 @@ def _file_versions(config: Config) -> list[FileVersion]:
 
 
 def _with_current_source(config: Config) -> Config:
-    """Return the configuration with its file's current source of the passphrase, which `keys protect` changes."""
+    """Return the configuration with its `[custodian]` section reread from the file, because `keys protect` may have
+    changed where the wallet's passphrase comes from.
+    """
     with contextlib.suppress(Refused, OSError):
         section = load_config(config.folder / CONFIG_FILE).custodian
         if section.wallet_file == config.custodian.wallet_file:

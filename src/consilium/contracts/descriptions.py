@@ -50,7 +50,7 @@ BASES: Final[dict[str, str]] = {
     "suspended": "the reader, its institution or the patient is suspended",
     UNKNOWN: "it does not exist, or is not visible yet",
 }
-"""The phrase that describes each verdict basis."""
+"""The readable phrase for each reason why an access request is allowed or denied."""
 
 REASONS: Final[dict[str, str]] = {
     "birth": "its author enrolled the patient within a year",
@@ -110,7 +110,7 @@ def describe_verdict(verdict: Verdict, names: Names = _NO_NAMES) -> str:
 
 
 def describe_written(written: Written | None) -> str:
-    """Describe a record's basis for writing, and whether it was confirmed or hidden."""
+    """Describe why the author was entitled to write a record, and whether the record was later confirmed or hidden."""
     if written is None:
         return "recorded before the network required a basis for writing"
     if is_patient_supplied(written):

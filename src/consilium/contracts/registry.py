@@ -112,7 +112,7 @@ _AMENDED: Final = {
         representation.CONTRACT,
     )
 }
-"""The contracts that differ from version 2 in one handler each."""
+"""The contracts that protocol version 3 amends. Each differs from version 2 in one handler."""
 _THIRD: Final = (
     *(_AMENDED.get(contract.name, contract) for contract in _SECOND),
     documents.CONTRACT,
@@ -133,7 +133,7 @@ _CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = (
     members_attest.ERASURE,  # every member attests the erasure of a whole patient
     retention_rules.CONTRACT,  # standing rules that retain an application's data
 )
-"""The contracts that replace version 4's contracts of the same name."""
+"""The contracts that protocol version 5 changes. Each replaces version 4's contract of the same name."""
 _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
     renewal.CONTRACT,  # key replacement after a theft or a departure
     research.CONTRACT,  # the vote on the rules for research
@@ -148,7 +148,7 @@ _CHANGED_IN_SIXTH: Final[tuple[Contract, ...]] = (
     relatives.CONSENT,  # consents that name a relative, the share link of a guardian or a foreign party
     patient_authors.ERASURE,  # a patient who supplied records is not one of their holders
 )
-"""The contracts that replace version 5's contracts of the same name."""
+"""The contracts that protocol version 6 changes. Each replaces version 5's contract of the same name."""
 _NEW_IN_SIXTH: Final[tuple[Contract, ...]] = (
     death.CONTRACT,  # deaths and executors
     contributions.CONTRACT,  # patient-supplied records

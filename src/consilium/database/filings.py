@@ -1,4 +1,5 @@
-"""Track the charts in which the institution has filed or withdrawn resources, for applications' worklists.
+"""Track the patient charts in which the institution has added or withdrawn FHIR resources, so that applications can
+update their worklists.
 
 A row says only that a chart has changed. The application reads the chart through the authorization gate, and then
 clears the row. The table has at most one row for each patient and resource type.

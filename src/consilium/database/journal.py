@@ -65,7 +65,9 @@ async def wait_until_shipped(database: Database, timeout_s: float = SHIPPED_TIME
 
 
 def _pending_round(database: Database) -> int | None:
-    """Return the number of finished rounds, or None if no change is waiting."""
+    """Return how many times the node has finished shipping all changes to the backup target, or None if no change is
+    waiting to be shipped.
+    """
     database.prepare(SCHEMA)
     with database.read() as transaction:
         position = transaction.execute(POSITION.select()).first()

@@ -190,7 +190,9 @@ class ManagedWallets:
         }
 
     def open(self, stored_wallet: StoredWallet, passphrase: Passphrase) -> Wallet:
-        """Open a wallet, and convert it if its folder's passphrase opened it. Raises Refused `wallet.*`."""
+        """Open a wallet. If it is still encrypted with its folder's passphrase, as an earlier release left it, store it
+        again without that passphrase. Raises Refused `wallet.*`.
+        """
         wallet, operator_passphrase = stored_wallet.open(passphrase)
         if stored_wallet.is_sealed and operator_passphrase is None:
             self._replace(stored_wallet, _with_contents(stored_wallet, wallet, None))

@@ -50,7 +50,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
 
 
 def built_in_schemas() -> list[StoreSchema]:
-    """Import and return the layer's own store and the built-in stores."""
+    """Import and return the schemas of the database package's own tables and of the built-in stores."""
     from consilium.database.schema import CORE
 
     return [CORE, *(import_module(name).SCHEMA for name in BUILT_IN)]

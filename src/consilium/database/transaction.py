@@ -63,7 +63,9 @@ class DatabaseTransaction:
         return result
 
     def store_written_rows(self) -> None:
-        """Add this transaction's counts to WRITTEN_ROWS. `Database.write` calls this before it commits."""
+        """Add the number of rows that this transaction changed in each table to the totals in WRITTEN_ROWS.
+        `Database.write` calls this before it commits.
+        """
         if self._written_rows:
             rows = [{"source": source, "rows": count} for source, count in self._written_rows.items()]
             direct.execute(self.connection, self.database.add_written_rows, rows)

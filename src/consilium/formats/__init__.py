@@ -253,4 +253,6 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "view_of",
     ),
 }
-"""The names that applications may use in each exported module. An unlisted module is exported whole."""
+"""The names that applications may use in each exported module. If a module is not listed here, applications may use all
+its names.
+"""

@@ -72,7 +72,9 @@ class Timestamp(NamedTuple):
         return start_us, _to_us(last_day_start + timedelta(days=1), zone)
 
     def span_ms(self, zone: tzinfo = UTC) -> tuple[int, int]:
-        """Return the span in whole milliseconds, widened so that it is never empty."""
+        """Return the start and the exclusive end of this date or time in milliseconds since 1970. The end is rounded
+        up, so the span is never empty.
+        """
         start_us, end_us = self.span_us(zone)
         return start_us // 1_000, -(-end_us // 1_000)
 

@@ -34,7 +34,9 @@ _POSITION: Final = re.compile(r"\[[0-9]+\]")
 
 @dataclass(slots=True)
 class Notes:
-    """The distinct notes of one command, and the institution's time zone if it is known."""
+    """The warnings that file readers have produced during one command, without duplicates. It also holds the
+    institution's time zone, if that is known.
+    """
 
     show: Callable[[str], None]
     institution_zone: tzinfo | None = None
@@ -174,7 +176,9 @@ def unread(tracked: Any, harmless: Collection[str] = ()) -> list[str]:
 
 
 def report_unread(tracked: Any, name: str, harmless: Collection[str] = ()) -> None:
-    """Report each field that `unread` returns, as a part of `name`."""
+    """Warn the user about each field of `tracked` that was not read and is not listed as harmless. Each field's path is
+    prefixed with `name`.
+    """
     for path in unread(tracked, harmless):
         skipped(f"{name}.{path}" if name else path)
 

@@ -56,10 +56,10 @@ Group = Sequence[PatientFiles]
 
 @dataclass(slots=True)
 class GroupResult:
-    """The outcomes of a group's files, by position.
+    """The import outcomes of a group's files, keyed by each file's position in the run.
 
-    A file that is not listed follows one of the same patient that failed. `deferred` files must be imported again while
-    no other patient is in progress.
+    A file is not listed if it was skipped because an earlier file of the same patient failed. `deferred` files must be
+    imported again while no other patient's import is in progress.
     """
 
     imported: dict[int, FileImportResult] = field(default_factory=dict)

@@ -175,7 +175,9 @@ class ChartJournal:
         return import_result
 
     async def after_writing(self, job: ChartImport, changes: DeduplicationResult) -> None:
-        """Store what an import without new records has observed, and notify applications that the chart has changed."""
+        """Finish an import by notifying applications that the chart has changed. If the import wrote no new records,
+        also store what it has learned about the order of versions.
+        """
         if not changes.payloads:
             await self.observe(job.patient, changes)
         types = {entry.resource_type for entry in job.bundle.entries}

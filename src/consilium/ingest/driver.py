@@ -38,7 +38,9 @@ class ImportOutcome(NamedTuple):
     linked: int
     """The number of its records that replaced an earlier version."""
     linked_late: int
-    """The number of replacements that earlier imports had left pending."""
+    """The number of old record versions that this import marked as replaced because earlier imports had left that step
+    unfinished.
+    """
 
 
 class ImportDriver:

@@ -330,7 +330,9 @@ class Intake:
         await asyncio.to_thread(self._matcher.owner, file)
 
     async def _may_restore(self, file: ValidatedFile) -> bool:
-        """Return whether a completed import of the file was for a patient who now has lost records."""
+        """Return whether the file was imported before for a patient some of whose records no node stores any more.
+        Importing the file again may restore them.
+        """
         earlier_imports = await asyncio.to_thread(self._journal.imports, file.sha256)
         for patient in {
             earlier_import.patient for earlier_import in earlier_imports if earlier_import.is_done
@@ -340,7 +342,9 @@ class Intake:
         return False
 
     async def _may_correct(self, file: ValidatedFile) -> bool:
-        """Return whether a file needs conversion, and all its imports were made by an earlier release."""
+        """Return whether the file is converted to FHIR from another format, and only an earlier release has imported
+        it. Importing it again may correct that release's conversion.
+        """
 
         def check() -> bool:
             earlier_imports = self._journal.imports(file.sha256)
@@ -544,7 +548,9 @@ class Intake:
         return class_map
 
     async def _is_served(self, patient: bytes) -> bool:
-        """Return whether an earlier import has delivered the key shares, and the custodians maintain them."""
+        """Return whether the patient's custodians need no key shares from this import, because an earlier import has
+        delivered them and the network's replication maintains them.
+        """
         if not await self._journal.database.read_grouped(self._journal.has_records, patient):
             return False
         return (await placement.membership(self._session)).is_replicated

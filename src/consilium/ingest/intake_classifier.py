@@ -81,7 +81,9 @@ class ImportClassifier:
     async def note_found(
         self, patient: bytes, sensitive_records: Iterable[tuple[RecordFingerprint, tuple[int, ...]]]
     ) -> None:
-        """Durably store the categories of sensitive records that the journal did not know, under all their names."""
+        """Durably store the sensitivity categories of records that are in the chart but were missing from the import
+        journal. Each is stored under every reference by which later resources may refer to it.
+        """
         classes_by_name = {
             name: codes
             for fingerprint, codes in sensitive_records

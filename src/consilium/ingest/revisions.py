@@ -178,7 +178,9 @@ class RevisionResolver:
         classes: tuple[int, ...],
         changes: DeduplicationResult,
     ) -> None:
-        """End a chain of versions with a placeholder, so that the new version starts the next chain."""
+        """Withdraw a record with a placeholder version that is tagged as deleted, so that the incoming version starts a
+        new version history.
+        """
         placeholder_id = counterpart(fingerprint.record)
         placeholder = RecordFingerprint(
             placeholder_id,
@@ -218,7 +220,9 @@ class RevisionResolver:
         predecessor: _Predecessor,
         class_map: ClassMap | None,
     ) -> Payload:
-        """Return a new version with the categories that it must keep from the old one."""
+        """Return a new version's payload with the sensitivity categories that it must inherit from the previous
+        version.
+        """
         own_categories, inherited_categories = (
             set(payload.classes) - {GENERAL},
             set(_categories(predecessor, class_map)) - {GENERAL},

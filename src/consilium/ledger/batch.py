@@ -125,7 +125,9 @@ def verify_batch(
 def verify_opened(
     batch: Batch, digest: Digest, raw: bytes, verified_cache: dict[bytes, Verified[Transaction]] | None = None
 ) -> VerifiedBatch:
-    """Run the checks of `verify_batch` on the result of `open_batch` for the same bytes."""
+    """Verify every transaction of a batch that `open_batch` has already decoded from the same bytes, as `verify_batch`
+    does.
+    """
     cache_hits = [
         verified_cache.get(raw_transaction) if verified_cache else None
         for raw_transaction in batch.transactions
@@ -148,7 +150,10 @@ def verify_opened(
 def batch_of(
     batch: Batch, digest: Digest, raw: bytes, transactions: Sequence[Verified[Transaction]]
 ) -> VerifiedBatch:
-    """Combine the result of `open_batch` with its verified transactions. Raises ValueError if they do not match."""
+    """Build a VerifiedBatch from a batch that `open_batch` decoded and from its separately verified transactions.
+
+    Raises ValueError if they are not that batch's transactions.
+    """
     if [transaction.raw for transaction in transactions] != batch.transactions:
         raise ValueError("these are not the transactions of the batch")
     return VerifiedBatch(batch.author, digest, raw, tuple(transactions), _proof=_PROOF)

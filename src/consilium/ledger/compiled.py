@@ -17,9 +17,11 @@ INTERFACE: Final = 9
 """The required interface version. An extension built for another version is ignored."""
 
 TABLES_MAX: Final = 64
-"""The number of keys that can have a verification table. A table takes 640 KiB."""
+"""The maximum number of public keys for which the native verifier caches a precomputed table. A table takes 640 KiB."""
 TABLE_THRESHOLD_SIGNATURES: Final = 128
-"""The number of valid signatures that a key needs in one period to get a table, or to keep it."""
+"""The number of valid signatures that a public key needs in one counting period (TABLE_PERIOD_SIGNATURES) to get or
+keep a precomputed verification table.
+"""
 TABLE_PERIOD_SIGNATURES: Final = 32_768
 """The number of valid signatures after which the verifier evicts rarely used tables and resets its counters."""
 
@@ -82,11 +84,11 @@ class Verifier(Protocol):
         ...
 
     def keys_with_tables(self) -> list[bytes]:
-        """Return the keys that have a table."""
+        """Return the public keys for which the verifier has cached a precomputed table."""
         ...
 
     def counted_keys(self) -> int:
-        """Return the number of keys that have signed in the current period."""
+        """Return the number of public keys that have signed since the verifier last reset its usage counters."""
         ...
 
 

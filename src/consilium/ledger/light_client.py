@@ -22,8 +22,10 @@ from consilium.ledger.validators import ValidatorSet
 
 ENTRIES_MAX: Final = 8
 READS_MAX: Final = 32
-"""This limit stops a contract function that the other chain's state would keep running, such as one that follows a
-cycle of sponsors.
+"""The maximum number of reads that a contract function may make in another chain's state.
+
+Without the limit, untrusted state could keep the function running, for example with identities that sponsor each other
+in a cycle.
 """
 
 _T = TypeVar("_T")
@@ -104,7 +106,7 @@ def split(proof: ChainProof, bytes_max: int) -> list[ChainProof]:
 
 
 def _prefix(proof: ChainProof, count: int) -> ChainProof:
-    """Return the proof of the first header after `count` changes."""
+    """Return a shortened proof that has only the first `count` validator set changes and ends at the next header."""
     last_step = proof.changes[count] if count < len(proof.changes) else proof
     return ChainProof(proof.changes[:count], last_step.header, last_step.sealing, [])
 

@@ -166,7 +166,11 @@ def _check_trust(receipt: Receipt, trusted_hash: bytes | None) -> int | None:
 
 
 def _validators_of_top(receipt: Receipt, genesis: Genesis) -> ValidatorSet:
-    """Return the set that signs the newest header, by applying the changes to the genesis or trusted start set."""
+    """Return the validator set that signs the receipt's newest header.
+
+    The function applies the receipt's validator set changes to the genesis set, or to the set of the trusted start
+    header.
+    """
     validators, height = genesis.validator_set, 0
     if receipt.start is not None:
         validators, height = _ordered_set(receipt.start.validators), receipt.start.header.height

@@ -49,14 +49,18 @@ from consilium.ledger.validators import ValidatorSet
 SNAPSHOT_VERSION: Final = 1
 PART_ROWS_MAX: Final = 8_192
 PART_ROWS_BYTES: Final = 1024 * 1024
-"""A subtree that exceeds the row or byte limit is sent as a branch instead. Only a single bucket may be larger."""
+"""The maximum size of the state rows in one part of a snapshot.
+
+For a subtree that exceeds this limit or PART_ROWS_MAX, the sender sends its branch node instead of its rows. Only a
+single bucket (leaf node) may be larger.
+"""
 ROW_BYTES_MAX: Final = STATE_KEY_BYTES_MAX + STATE_VALUE_BYTES_MAX + 16
 PART_BYTES_MAX: Final = PART_ROWS_BYTES + BUCKET_KEYS_MAX * ROW_BYTES_MAX + PART_ROWS_MAX * 16
 MANIFEST_BYTES_MAX: Final = 4 * 1024 * 1024
 LEAVES_MAX: Final = BLOCK_TRANSACTIONS_MAX
 BLOCKS_MAX: Final = 512
 BLOCKS_BYTES_MAX: Final = 1024 * 1024 + BLOCK_BYTES_MAX
-"""The size limit of a run of blocks, excluding their batches."""
+"""The size limit of a sequence of consecutive blocks in a snapshot transfer, excluding their batches."""
 
 
 class Manifest(codec.Wire, frozen=True):

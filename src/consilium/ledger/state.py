@@ -112,19 +112,19 @@ class Overlay:
         self._write(key, None)
 
     def keep(self) -> None:
-        """Keep the writes so far, so that the next `drop` rolls back only later ones."""
+        """Set a savepoint, so that the next `drop` rolls back only later writes."""
         if self._undo:
             self._undo = {}
 
     def drop(self) -> None:
-        """Roll back the writes since the last `keep`."""
+        """Roll back the writes since the last savepoint, which `keep` sets."""
         for key in self._undo:
             self._invalidate(key)
         self._values.update(self._undo)
         self._undo = {}
 
     def growth(self) -> int:
-        """Return the net change in bytes of keys and values since the last `keep`."""
+        """Return the net change in bytes of keys and values since the last savepoint, which `keep` sets."""
         values, growth_bytes = self._values, 0
         for key, old_value in self._undo.items():
             value = values[key]

@@ -89,7 +89,9 @@ def apply(
 def apply_hashes(
     reader: NodeReader, root: NodeRef | None, changes: Iterable[tuple[bytes, bytes | None]]
 ) -> TrieUpdate:
-    """Like `apply`, but takes (key hash, value hash or None) pairs of 32 bytes each, in any order."""
+    """Apply changes to the state trie under `root`. They are (key hash, value hash or None) pairs of 32 bytes each, in
+    any order.
+    """
     sorted_changes = sorted(changes, key=lambda change: change[0])
     return apply_sorted(
         reader, root, [key for key, _ in sorted_changes], [value for _, value in sorted_changes]
@@ -99,14 +101,14 @@ def apply_hashes(
 def apply_sorted(
     reader: NodeReader, root: NodeRef | None, keys: list[bytes], values: list[bytes | None]
 ) -> TrieUpdate:
-    """Like `apply_hashes`, but takes ascending key hashes and their value hashes."""
+    """Apply changes to the state trie under `root`. They are given as ascending key hashes and their value hashes."""
     new_root, branches, buckets, moves = _run_pass(reader, kind_of(root), keys, values)
     root = root_after(root, new_root)
     return TrieUpdate(root, root_hash_of(root), branches, buckets, moves)
 
 
 def kind_of(node: NodeRef | None) -> int:
-    """Return NOTHING, BUCKET or BRANCH."""
+    """Return the kind of a trie node: NOTHING if it is absent, BUCKET for a leaf node, or BRANCH for an inner node."""
     return NOTHING if node is None else BRANCH if node.branch else BUCKET
 
 
@@ -120,7 +122,11 @@ def root_after(root: NodeRef | None, new_root: Child | None) -> NodeRef | None:
 def _run_pass(
     reader: NodeReader, kind: int, keys: list[bytes], values: list[bytes | None]
 ) -> tuple[Child | None, compiled.Nodes, compiled.Nodes, dict[bytes, bytes]]:
-    """Run the update pass. Return the new root (None if unchanged), and the changed branches, buckets and moves."""
+    """Apply sorted changes to the trie in one traversal.
+
+    Return the new root (None if unchanged), the changed branches, the changed buckets, and the old and new hash at each
+    changed position.
+    """
     if compiled.loops is not None:
         with suppress(compiled.loops.Irregular):
             new_root, branches, buckets, moves = compiled.loops.apply_sorted(reader, kind, keys, values, None)
@@ -366,7 +372,7 @@ def prove(reader: NodeReader, root: NodeRef | None, key: bytes) -> TrieProof:
 
 
 def prove_hash(reader: NodeReader, root: NodeRef | None, path: bytes) -> TrieProof:
-    """Like `prove`, but takes the key's 32-byte hash."""
+    """Build a proof of the presence or absence of the key with the 32-byte hash `path` in the state under `root`."""
     steps: list[BranchStep] = []
     node_ref = root
     while node_ref is not None:

@@ -133,7 +133,9 @@ def branch_head(node: bytes) -> tuple[int, int]:
 
 
 def node_move(old_hash: bytes | bytearray, new_hash: bytes, old_kind: int, new_kind: int) -> bytes:
-    """Encode a move, the old and new hash and kind at a position. An empty hash means no node."""
+    """Encode the change of one trie position (a move): its old and new hash and node kind. An empty hash means
+    no node.
+    """
     return b"".join((old_hash or NO_HASH, new_hash or NO_HASH, BYTES[old_kind << 4 | new_kind]))
 
 

@@ -25,7 +25,7 @@ _HEX: Final = b"0123456789abcdef" + bytes(240)
 Node = tuple[bytes, bytes]
 """A branch's position and bytes, as in `ledger.trie`. Buckets are derived from the pairs."""
 Pair = tuple[bytes, bytes]
-"""A key's hash and its value's hash, 32 bytes each."""
+"""A state entry as the trie stores it: the hash of its key and the hash of its value, 32 bytes each."""
 
 
 def pack_prefix(prefix: bytes) -> bytes:

@@ -110,9 +110,11 @@ def primary(
 def lost_after(
     validators: ValidatorSet, height: int, parent_primary: bytes, parent_lost: int, proposer: bytes
 ) -> int:
-    """Return the `lost` bitmask for the header at `height` that `proposer` first proposed.
+    """Return the bitmask of validators that missed their turn as primary (`Header.lost`), for the block that `proposer`
+    first proposed at `height`.
 
-    Validators that were due before the proposer are marked. Those that the rotation skipped are cleared.
+    The function sets the bits of the validators that were due before the proposer, and clears the bits of those that
+    the rotation has skipped.
     """
     lost_mask = parent_lost
     first_index = first_primary(validators, height, parent_primary, parent_lost)

@@ -27,7 +27,9 @@ BLOCK_WEIGHT_MAX: Final = 1_000_000
 Transactions that exceed it through state charges are postponed.
 """
 NAME_BYTES: Final = 16
-"""The unit in which bodies are weighed, about the size of one id."""
+"""The unit, in bytes, by which the size of an operation's body adds to its execution cost. It is about the size of one
+id.
+"""
 
 Weigh: TypeAlias = Callable[[Operation], int]
 """A function that computes an operation's weight from its name and size."""

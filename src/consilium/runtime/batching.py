@@ -79,7 +79,9 @@ class Batcher(Generic[_I, _O]):
 
 
 class SharedThread:
-    """Runs short blocking functions in a thread, so that concurrent calls share one switch. Use it from one loop."""
+    """Runs short blocking functions in a worker thread in batches, so that concurrent calls share one thread hand-off.
+    Use it from one event loop.
+    """
 
     def __init__(self, size_max: int, busy_code: str) -> None:
         self._calls: Batcher[Callable[[], Any], Any] = Batcher(

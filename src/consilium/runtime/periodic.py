@@ -37,7 +37,7 @@ class Failure(NamedTuple):
     error: Any
     """An instance of one of `Tolerance.errors`."""
     is_new: bool
-    """False if the previous round failed with the same type of error and the same code."""
+    """False if the task's previous run failed with the same error type and error code."""
     pause_s: float
     """The time until the next round."""
 

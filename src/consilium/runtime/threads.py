@@ -45,9 +45,9 @@ wait a hundred times that long for their turn.
 OWN_THREADS: Final = 4
 """The pool size of each component outside consensus."""
 OWN_WAITING_MAX: Final = 256
-"""The most calls that may queue for such a pool; more are rejected.
+"""The maximum number of calls that may queue for one component's thread pool. Further calls are rejected.
 
-The RPC limit is higher, so other calls still run.
+The RPC server's limit on concurrent calls is higher, so calls to other components still run.
 """
 NAMES: Final = "names"
 AGREEMENT: Final = "agreement"

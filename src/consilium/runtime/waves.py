@@ -27,8 +27,8 @@ class Waves:
 
     @asynccontextmanager
     async def joined(self) -> AsyncIterator[None]:
-        """Wait for the next wave if necessary, and count the request as running for the duration of the `with`
-        block.
+        """If many requests are running, wait until the delayed ones start together. Then count this request as running
+        for the duration of the `with` block.
         """
         if self._running_count >= BUSY_REQUESTS:
             if self._next_wave is None:

@@ -114,9 +114,9 @@ class Adapter:
     Any other code, such as an unreachable node, counts as a failure of the replay.
     """
     whole_ms: ClassVar[int] = 1
-    """The time granularity of the expected answers.
+    """The time resolution of the cases' expected answers, in milliseconds.
 
-    A step runs at the start of its interval, so a slow network does not change the result.
+    A step runs at the start of its interval of this length, so a slow network does not change the result.
     """
     at_once: ClassVar[int] = 64
     """The number of entities in a large file whose steps run concurrently."""

@@ -286,7 +286,9 @@ def compartment_of(patient: Actor, code: int = GENERAL) -> bytes:
 
 
 CLASS_CHAIN = bytes(32)
-"""The chain ID in test commitments. It is arbitrary, because the ledger never opens them."""
+"""The chain ID that tests use in commitments to sensitivity categories. It is arbitrary, because the ledger never opens
+those commitments.
+"""
 
 
 def opening(patient: Actor, custodian: Actor = NORTH) -> records.OpenCompartments:

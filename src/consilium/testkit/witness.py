@@ -90,7 +90,9 @@ def create_log(path: Path, name: str, chain_id: bytes) -> VerifierKey:
 
 
 def policy_text(logs: Sequence[VerifierKey], witness: VerifierKey, url: str) -> str:
-    """Return a policy that requires one witness."""
+    """Return the text of a witness policy file that lists these logs and requires the cosignature of this
+    one witness.
+    """
     return "".join(f"log {log}\n" for log in logs) + f"witness outside {witness} {url}\nquorum outside\n"
 
 
@@ -138,5 +140,5 @@ class SecondHistory:
         return merkle.consistency_proof(self._nodes.__getitem__, old_size, size)
 
     def path(self, height: int) -> tuple[bytes, ...]:
-        """Return the path from a header to the history's root."""
+        """Return the Merkle inclusion path from the header at `height` to the root of this forged history."""
         return merkle.history_proof(self._nodes.__getitem__, height, self._tree.count).path

@@ -97,7 +97,7 @@ def test_seven_validators_with_two_twins_have_no_violation(ways: int) -> None:
         assert ran.violation is None, f"{write(views)}\n" + "\n".join(ran.story)
 
 
-def test_a_scenario_is_written_and_read() -> None:
+def test_a_twins_scenario_round_trips_through_its_text_form() -> None:
     views = draw(5, 4, 3, random.Random(1))
     assert read(write(views)) == views
 

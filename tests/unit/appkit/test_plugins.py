@@ -96,13 +96,13 @@ def test_an_installed_plugin_appears_in_the_sdk_the_error_catalogue_and_the_rule
     assert list(by_name["claims"]["stores"]) == ["claims.sqlite"]
 
 
-def test_the_help_index_does_not_hide_a_plugin(notary, monkeypatch):
+def test_help_shows_a_plugins_commands_although_the_help_index_omits_them(notary, monkeypatch):
     monkeypatch.setattr(main, "_help_words", ["notary", "register"])
     assert "Record who first registered" in CliRunner().invoke(main.app, ["--help"]).stdout
     assert "A public document." in CliRunner().invoke(main.app, ["notary", "register", "--help"]).stdout
 
 
-def test_inspect_names_the_fields_of_a_plugin(notary, monkeypatch):
+def test_the_decoder_shows_the_field_names_of_a_plugins_operation(notary, monkeypatch):
     monkeypatch.setattr(decoder, "shapes", cache(shapes.shapes.__wrapped__))
     (kind,), _ = decoder.shapes().operations["notary.register"]
     body = codec.encode(sdk.notary.Register(bytes(32)))
@@ -123,7 +123,7 @@ def test_a_manifest_lists_several_contract_versions(notary):
     "line",
     ["from . import limits", "from .limits import MOST", "import consilium_notary.limits"],
 )
-def test_the_digest_covers_the_modules_that_a_contract_imports(notary, line):
+def test_a_contracts_source_digest_covers_the_modules_that_it_imports(notary, line):
     limits = notary / "consilium_notary/limits.py"
     limits.write_text("MOST = 1\n")
     edit(notary / CONTRACT, "from typing", f"{line}\nfrom typing")

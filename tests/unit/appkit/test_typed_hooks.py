@@ -43,18 +43,18 @@ def install(site):  # noqa: F811
     return install_notary
 
 
-def test_a_legacy_application_calls_a_bundled_provider_by_name(install):
+def test_a_legacy_application_finds_a_bundled_hook_implementation_by_name(install):
     notary = install('hooks="hooks"', hooks=RELEASED_HOOKS).module("hooks")
     assert notary.find_payments() == (account_hooks.payments, [account_hooks.payments])
 
 
-def test_every_typed_provider_is_also_found_by_name():
+def test_every_typed_hook_implementation_is_also_found_by_name():
     for plugin in plugins.installed().values():
         for hook in plugin.manifest.provides:
             assert list(plugins.all_offered(hook.name)) == list(hook.providers()) != []
 
 
-def test_bundled_code_finds_a_legacy_applications_provider(install):
+def test_bundled_code_finds_a_legacy_applications_hook_implementation(install):
     notary = install('hooks="hooks"', hooks=RELEASED_HOOKS).module("hooks")
     facts = [fact for earned_by in hooks.EARNED_BY.providers() for fact in earned_by()]
     assert {"notary.registered", "visit.attended"} <= set(facts)
@@ -89,7 +89,7 @@ def test_a_hook_without_a_provider_is_refused():
         hook.provider()
 
 
-def test_a_provider_must_have_the_hooks_name():
+def test_a_hook_implementation_must_be_named_after_its_hook():
     with pytest.raises(ValueError, match="implements the hook take"):
         hooks.TAKE.implement(account_hooks.payments)
 

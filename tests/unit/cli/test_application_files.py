@@ -53,7 +53,9 @@ def application_of(tmp_path, *resources, encoding="utf-8"):
         ((), "chart"),
     ],
 )
-def test_the_main_resource_of_a_file_selects_the_application(tmp_path, resources, application, encoding):
+def test_the_main_resource_of_a_file_determines_which_application_handles_it(
+    tmp_path, resources, application, encoding
+):
     assert application_of(tmp_path, *resources, encoding=encoding) == application
 
 

@@ -43,7 +43,7 @@ def refused(*arguments: str, status: int = 2) -> str:
     return str(run(*arguments, status=status)["error"]["code"])
 
 
-def test_errors_are_explained() -> None:
+def test_the_error_command_shows_the_cause_and_remedy_of_a_code() -> None:
     assert run("error", "bundle.empty") == {
         "code": "bundle.empty",
         "cause": CATALOGUE["bundle.empty"].cause,

@@ -82,7 +82,7 @@ def test_shell_completion_offers_commands(line: str, offered: list[str]) -> None
     assert "aiohttp" not in said.stderr
 
 
-def test_the_shell_completes_names(tmp_path: Path) -> None:
+def test_shell_completion_offers_names_from_the_address_book(tmp_path: Path) -> None:
     book = tmp_path / "names"
     AddressBook(book).set_name(bytes(range(16)), "Ada Byron")
     line = "consilium consent grant --grantee A"

@@ -25,7 +25,7 @@ async def preview(found, validators=VALIDATORS, **repair):
     return await removal.preview(session, report, ballot.RemoveValidator(b"\xaa" * 32)), notes
 
 
-async def test_unreadable_records_are_shown_and_need_confirmation_at_a_terminal(monkeypatch):
+async def test_a_removal_that_makes_records_unreadable_warns_and_asks_for_confirmation(monkeypatch):
     found = Dependencies(9, 3, 2, 1, None)
     value, (note,) = await preview(found)
     assert value["dependencies"]["unreadable_patients"] == 1
@@ -51,7 +51,7 @@ async def test_unreadable_records_are_shown_and_need_confirmation_at_a_terminal(
         ({}, False, ["this node cannot reach 1 remaining validator"]),
     ],
 )
-async def test_an_unfinished_repair_needs_confirmation_although_the_ledger_shows_no_loss(
+async def test_a_removal_during_an_unfinished_repair_asks_for_confirmation(
     monkeypatch, repair, is_connected, risks
 ):
     questions = []

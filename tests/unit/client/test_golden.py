@@ -175,7 +175,9 @@ def test_the_golden_key_shares_decrypt_and_make_partials(sealed: dict[str, Any])
         assert (made.index, made.point) == (known[place].index, known[place].point)
 
 
-def test_the_golden_release_opens(sealed: dict[str, Any]) -> None:
+def test_the_golden_encrypted_custodian_response_decrypts_to_the_expected_bytes(
+    sealed: dict[str, Any],
+) -> None:
     reader = boxes.box_key_of(bytes.fromhex(sealed["reader_secret"]))
     opened = release.open_release(bytes.fromhex(sealed["sealed_release"]), reader, b"\xc6" * 32)
     assert codec.encode(opened).hex() == sealed["release"]
@@ -239,7 +241,7 @@ def make_tags() -> dict[str, Any]:
     }
 
 
-def test_golden_deals_give_the_expected_key_and_tag() -> None:
+def test_golden_key_generation_contributions_give_the_expected_oprf_key_and_tag() -> None:
     kept = golden("tags.json", make_tags)
     deals = [codec.decode(raw, tag_keys.Deal, tag_keys.DEAL_BYTES_MAX) for raw in unhex(kept["deals"])]
     key = tag_keys.combine(deals, lambda who, key: True)
@@ -255,7 +257,7 @@ def test_golden_deals_give_the_expected_key_and_tag() -> None:
     assert tagging.finish(asked, key, parts[1:], "patients").hex() == kept["tag"]
 
 
-def test_the_golden_card_is_read() -> None:
+def test_the_golden_card_parses_with_the_expected_expiry_and_a_valid_signature() -> None:
     kept = golden("tags.json", make_tags)
     card = cards.read_card(kept["card"])
     assert card.not_after_ms == 1_800_000_000_000

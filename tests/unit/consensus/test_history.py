@@ -182,7 +182,7 @@ def test_ghsa_p7mv_53f2_4cwj_an_out_of_range_vote_index_is_rejected(place: int) 
         received(sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, replace(reason, claims=claims)))
 
 
-def test_ghsa_p7mv_53f2_4cwj_an_index_beyond_its_type_is_rejected() -> None:
+def test_ghsa_p7mv_53f2_4cwj_decoding_rejects_a_validator_index_above_the_maximum() -> None:
     """The same, one step earlier: a place that no set can have is refused where the bytes are read."""
     whole = prepared(BLOCK, 1)
     for place in (VALIDATORS_MAX, 255, 2**63 - 1):
@@ -236,7 +236,7 @@ def test_a_leader_proposes_only_what_followers_accept(leader_ms: int, skew_ms: i
     assert [type(one).__name__ for one in said(effects)] == ["Prepare"]
 
 
-def test_a_leader_asked_too_early_proposes_nothing() -> None:
+def test_a_leader_proposes_no_empty_block_before_the_heartbeat_is_due() -> None:
     """The same for the empty block: a leader that finds no batches must not propose what followers hold for undue."""
     leader, follower = replica(0), replica(1)
     leader.step(WorkPending(True), NOW)

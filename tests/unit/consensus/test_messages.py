@@ -377,7 +377,7 @@ def test_a_message_from_another_validator_set_is_rejected() -> None:
         verify_message(good()["decided"], CHAIN, others)
 
 
-def test_an_invalid_lower_claim_does_not_invalidate_a_justification() -> None:
+def test_a_justification_needs_proof_only_for_its_highest_prepared_block() -> None:
     """concord-bft#50: one view change with an invalid certificate must not hide the valid ones. A claim below the
     highest needs no proof; it can be wrong, and the proposal still stands."""
     lie = prepared(OTHER, 0, [0, 1])

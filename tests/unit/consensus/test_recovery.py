@@ -92,7 +92,7 @@ def test_only_commit_votes_and_certificates_of_the_new_generation_decide(view, d
         assert any(isinstance(one, Decide) for one in effects) == decides
 
 
-def test_an_older_generations_votes_are_not_resent_and_a_newer_log_stops_voting():
+def test_a_replica_sends_no_votes_if_its_vote_log_is_from_another_recovery_generation():
     earlier = promise_prepare(no_promise(H), 0, BLOCK)
     assert votes_of(Replica(KEYS[1], RECOVERED, earlier, CONFIG)) == []
     assert not Replica(KEYS[1], CONTEXT, no_promise(H, 7), CONFIG).can_vote
@@ -149,7 +149,7 @@ def test_no_block_is_lost_if_the_witnesses_intersect_every_quorum(witnesses, may
     assert certificate(witnesses).holds_releases(None, MEMBERS) == may_have_lost
 
 
-def test_releases_resume_once_a_quorum_including_the_own_institution_confirms():
+def test_a_custodian_serves_records_again_once_it_and_a_quorum_confirm_the_recovery():
     own, other = bytes([3]) * 16, bytes([0]) * 16
     assert certificate(confirming=(0, 1)).holds_releases(other, MEMBERS)
     assert not certificate(confirming=(0, 1, 2)).holds_releases(other, MEMBERS)

@@ -167,7 +167,7 @@ def test_a_timer_event_that_is_unset_or_early_has_no_effect() -> None:
     assert said(backup.step(TimerFired(TimerKind.VIEW), Now(1_600, NOW.wall_ms))) == ["ViewChange"]
 
 
-def test_a_message_verified_with_another_set_is_ignored() -> None:
+def test_a_message_verified_against_another_validator_set_is_ignored() -> None:
     backup = replica(1)
     backup.step(Started(), NOW)
     message = verify_message(sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None), CHAIN, VALIDATORS)
@@ -177,7 +177,7 @@ def test_a_message_verified_with_another_set_is_ignored() -> None:
     assert backup.phase is Phase.AWAITING
 
 
-def test_an_advance_that_does_not_raise_the_height_is_ignored() -> None:
+def test_an_advanced_input_for_the_same_or_a_lower_height_is_ignored() -> None:
     backup = replica(1)
     backup.step(Started(), NOW)
     assert backup.step(Advanced(CONTEXT, True), NOW) == []
@@ -236,7 +236,7 @@ def test_an_abstaining_replica_never_votes_but_follows_decisions(silent: Replica
     assert any(isinstance(effect, Decide) for effect in effects)
 
 
-def test_an_abstaining_replica_votes_again_once_it_reaches_its_floor() -> None:
+def test_an_abstaining_replica_votes_again_once_it_reaches_its_minimum_voting_height() -> None:
     backup = replica(1, abstain_below=9)
     backup.step(Started(), NOW)
     assert not backup.can_vote

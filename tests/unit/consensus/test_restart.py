@@ -129,7 +129,7 @@ def test_an_intact_vote_log_covers_every_vote_that_was_sent() -> None:
         assert verdict == Verdict(VoteLogState.INTACT, H, H - 1)
 
 
-def test_any_later_vote_reveals_an_older_copy_of_the_vote_log() -> None:
+def test_a_vote_log_is_detected_as_outdated_if_a_peer_reports_any_later_vote() -> None:
     for life in LIVES:
         for kept in range(len(life)):
             promise = life[kept - 1][0] if kept else None
@@ -179,7 +179,7 @@ def test_the_restart_check_needs_a_quorum_including_the_replicas_own_status(coun
         assert (verdict is not None) == (heard >= validators.quorum)
 
 
-def test_non_validators_can_raise_the_floor_but_do_not_count_towards_the_quorum() -> None:
+def test_non_validators_can_delay_voting_after_a_restart_but_do_not_count_for_the_quorum() -> None:
     promise = no_promise(H)
     strange = {STRANGER.public: VerifiedStatus(H + 5)}
     assert judge(promise, {**answers(of=(0, 1)), **strange}, SETS) is None
@@ -228,7 +228,7 @@ def test_the_highest_reported_tip_counts_regardless_of_its_sender() -> None:
 
 @settings(max_examples=300, deadline=None)
 @given(st.integers(4, 10), st.integers(0, 2**32), st.integers(2, 40))
-def test_the_floor_is_above_every_height_at_which_the_replica_may_have_voted(
+def test_a_restarted_replica_resumes_above_every_height_at_which_it_may_have_voted(
     n: int, seed: int, height: int
 ) -> None:
     """A dumb model: whoever voted at `height` had committed height - 1; a quorum sealed that, each honest one of it had
@@ -282,7 +282,9 @@ def test_a_new_network_starts_without_any_vote_logs() -> None:
 
 @settings(max_examples=300, deadline=None)
 @given(st.integers(4, 10), st.integers(0, 2**32), st.integers(3, 40))
-def test_the_floor_stays_safe_however_many_validators_lost_their_logs(n: int, seed: int, height: int) -> None:
+def test_the_minimum_voting_height_is_safe_however_many_validators_lost_their_logs(
+    n: int, seed: int, height: int
+) -> None:
     """As before, and any number of validators forgot at once, while less than f lie."""
     chance = random.Random(seed)
     keys = [key.public for key in keys_of(n)]
@@ -398,7 +400,7 @@ def said_by(effects: object) -> list[str]:
     return [type(effect.message).__name__ for effect in effects if isinstance(effect, Broadcast)]  # type: ignore[attr-defined]
 
 
-def test_a_restarted_replica_resends_its_votes_only_after_it_gets_a_floor() -> None:
+def test_a_restarted_replica_resends_its_votes_only_after_the_restart_check() -> None:
     promise = promise_prepare(no_promise(H), 0, BLOCK)
     replica = Replica(KEYS[1], CONTEXT, promise, ReplicaConfig(), NEVER)
     assert said_by(replica.step(Started(), NOW)) == []
@@ -407,7 +409,7 @@ def test_a_restarted_replica_resends_its_votes_only_after_it_gets_a_floor() -> N
     assert replica.can_vote
 
 
-def test_a_floor_above_the_current_height_prevents_voting() -> None:
+def test_a_replica_does_not_vote_below_its_minimum_voting_height() -> None:
     promise = promise_prepare(no_promise(H), 0, BLOCK)
     replica = Replica(KEYS[1], CONTEXT, promise, ReplicaConfig(), NEVER)
     replica.step(Started(), NOW)
@@ -415,7 +417,7 @@ def test_a_floor_above_the_current_height_prevents_voting() -> None:
     assert not replica.can_vote
 
 
-def test_the_floor_never_goes_below_the_height_of_the_vote_log() -> None:
+def test_the_minimum_voting_height_is_never_below_the_height_of_the_vote_log() -> None:
     replica = Replica(KEYS[1], CONTEXT, no_promise(H + 5), ReplicaConfig(), NEVER)
     replica.step(Started(), NOW)
     replica.step(VoteFloor(1), NOW)

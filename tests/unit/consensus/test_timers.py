@@ -85,7 +85,7 @@ def test_progress_is_expected_if_a_heartbeat_is_overdue() -> None:
     assert wanted(Phase.AWAITING, IDLE, late)[TimerKind.VIEW] is not None
 
 
-def test_a_certifying_block_is_expected_after_a_non_empty_block() -> None:
+def test_the_view_timer_runs_on_an_idle_replica_after_a_non_empty_block() -> None:
     here = open_round(context_of(batches_root=b"w" * 32), None, None, 0, 0)
     assert dict(required_timers(here, IDLE, NOW, CONFIG))[TimerKind.VIEW] is not None
 

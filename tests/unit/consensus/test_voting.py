@@ -72,7 +72,7 @@ def test_nothing_is_resent_for_a_view_without_logged_votes() -> None:
     assert voting.logged_votes(here, KEYS[1]) == []
 
 
-def test_a_vote_without_a_proposal_is_impossible() -> None:
+def test_building_a_prepare_vote_without_a_proposal_breaks_an_invariant() -> None:
     here = open_round(CONTEXT, None, KEYS[1].public, 0, 0)
     with pytest.raises(InvariantBroken):
         voting.prepare(here, KEYS[1])

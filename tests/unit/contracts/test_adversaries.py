@@ -162,7 +162,9 @@ def test_an_emergency_summary_cannot_be_opened_with_session_keys(world: Contract
     assert (line.opener, line.second) == (SOUTH.id, SOUTH.id)
 
 
-def test_an_institution_cannot_log_people_who_did_not_sign_as_openers(world: ContractHarness) -> None:
+def test_an_institution_cannot_blame_offline_emergency_access_on_people_who_did_not_sign(
+    world: ContractHarness,
+) -> None:
     """Dan of North and Sam never signed anything: South answers for its entry alone."""
     summarising.switch_on(world)
     entry = msgspec.structs.replace(
@@ -222,7 +224,9 @@ def test_consents_granted_by_others_leave_room_for_the_patients_own_denial(world
     assert asked(world, SOUTH).basis == "denied"
 
 
-def test_permits_signed_with_a_retained_key_end_with_an_account_claim(world: ContractHarness) -> None:
+def test_permits_signed_with_the_patients_first_key_end_when_the_patient_claims_the_account(
+    world: ContractHarness,
+) -> None:
     """North made Petra's first key, and permits itself everything for ever in her name."""
     trojan = w.granting("trojan", NORTH, purposes=["TREAT", "HMARKT"], not_after=2**52, transferable=True)
     world.ok(PETRA, trojan)
@@ -266,7 +270,7 @@ def test_only_the_patient_can_replace_a_compartment_key_that_the_patient_made(wo
     assert world.refused(NORTH, rekeying(PETRA, HIV, "again")) == "records.patients_own_key"
 
 
-def test_a_managing_organisation_cannot_exhaust_the_epochs(world: ContractHarness) -> None:
+def test_a_managing_organisation_cannot_use_up_a_patients_key_rotations(world: ContractHarness) -> None:
     """Without a key left there is no take-over, and what looks at every epoch could not be erased."""
     for number in range(rekeyed.EPOCHS_OF_OTHERS_MAX):
         world.ok(NORTH, rekeying(PETRA, 0, f"burn {number}"))
@@ -277,7 +281,7 @@ def test_a_managing_organisation_cannot_exhaust_the_epochs(world: ContractHarnes
     world.ok(PETRA, rekeying(PETRA, 0, "the patient's own"))
 
 
-def test_many_epochs_are_erased_in_steps(world: ContractHarness) -> None:
+def test_erasing_more_key_epochs_than_the_limit_takes_several_requests(world: ContractHarness) -> None:
     for number in range(EPOCHS_PER_ERASURE_MAX + 1):
         world.ok(PETRA, rekeying(PETRA, 0, f"e{number % 2}"))
     world.ok(NORTH, w.anchoring("r", PETRA, epoch=EPOCHS_PER_ERASURE_MAX + 1))
@@ -299,7 +303,9 @@ def test_many_epochs_are_erased_in_steps(world: ContractHarness) -> None:
 # --- an authority that is one no more --------------------------------------------------------------------------------
 
 
-def test_a_former_authoritys_hold_no_longer_blocks_an_erasure(world: ContractHarness) -> None:
+def test_a_legal_hold_stops_blocking_erasure_once_its_issuer_loses_the_authority_role(
+    world: ContractHarness,
+) -> None:
     hold = retention.PlaceHold(some("h"), PETRA.id, None, True, "court-order", world.time_ms + 1_000 * DAY_MS)
     world.ok(WEST, hold)
 

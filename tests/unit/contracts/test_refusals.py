@@ -59,7 +59,7 @@ def test_a_third_party_cannot_remove_a_permission(world: ContractHarness) -> Non
     assert world.ask(SOUTH, compartments=[PLACE]).verdicts[0].allow
 
 
-def test_a_non_owner_cannot_enable_a_custodian(world: ContractHarness) -> None:
+def test_a_third_party_cannot_choose_the_custodians_of_a_patients_records(world: ContractHarness) -> None:
     """A custodian is enabled by an epoch that names it."""
     for who in (SOUTH, WEST, DORA, PAUL):
         assert world.refused(who, beginning(PETRA)) == "records.not_yours"
@@ -83,7 +83,7 @@ def test_removing_an_unknown_representative_or_consent_removes_no_other(world: C
     assert len(consent.consents_between(world.state, PETRA.id, SOUTH.id)) == 1
 
 
-def test_the_last_owner_cannot_be_removed(world: ContractHarness) -> None:
+def test_the_last_key_of_an_identity_cannot_be_revoked(world: ContractHarness) -> None:
     assert world.refused(PETRA, identity.RevokeKey(PETRA.key.public)) == "identity.last_key"
 
 

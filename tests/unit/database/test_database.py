@@ -227,7 +227,7 @@ def test_another_institution_cannot_open_the_database(database):
     assert code_of(open_database, database.config, Wallet.create("")) == "database.foreign"
 
 
-def test_a_held_lock_is_reported(database, monkeypatch):
+def test_a_write_fails_with_database_locked_while_another_writer_holds_the_lock(database, monkeypatch):
     monkeypatch.setattr(backends, "LOCK_TIMEOUT_S", 0.01)
     database.prepare(SCHEMA)
     with reopened(database) as other, database.write():

@@ -94,7 +94,9 @@ def test_a_holder_that_stops_frees_only_its_own_leases(database, now_ms):
                 assert len(transaction.execute(available, table.parameters(encode(holder))).all()) == count
 
 
-async def test_background_renewal_outlasts_a_failure_and_ends_with_its_block(database, now_ms, monkeypatch):
+async def test_background_lease_renewal_survives_a_failure_and_stops_when_its_context_exits(
+    database, now_ms, monkeypatch
+):
     monkeypatch.setattr(leases, "RENEW_EVERY_S", 0.001)
     write_grouped, failures, renewed = database.write_grouped, [Refused("database.locked")], asyncio.Event()
 

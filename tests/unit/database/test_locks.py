@@ -56,7 +56,7 @@ def test_a_lock_acquired_during_event_loop_shutdown_is_released(database, monkey
     assert released == ["job"]
 
 
-def test_loaded_keys_need_no_further_query(database, monkeypatch):
+def test_preloaded_patient_keys_encrypt_and_decrypt_without_another_query(database, monkeypatch):
     refs = [database.patient_ref(bytes([number]) * 16) for number in range(3)]
     with database.write() as transaction:
         values = [transaction.encrypt(ref, ref) for ref in refs[:2]]

@@ -190,7 +190,7 @@ def test_a_common_passphrase_is_flagged_unless_an_existing_wallet_may_need_it(
     assert ManagedAccounts.open(store, folder, "password").patient(ADA).root == ada.root
 
 
-def test_a_folder_that_is_configured_outside_the_node_leads_to_its_database(database, folder, tmp_path):
+def test_a_wallet_folder_outside_the_node_folder_resolves_to_the_nodes_database(database, folder, tmp_path):
     outside = tmp_path / "wallets"
     ada = FolderAccounts.open(outside, None).patient(ADA)
     with (database.folder / "consilium.toml").open("a") as config:

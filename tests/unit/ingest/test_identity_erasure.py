@@ -39,7 +39,7 @@ def stones(*spared):
 
 
 @pytest.mark.parametrize("is_first_release", [False, True])
-def test_destroying_the_mapping_completes_and_reports_the_nodes_erasure(
+def test_destroying_a_patients_mapping_deletes_the_wallet_and_reports_rows_already_erased(
     database, tmp_path, kept, is_first_release
 ):
     (wallet,) = tmp_path.glob(f"{kept[ADA].hex()}-*.wallet")

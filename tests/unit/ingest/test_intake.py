@@ -214,7 +214,9 @@ async def recovered():
         yield made
 
 
-async def test_a_file_that_a_recovery_discarded_is_imported_again(care, recovered, tmp_path, monkeypatch):
+async def test_a_file_whose_records_were_lost_in_a_network_recovery_is_imported_again(
+    care, recovered, tmp_path, monkeypatch
+):
     ada, file = Wallet.create("Ada", "patient"), _checked(tmp_path, "a.json", generate_bundle(1, 5))
     await _intake(care, tmp_path, ada).take(file)
     status = recovered.rpc.status

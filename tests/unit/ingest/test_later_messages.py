@@ -64,7 +64,9 @@ async def test_a_correction_with_another_time_replaces_the_report(sources, route
     assert (await sources.values(), reports, notices(sources)) == ([3], ["corrected"], [])
 
 
-async def test_a_replaced_report_is_restored_if_the_correction_was_for_a_later_one(sources, route):
+async def test_a_report_replaced_by_mistake_is_restored_when_the_report_to_be_corrected_arrives(
+    sources, route
+):
     correction, late = (
         report(12, "C", {POTASSIUM: 3}, taken="1000"),
         report(11, "F", {POTASSIUM: 2}, taken="1000"),

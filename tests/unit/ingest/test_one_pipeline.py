@@ -122,7 +122,9 @@ async def test_a_resource_can_be_updated_past_the_version_limit(sources):
     assert outcomes == ["carried-out"] * 2 + ["contested"] * 2
 
 
-async def test_a_full_chain_of_an_earlier_release_is_continued(sources, monkeypatch):
+async def test_a_resource_that_reached_the_version_limit_in_an_earlier_release_can_be_updated(
+    sources, monkeypatch
+):
     await sources.connector(NORA)
     with monkeypatch.context() as patch:
         patch.setattr(RevisionResolver, "_add_placeholder", lambda *_: None)
@@ -137,7 +139,7 @@ async def test_a_full_chain_of_an_earlier_release_is_continued(sources, monkeypa
     assert await sources.values() == []
 
 
-async def test_an_update_of_a_rejected_version_is_recorded(sources):
+async def test_an_update_is_recorded_even_if_the_version_that_it_replaces_was_never_recorded(sources):
     await sources.connector(NORA)
     await sources.rest(by_account(sources, "a", 2), condition=Condition(is_update=True, record=b"r" * 16))
     assert await sources.values() == [2]
@@ -238,7 +240,7 @@ async def test_a_security_label_applies_until_an_update_explicitly_removes_it(so
     )  # It has no `meta`, so it says nothing about labels.
 
 
-async def test_an_update_keeps_categories_that_come_from_context(opened):
+async def test_an_update_keeps_sensitivity_categories_from_a_linked_order_and_the_patients_age(opened):
     young = person(born="2011-01-01")
     order = {
         "resourceType": "ServiceRequest",
@@ -352,7 +354,7 @@ async def test_a_resend_after_a_restore_is_not_duplicated(opened, tmp_path):
         assert (await sources.values(), len(await sources.lines())) == ([2, 3, 4, 5], count)
 
 
-async def test_another_name_under_the_same_number_is_a_conflict(sources):
+async def test_a_different_patient_name_under_the_same_record_number_is_an_identity_conflict(sources):
     await sources.connector(NORA)
     other = person(family="Wardlow", given="Ines")
     with pytest.raises(Refused, match=r"bundle\.another_patient"):

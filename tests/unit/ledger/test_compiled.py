@@ -56,7 +56,7 @@ def test_an_extension_with_another_interface_version_is_ignored(monkeypatch) -> 
         assert compiled._load_extension() is found
 
 
-def test_the_former_separate_package_is_ignored(monkeypatch) -> None:
+def test_the_obsolete_consilium_compiled_package_is_not_loaded_as_the_extension(monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "consilium.ledger._native", None)
     monkeypatch.setitem(sys.modules, "consilium_compiled", SimpleNamespace(INTERFACE=compiled.INTERFACE))
     assert compiled._load_extension() is None

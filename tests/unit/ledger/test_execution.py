@@ -140,7 +140,7 @@ def test_operations_that_remove_rights_run_first_in_a_block() -> None:
     assert outcome.changes == [(b"a", b"late 2")]
 
 
-def test_a_mixed_transaction_runs_at_the_rank_of_its_latest_operation() -> None:
+def test_a_transaction_is_ordered_in_its_block_by_its_lowest_priority_operation() -> None:
     """A transaction runs with its latest operation, whatever stands before it."""
     mixed = sign("mixed", put((b"a", b"mixed"), name="early"), put((b"b", b"1")))
     plain, early = sign("plain", put((b"a", b"plain"))), sign("early", put((b"a", b"early"), name="early"))
@@ -202,7 +202,7 @@ def heavy(name: str, kind: str = "heavy", size: int = 1) -> Verified[Transaction
     return sign(name, put((name.encode(), bytes(size)), name=kind))
 
 
-def test_a_transaction_that_weighs_too_much_is_refused() -> None:
+def test_a_transaction_over_the_execution_weight_limit_is_refused() -> None:
     (leaf,) = leaves(run(heavy("x", "heavier")))
     assert (leaf.code, leaf.failed) == ("transaction.too_heavy", 0)
     (leaf,) = leaves(run(sign("y", put((b"a", b"1")), put((b"b", b"1"), name="heavy"))))

@@ -55,7 +55,7 @@ def hash_of(rows: list[StateRow], prefix: bytes = b"") -> bytes:
 # --- parts of the state ---------------------------------------------------------------------------------------------
 
 
-def test_a_complete_set_of_rows_is_accepted() -> None:
+def test_a_snapshot_part_with_all_its_state_rows_is_accepted() -> None:
     for count in (1, 24, 25, 300):
         rows = rows_of(count)
         checked = check_rows(RowsPart(rows), b"", hash_of(rows))
@@ -116,7 +116,7 @@ def test_check_branch_returns_the_child_hashes_and_rejects_a_wrong_branch() -> N
 
 
 @given(st.data())
-def test_a_part_with_any_byte_changed_is_refused(data: st.DataObject) -> None:
+def test_a_snapshot_part_with_any_byte_changed_is_refused(data: st.DataObject) -> None:
     rows = rows_of(30)
     branch, branch_hash, _ = branch_of(30)
     parts: list[tuple[Part, Callable[[Part], object]]] = [
@@ -209,7 +209,7 @@ def test_ghsa_g5xx_c4hv_9ccc_a_changed_validator_field_is_rejected() -> None:
     assert bent > 1
 
 
-def test_a_validator_change_at_the_top_height_must_use_the_manifests_header() -> None:
+def test_a_validator_change_at_the_snapshot_height_must_use_the_manifests_header() -> None:
     """A header with the top's height that is sealed, and is another, would be a fork: it cannot stand for the top."""
     world = restless()
     height = world.store.set_changes(0, world.store.tip.height)[0]

@@ -8,7 +8,7 @@ from consilium.ledger import trie_nodes
 from consilium.ledger.errors import InvariantBroken
 
 
-def test_a_child_is_found_by_its_slot() -> None:
+def test_a_trie_branch_returns_the_hash_of_the_child_at_each_index() -> None:
     children = [(slot, trie_nodes.NodeRef(bytes([slot]) * 32, slot % 2 == 0)) for slot in (0, 3, 9, 15)]
     node = trie_nodes.branch_of(children)
     for slot in range(16):

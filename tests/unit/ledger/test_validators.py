@@ -59,7 +59,7 @@ def test_any_two_quorums_share_an_honest_validator(n: int) -> None:
     assert min((one & other).bit_count() for one in quorums for other in quorums) > validators.f
 
 
-def test_the_mask_of_lost_turns_fits_in_63_bits() -> None:
+def test_the_bitmask_of_validators_that_missed_their_turn_as_primary_fits_in_63_bits() -> None:
     assert (1 << VALIDATORS_MAX) - 1 <= 2**63 - 1
 
 
@@ -143,7 +143,7 @@ def test_the_primary_schedule_matches_the_reference_implementation(
 
 
 @given(st.integers(1, 9), HEIGHTS, st.integers(0, 2**9 - 1), st.integers(0, 9), st.integers(0, 8))
-def test_lost_turns_match_the_reference_implementation(
+def test_the_tracking_of_missed_turns_as_primary_matches_the_reference_implementation(
     n: int, height: int, mask: int, parent: int, view: int
 ) -> None:
     """Twin: forgive whom the move skipped, blame who was due, forgive the proposer."""
@@ -190,7 +190,7 @@ def test_live_validators_get_turns_and_a_dead_one_causes_few_timeouts() -> None:
     assert 1 <= timeouts <= 32 // 4
 
 
-def test_a_validator_that_lost_a_turn_is_not_skipped_forever() -> None:
+def test_a_validator_that_missed_its_turn_as_primary_is_not_skipped_forever() -> None:
     """A validator that lost a turn long ago has its next but one."""
     validators = set_of(4)
     skipped = validators.keys[1]

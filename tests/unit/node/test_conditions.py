@@ -76,7 +76,7 @@ async def test_only_the_records_that_a_condition_permits_are_readable(care: Memo
     assert [one.payload for one in opened] == [b"Condition 1"]
 
 
-async def test_a_custodian_without_the_conditions_releases_nothing(care: MemoryNetwork) -> None:
+async def test_a_custodian_that_lacks_a_consents_conditions_releases_nothing(care: MemoryNetwork) -> None:
     made = await imported(care)
     await consenting.grant_provisions(
         care.patient,
@@ -120,7 +120,7 @@ class OtherCustodian:
 
 
 @pytest.mark.parametrize(("conditional", "by_name"), [(True, True), (True, False), (False, False)])
-async def test_another_custodians_answer_does_not_hide_that_records_are_missing(
+async def test_a_fetch_fails_if_the_records_custodian_is_offline_even_if_another_custodian_answers(
     care: MemoryNetwork, conditional: bool, by_name: bool
 ) -> None:
     made = await imported(care)
@@ -135,7 +135,7 @@ async def test_another_custodians_answer_does_not_hide_that_records_are_missing(
 
 
 @pytest.mark.parametrize(("kind", "count"), [("Condition", 1), ("Procedure", 0)])
-async def test_excluded_records_are_not_missing_if_their_custodian_answered(
+async def test_records_excluded_by_consent_conditions_do_not_count_as_missing_in_a_fetch(
     care: MemoryNetwork, kind: str, count: int
 ) -> None:
     made = await imported(care)
@@ -164,7 +164,7 @@ async def test_a_custodian_accepts_only_the_conditions_that_a_consent_names(care
         await care.service.deposit_conditions(bytes(16), sealed)
 
 
-async def test_a_custodian_that_did_not_get_the_conditions_is_reported(
+async def test_a_custodian_that_did_not_receive_a_consents_conditions_is_reported(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     missing: list[bytes] = []

@@ -170,7 +170,7 @@ async def test_a_certificate_issued_by_a_member_yields_its_own_key_not_the_issue
     assert met == STRANGER.public
 
 
-async def test_a_minted_key_that_is_not_ed25519_is_refused(tmp_path: Path) -> None:
+async def test_a_member_issued_certificate_with_a_non_ed25519_key_is_refused(tmp_path: Path) -> None:
     curve = ec.generate_private_key(ec.SECP256R1())
     vouched = minted(issuer=OTHER, signer=OTHER, carried=curve)
     server = Credentials(SERVER).server_context([OTHER.public])

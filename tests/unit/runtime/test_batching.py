@@ -32,7 +32,7 @@ async def test_functions_in_a_shared_thread_fail_separately():
     assert (first, type(failed), last) == (6, ZeroDivisionError, 3)
 
 
-async def test_a_running_batch_is_not_joined_and_survives_a_cancelled_caller(monkeypatch):
+async def test_new_calls_wait_for_the_next_batch_and_a_cancelled_caller_does_not_stop_its_batch(monkeypatch):
     monkeypatch.setattr(batching, "WAITING_CALLS_MAX", 2)
     started, finish, batches = asyncio.Event(), asyncio.Event(), []
 

@@ -80,7 +80,7 @@ def _secret(folder: Path, mode: int, monkeypatch: pytest.MonkeyPatch, group: int
 
 @pytest.mark.parametrize("mode", [0o440, 0o640, 0o660])
 @pytest.mark.parametrize("name", ["", "consilium"])
-def test_the_group_of_a_pod_may_read_a_secret(
+def test_a_secret_file_readable_by_the_kubernetes_pods_group_is_accepted(
     tmp_path: Path, known: Known, monkeypatch: pytest.MonkeyPatch, mode: int, name: str
 ) -> None:
     """By an id that nobody has given a name, or as the image has it."""

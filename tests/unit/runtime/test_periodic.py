@@ -43,7 +43,7 @@ def test_the_interval_counts_from_the_end_of_a_round():
     assert start_times([None, None], wait_first=True) == [10, 20, 30]
 
 
-def test_only_a_pause_replaces_the_interval_and_only_once():
+def test_only_a_returned_pause_overrides_the_interval_and_only_for_one_round():
     assert start_times([Pause(1), 5.0, Pause(0), True]) == [0, 1, 11, 11, 21]
 
 

@@ -81,7 +81,7 @@ def test_the_limiter_holds_no_reference_to_its_keys():
     assert reference() is None
 
 
-def test_a_clock_that_is_set_back_costs_no_tokens():
+def test_setting_the_clock_back_does_not_drain_the_token_bucket():
     now_ms = [1_800_000_000_000]
     limiter = RateLimiter(2, clock_ms=lambda: now_ms[0])
     assert limiter.take() == 0

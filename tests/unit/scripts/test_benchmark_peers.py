@@ -105,7 +105,7 @@ async def test_a_failing_cometbft_driver_is_reported_with_its_output(driver) -> 
         await peers.run(_bench.parse(["peers"]), lambda text: None)
 
 
-async def test_fresh_keys_raise_an_error_if_the_driver_cannot_be_patched(driver) -> None:
+async def test_the_fresh_keys_option_fails_if_the_cometbft_driver_cannot_be_patched(driver) -> None:
     driver.with_name("load.go").write_text("keys := other()")
     load = {"state": "plain", "seconds": 1, "warm_up": 1, "clients": 1, "batch": 1, "pool": 1}
     with pytest.raises(RuntimeError, match="does not create its keys"):
@@ -132,7 +132,7 @@ def test_a_memory_plateau_requires_stable_peaks_and_a_growing_state(peaks_mib, a
 
 
 @pytest.mark.integration
-def test_prefilled_keys_may_sign_for_their_institution_at_every_node(tmp_path) -> None:
+def test_benchmark_keys_are_authorised_only_for_their_own_institution_on_every_node(tmp_path) -> None:
     nodes = create_cluster(tmp_path / "cluster", 2, ports=[7_001, 7_002, 7_003, 7_004])
     genesis = cluster_genesis(tmp_path / "cluster")
     keys = [SigningKey(bytes([number]) * 32) for number in range(2)]
@@ -149,7 +149,7 @@ def test_prefilled_keys_may_sign_for_their_institution_at_every_node(tmp_path) -
         assert found == [None, "identity.key_not_authorised"]
 
 
-async def test_overload_sends_a_multiple_of_the_same_rounds_peak_rate(monkeypatch) -> None:
+async def test_the_overload_benchmark_sends_a_multiple_of_the_peak_rate_that_it_measured(monkeypatch) -> None:
     async def one_round(progress, *, rate=0, **_):
         return {**round_of(rate / 10 if rate else 2_000, 150), "answered_tps": rate * 0.75}
 

@@ -17,7 +17,7 @@ def test_a_machine_that_is_half_as_fast_gives_the_same_ratios() -> None:
         assert (found["p50_in_checks"], found["cpu_in_checks"]) == pytest.approx((25_000, 20_000))
 
 
-def test_a_target_grows_with_the_time_of_a_verification() -> None:
+def test_the_latency_target_scales_with_the_machines_signature_verification_time() -> None:
     found = waits.with_target(waits.figures([0.6], 0.1, 0.1, [Ceiling(2, 13_000, 150, 1)]), 400)
     assert (found["target_ms"], found["ratio_to_target"]) == pytest.approx((800, 0.75))
 

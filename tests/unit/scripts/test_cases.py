@@ -334,7 +334,7 @@ def test_numbers_and_codes_are_compared_and_sentences_are_not(expected, told, di
     assert len(list(differences(expected, told))) == differ
 
 
-def test_a_difference_lists_all_equivalent_words_of_the_actual_answer() -> None:
+def test_a_reported_mismatch_lists_every_synonym_of_the_actual_value() -> None:
     told = {"slip": {"state": frozenset({"ready", "claimed"})}}
     assert list(differences({"slip": {"state": "filled"}}, told)) == [
         ("slip.state", "filled", "claimed or ready")

@@ -88,7 +88,7 @@ def test_the_wheel_has_the_extension_unless_it_is_switched_off(project) -> None:
     ("cargo", "reason"),
     [(None, "cargo is not on PATH"), ("exit 1", "cargo failed"), (UNLOADABLE, "cannot load")],
 )
-def test_a_failed_build_gives_a_pure_wheel(project, cargo, reason) -> None:
+def test_a_failed_extension_build_gives_a_pure_python_wheel(project, cargo, reason) -> None:
     assert reason in build_wheel(project, cargo).stderr
     assert wheel_of(project) == (["py3", "none"], False)
 
@@ -100,7 +100,7 @@ def test_a_failed_build_is_an_error_if_the_extension_is_required(project) -> Non
 
 
 @needs_compiled
-def test_a_checkout_never_keeps_a_build_from_other_sources(project) -> None:
+def test_an_outdated_rust_extension_is_rebuilt_or_removed_from_the_checkout(project) -> None:
     def update(cargo, switch=""):
         (project / "calls").write_text("")
         status = run(project, cargo, switch, "scripts/_extension.py").returncode

@@ -16,7 +16,7 @@ def size(ring: BucketRing) -> int:
     return os.fstat(ring._file.fileno()).st_size
 
 
-def test_the_ring_returns_the_newest_bucket_and_leaves_no_visible_file(tmp_path) -> None:
+def test_the_disk_cache_returns_each_buckets_latest_value_and_leaves_no_visible_file(tmp_path) -> None:
     with closing(BucketRing(tmp_path)) as ring:
         assert ring.get(b"\x01\x10") is None
         ring.put_all({b"\x01\x10": b"first", b"\x02\x10": b"x" * FULL_BYTES})
@@ -26,7 +26,9 @@ def test_the_ring_returns_the_newest_bucket_and_leaves_no_visible_file(tmp_path)
         assert not list(tmp_path.iterdir())
 
 
-def test_the_ring_limits_its_share_of_free_space_and_releases_it_when_low(tmp_path, monkeypatch) -> None:
+def test_the_disk_cache_uses_a_limited_part_of_free_space_and_frees_it_when_space_is_low(
+    tmp_path, monkeypatch
+) -> None:
     room = 1_000 * FREE_PARTS
     monkeypatch.setattr(shutil, "disk_usage", lambda folder: SimpleNamespace(free=room - ring._size))
     with closing(BucketRing(tmp_path)) as ring:

@@ -118,7 +118,7 @@ def test_state_and_proofs_are_available_only_for_retained_heights(run: Run) -> N
     assert list(chain.state_rows(after=rows[3][0], limit=2)) == rows[4:6]
 
 
-def test_the_newest_header_certifies_the_state_before_it(run: Run) -> None:
+def test_the_certified_state_is_the_state_before_the_newest_block(run: Run) -> None:
     assert run.chain.certified_state.get(b"genesis") == b"yes"
     run.add_many(5, seed=3)
     keys = set(run.states[-1]) | set(run.states[-2])
@@ -230,7 +230,9 @@ def test_a_prepared_update_that_is_not_committed_changes_nothing(run: Run) -> No
         ("next_validators_hash", bytes(32)),
     ],
 )
-def test_a_header_that_contradicts_this_node_halts_it(field: str, value: object) -> None:
+def test_committing_a_header_that_disagrees_with_the_local_chain_halts_the_node(
+    field: str, value: object
+) -> None:
     run = Run(MemoryKV())
     run.add_many(2)
     rows = list(run.store.iterate(b""))

@@ -100,7 +100,7 @@ def test_an_event_with_an_unusual_field_type_falls_back_to_the_python_encoder(fi
     assert event_writes(1, [event])[0][1] == codec.encode([codec.encode(event)])
 
 
-def test_more_than_65535_moves_are_encoded_canonically():
+def test_a_trie_update_with_more_than_65535_node_moves_is_encoded_canonically():
     paths = [(number << 239).to_bytes(32) for number in range(2**17)]  # Two keys in each bucket of depth 4.
     *_, moves = compiled.loops.apply_sorted(Nodes(), NOTHING, paths, paths, None)
     assert len(codec.decode(moves, dict[bytes, bytes], len(moves))) == 16 + 16**2 + 16**3 + 16**4

@@ -115,7 +115,7 @@ def test_a_flipped_bit_in_a_table_halts_the_reader(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_corrupt_block_never_shortens_a_scan(tmp_path: Path) -> None:
+def test_a_scan_over_a_corrupt_block_fails_instead_of_returning_fewer_rows(tmp_path: Path) -> None:
     """Corrupt each block in turn, including the last one and those that hold a whole prefix."""
     rows = [(bytes((group, index)), bytes(1000)) for group in range(6) for index in range(3)]
     level = LevelKV(tmp_path, create=True)
@@ -185,7 +185,7 @@ def test_a_failed_sync_is_fatal_and_never_tried_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
-def test_files_that_root_writes_belong_to_the_stores_owner(tmp_path: Path) -> None:
+def test_files_created_by_the_root_user_belong_to_the_owner_of_the_store_folder(tmp_path: Path) -> None:
     folder = filled(tmp_path / "store")
     for path in (folder, *folder.iterdir()):
         os.chown(path, 12_345, 12_345)

@@ -130,7 +130,7 @@ def test_saved_votes_are_loaded_with_the_proposals_that_they_name(store: Promise
     assert reopened(store).load().proposals == {name_of(n): proposal_of(n) for n in (7, 8)}
 
 
-def test_votes_cannot_name_unstored_or_too_many_proposals(store: PromiseStore) -> None:
+def test_saving_votes_fails_if_they_refer_to_an_unstored_proposal_or_to_too_many(store: PromiseStore) -> None:
     with pytest.raises(InvariantBroken):
         store.save(b"votes", [name_of(1)])
     with pytest.raises(InvariantBroken):
@@ -191,7 +191,7 @@ def test_a_flipped_bit_in_the_last_save_loses_no_votes(store: PromiseStore) -> N
 
 
 @pytest.mark.parametrize("age", range(RING_SLOTS - 1))
-def test_losing_both_copies_of_a_save_is_corruption_unless_it_is_the_newest(
+def test_damage_to_both_copies_of_a_vote_log_entry_is_corruption_unless_it_is_the_newest(
     store: PromiseStore, age: int
 ) -> None:
     saves = 2 * RING_SLOTS + 3
@@ -209,7 +209,7 @@ def test_losing_both_copies_of_a_save_is_corruption_unless_it_is_the_newest(
 
 
 @pytest.mark.parametrize("saved", [1, 2])
-def test_a_zeroed_save_is_reported_as_corruption(store: PromiseStore, saved: int) -> None:
+def test_a_zeroed_vote_log_entry_is_reported_as_corruption(store: PromiseStore, saved: int) -> None:
     for number in range(1, 4):
         store.save(b"votes %d" % number)
     store.close()

@@ -58,7 +58,7 @@ def test_waiting_since_is_the_time_of_the_oldest_unreported_release() -> None:
     assert journal.waiting_since_ms == 95
 
 
-def test_a_reported_release_is_pending_again_only_after_more_records() -> None:
+def test_a_reported_release_becomes_pending_again_only_if_more_records_are_released() -> None:
     journal = ReleaseJournal(MemoryKV())
     journal.note([noted(A, 0)])
     told = journal.unattested(9)

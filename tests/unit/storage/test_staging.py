@@ -125,7 +125,7 @@ def test_queries_for_heights_before_the_snapshot_get_specific_errors() -> None:
     assert run.open(run.store).base == 0
 
 
-def test_only_leaves_in_the_replay_protection_window_are_fetched() -> None:
+def test_snapshot_sync_fetches_transaction_results_only_in_the_replay_protection_window() -> None:
     run = Run(MemoryKV())
     run.step_ms = 120_000  # five blocks in ten minutes
     run.add_many(12)

@@ -152,7 +152,7 @@ def test_the_number_of_dirty_branches_is_limited(monkeypatch: pytest.MonkeyPatch
         assert len(made.state.dirty_branches.branches) <= 5
 
 
-def test_branches_keep_the_write_schedule_of_the_first_release() -> None:
+def test_dirty_branches_are_flushed_at_the_same_heights_as_in_the_first_release() -> None:
     """Or one could wait for longer than a start looks back, across an upgrade."""
     places = [b"\x00", b"\x01\x30", b"\x02\x35", b"\x03\x36\x70", b"\x04\x37\x71", b"\x05\x37\x72\x10"]
     waiting = DirtyBranches(schema.BRANCH_HEIGHTS_MAX, DirtySnapshot(63, dict.fromkeys(places, b"branch")))
@@ -195,7 +195,7 @@ def test_a_proof_for_an_old_height_loads_only_the_changes_on_its_path() -> None:
     assert max(held) <= 3 * 16  # the trie has two levels of branches, and now and then a third
 
 
-def test_missing_moves_or_branches_are_detected_at_startup() -> None:
+def test_a_missing_trie_change_log_entry_or_branch_row_is_detected_at_startup() -> None:
     made = history(seed=6)
     values = dict(made.store.iterate(b""))
     tip = schema.at_height(schema.MOVES, HEIGHTS - 1)
@@ -272,7 +272,7 @@ def test_a_state_larger_than_the_cache_has_the_same_roots_and_proofs(tmp_path, r
             assert trie_proof.verify_state(made.root(height), key, value, proof)
 
 
-def test_an_evicted_bucket_is_read_from_the_ring_instead_of_being_rebuilt(
+def test_an_evicted_bucket_is_read_from_the_disk_ring_buffer_instead_of_being_rebuilt(
     ring, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
@@ -293,7 +293,7 @@ def test_an_evicted_bucket_is_read_from_the_ring_instead_of_being_rebuilt(
     assert len(scanned) > 30
 
 
-def test_the_ring_is_refilled_in_row_order_after_a_restart(ring, monkeypatch) -> None:
+def test_the_bucket_ring_buffer_is_refilled_in_row_order_after_a_restart(ring, monkeypatch) -> None:
     made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
     made.add(900, deleted=0)
     ring.close()

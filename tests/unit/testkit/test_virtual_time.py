@@ -32,7 +32,7 @@ async def test_timers_fire_in_order_without_waiting() -> None:
     assert fired == [1, 2, 3]
 
 
-async def test_a_timeout_fires_if_nothing_else_can_happen() -> None:
+async def test_virtual_time_jumps_to_a_timeout_when_the_event_loop_is_idle() -> None:
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(asyncio.Event().wait(), DAY_S)
     assert monotonic_s() == START_S + DAY_S

@@ -240,7 +240,7 @@ def _holds_entry(path: Path, entry: Kept) -> bool:
 async def _resume(outbox: Outbox[Kept], store: _EntryFile | _DatabaseEntry, entry: Kept) -> Committed | None:
     """Resume a stored outbox entry, and return its committed transaction or None.
 
-    An entry of another network belongs to another command, so it is discarded and does not block this one.
+    An entry that was signed for a different network cannot be a retry of this command, so it is discarded.
     """
     try:
         return await outbox.resume(entry)

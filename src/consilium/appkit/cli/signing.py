@@ -178,7 +178,11 @@ def _parameters_after_first(function: Callable[..., Any]) -> list[Parameter]:
 
 
 def _options(parameter: Parameter) -> list[Parameter]:
-    """Return the command-line options behind a parameter: usually the parameter itself."""
+    """Return the command-line options that supply a parameter's value.
+
+    A `Made` parameter has the options of its builder function, an injected parameter has none, and any other parameter
+    is its own option.
+    """
     builder = _builder_of(parameter)
     if builder is not None:
         return list(signature(builder.of, eval_str=True).parameters.values())

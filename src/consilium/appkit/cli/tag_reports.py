@@ -41,6 +41,6 @@ def lookups(report: TagReport) -> Answer:
 
 
 def unlinked(links: int) -> Answer:
-    """Report the number of links that were destroyed."""
+    """Report how many links from the person's identifier to an enrolment tag were destroyed."""
     message = "The link from your national identifier to this enrolment is destroyed." if links else NO_LINK
     return Answer({"destroyed": links}, message)

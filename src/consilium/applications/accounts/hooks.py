@@ -219,13 +219,17 @@ async def find_escrow(session: Session, payer: bytes, currency: bytes, waits: Wa
 
 @hooks.WAITING.implement
 async def waiting(session: Session, subject: bytes) -> int:
-    """Return the total amount in escrow for `subject`, in minor units, including expired holds."""
+    """Return the total amount in the holds that await an attestation about `subject`, in minor units, including expired
+    holds.
+    """
     return sum(open_hold.held.amount for open_hold in await queries.holds(session, subject))
 
 
 @hooks.GIVE_BACK.implement
 async def give_back(session: Session, *subjects: bytes) -> int:
-    """Refund the holds for these subjects and return their total. Before expiry, only the receiver can do this."""
+    """Refund the holds that await attestations about these subjects, and return their total. Before expiry, only the
+    receiver can do this.
+    """
     open_holds = [open_hold for subject in subjects for open_hold in await queries.holds(session, subject)]
     if open_holds:
         await client.release(session, *(open_hold.id for open_hold in open_holds))

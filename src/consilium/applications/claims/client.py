@@ -75,7 +75,10 @@ from consilium.contracts.api import (
 from consilium.ledger.api import Operation, Refused, codec
 
 REFERENCE_VERSION_MIN: Final = 5
-"""The protocol version from which a claim names its coverage by reference. Payers of earlier releases need `look`."""
+"""The protocol version from which a claim identifies its coverage by an opaque reference.
+
+Payers that run earlier releases need the member card's provider-facing code (`look`) instead.
+"""
 VERSIONS_AHEAD: Final = 4
 """How many versions of a coverage are fetched in one request."""
 CONFIRMED_DAYS: Final = 30

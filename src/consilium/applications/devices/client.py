@@ -92,7 +92,8 @@ async def anchor(session: Session, minutes: Anchor) -> Committed:
 
 
 async def anchored(session: Session, gateway: bytes) -> Gateway | None:
-    """Return a gateway's anchoring state, or None if it has never anchored.
+    """Return the ledger's record of the minutes for which a device gateway has submitted Merkle roots, or None if it
+    has submitted none.
 
     Args:
         gateway: The gateway's id.
@@ -166,7 +167,7 @@ async def flag(session: Session, look: bytes, plan: bytes) -> Committed:
 
 
 async def answer(session: Session, look: bytes) -> Committed:
-    """Acknowledge an alert as a responder whose turn has come.
+    """Acknowledge an alert as a responder to whom it has been assigned or escalated.
 
     Args:
         look: The alert's id.

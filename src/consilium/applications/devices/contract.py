@@ -105,7 +105,7 @@ class Flag(codec.Wire, frozen=True):
 
 
 class Answer(codec.Wire, frozen=True):
-    """`devices.answer`: a responder whose turn has come acknowledges an alert."""
+    """`devices.answer`: a responder to whom an alert has been assigned or escalated acknowledges it."""
 
     look: fields.Id
 
@@ -123,7 +123,8 @@ class Close(codec.Wire, frozen=True):
 
 
 class Gateway(codec.Wire, frozen=True):
-    """A gateway's anchoring state: its first and latest minute, its number of roots and its `missing` minutes.
+    """The ledger's record of a device gateway's Merkle roots: the first and latest minute that they cover, their
+    number, and the number of `missing` minutes that no root covers.
 
     `peaks` are the peaks of the tree over all its roots (`merkle.MountainRange`).
     """
@@ -157,13 +158,15 @@ class Look(codec.Wire, frozen=True):
 
 
 class Began(codec.Wire, frozen=True):
-    """The data of `devices.began`: a gateway has anchored its first minute."""
+    """The payload of the `devices.began` event: a device gateway has submitted its first Merkle root."""
 
     since: Minute
 
 
 class Looked(codec.Wire, frozen=True):
-    """The data of `devices.flagged`, `devices.answered` and `devices.closed`: the actor and any acknowledgement."""
+    """The payload of the events `devices.flagged`, `devices.answered` and `devices.closed`: the alert, who acted on it,
+    and who acknowledged it, if anyone has.
+    """
 
     look: fields.Id
     by: fields.Who

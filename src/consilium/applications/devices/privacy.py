@@ -26,7 +26,9 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
 
 
 def account(transaction: DatabaseTransaction, patient: bytes) -> Iterator[Disclosure]:
-    """Yield the alerts that a responder other than this institution has acknowledged."""
+    """Yield a disclosure, for the patient's accounting of disclosures, for each alert that a responder outside this
+    institution has acknowledged.
+    """
     owner = owner_of(transaction)
     for alert in alerts.of_patient(transaction, patient):
         if owner is not None and alert.answered_by is not None and alert.answered_by != owner.who:

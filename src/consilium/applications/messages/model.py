@@ -173,7 +173,7 @@ class Subscription(Strict, frozen=True):
 
 
 class Summary(msgspec.Struct, frozen=True):
-    """A thread as the patient's side sees it. `team` is the team's name."""
+    """A summary of a thread, as shown to the patient and their representatives. `team` is the team's name."""
 
     id: str
     team: str
@@ -201,7 +201,7 @@ class Overview(msgspec.Struct, frozen=True):
 
 
 class Conversation(msgspec.Struct, frozen=True):
-    """A thread with its messages, as the patient's side sees it."""
+    """A thread with its messages, as shown to the patient and their representatives."""
 
     thread: Summary
     messages: list[Message]

@@ -41,7 +41,9 @@ from consilium.contracts.api import (
 from consilium.ledger.api import OperationContext, StateReader, Tag, codec
 
 WHOLE: Final = 720_720
-"""The number of parts in every prescription. It is divisible by every number up to 16."""
+"""The number of equal parts into which the ledger divides every prescription, so that it does not reveal the real
+quantity. It is divisible by every number up to 16.
+"""
 LIFETIME_MS_MAX: Final = 732 * DAY_MS
 FILLS_MAX: Final = 255
 TRANSFERS_MAX: Final = 255
@@ -420,7 +422,9 @@ _ENDED: Final = ("cancelled", "deleted", "filled", "replaced")
 
 
 def place_of(name: bytes) -> bytes:
-    """Return the 16-byte state key of the slip with this name."""
+    """Return the 16-byte state key under which a prescription is stored, given its current single-use identifier
+    (`name`).
+    """
     return bytes(_PLACE.digest(name)[:ID_BYTES])
 
 
@@ -491,9 +495,10 @@ def _require_live(slip: Slip, time_ms: int) -> None:
 
 
 def _deducted(slip: Slip, parts: int, time_ms: int) -> Slip:
-    """Deduct parts from the current portion, starting a new portion if they exceed it and the interval has passed.
+    """Deduct a dispensed quantity from the allowance of the current refill interval. If it exceeds that allowance and
+    the interval has passed, start a new interval.
 
-    An emergency supply uses up the rest of the current portion but does not delay later ones.
+    An emergency supply uses up the rest of the current allowance but does not delay later refills.
     """
     ready_parts, again_ms = slip.ready, slip.again_ms
     if parts > ready_parts and time_ms >= again_ms:

@@ -11,7 +11,9 @@ from consilium.database import DatabaseTransaction
 
 
 def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
-    """Yield the tables that include the patient, and the patient's values behind means and secure aggregations."""
+    """Yield the query tables that include the patient, and the patient's values that were used in released means and
+    secure aggregations.
+    """
     for row in transaction.rows_of(MEMBERS, patient):
         yield "tables", {"table": row.table_id}
     for row in transaction.rows_of(USED_VALUES, patient):

@@ -36,9 +36,13 @@ NUMBERS_MAX: Final = 16
 NAMESAKES_MAX: Final = 96
 """The maximum number of trials under one registry number."""
 FURTHER_NAMESAKES_MAX: Final = 32
-"""Once a number has this many trials, only institutions without one can add theirs, so a few cannot fill the list."""
+"""Once this many trials share a registry number, only institutions that have no trial under that number can add one.
+This stops a few institutions from filling the list.
+"""
 NAMESAKES_PER_OWNER_MAX: Final = 16
-"""The maximum per institution under one number. Several are allowed because one protocol can cover several trials."""
+"""The maximum number of trials that one institution can register under one registry number. Several are allowed because
+one protocol can cover several trials.
+"""
 VERSIONS_MAX: Final = 4_096
 """The maximum number of versions per trial, several times more than any real trial has.
 

@@ -1,1 +1,3 @@
-"""Rewards for healthy activities, spent at places that the fund approves."""
+"""Rewards for healthy activities, paid as vouchers that members spend at institutions that the programme's funder
+approves.
+"""

@@ -50,7 +50,9 @@ PLACES_MAX: Final = 128
 """The maximum number of confirming institutions, and of admitting institutions, per programme."""
 TIMES_MAX: Final = 1_000
 LISTED_MAX: Final = 256
-"""The size of the programme list. When it is full, the owner with the most entries loses one."""
+"""The maximum size of the network's list of programmes. When the list is full, a new programme evicts an entry of the
+institution that has the most.
+"""
 OWN_MAX: Final = 16
 """The maximum number of listed programmes per institution."""
 LIFETIME_MS_MAX: Final = 10 * 366 * DAY_MS
@@ -96,7 +98,9 @@ Member = Annotated[codec.Bytes16, MEMBER]
 
 
 class Kind(codec.Wire, frozen=True):
-    """The reward for one kind of fact: `amount`, at most `times_max` times a year per member and `again_ms` apart."""
+    """The reward for one kind of confirmed activity. A member earns `amount` at most `times_max` times a year, with at
+    least `again_ms` between two rewards.
+    """
 
     fact: FactName
     amount: Amount
@@ -199,7 +203,7 @@ class Programmes(codec.Wire, frozen=True):
 
 
 class Times(codec.Wire, frozen=True):
-    """How often a member was rewarded for one kind of fact this year, and when they last were."""
+    """How often a member was rewarded for one kind of activity this year, and when they last were."""
 
     fact: FactName
     count: Annotated[codec.Uint, OFTEN]
@@ -218,7 +222,9 @@ class Membership(codec.Wire, frozen=True):
 
 
 class Marked(codec.Wire, frozen=True):
-    """The member that a national identifier's tag belongs to."""
+    """The member who has a given enrolment tag, which is the pseudonym of their national identifier in
+    the programme.
+    """
 
     member: Member
 
@@ -322,16 +328,22 @@ PROGRAMMES: Final = application_slot("rewards", "programmes", (ID_BYTES,), Rewar
 LISTED: Final = application_slot("rewards", "listed", (), Programmes, 16 * 1024)
 MEMBERS: Final = application_slot("rewards", "members", (ID_BYTES,), Membership, 3 * 1024)
 MARKS: Final = application_slot("rewards", "marks", (ID_BYTES, ID_BYTES), Marked, 24)
-"""Keyed by programme and the national identifier's tag."""
+"""The member who has each enrolment tag (the pseudonym of a national identifier), keyed by programme and tag."""
 OPENED: Final = EventKind("rewards.opened", ProgrammeOpened)
 ADMITTED: Final = EventKind("rewards.admitted", Admitted)
 PAID: Final = EventKind("rewards.earned", Earned)
 KEPT: Final = FactKind("rewards.kept")
-"""An attendance that an institution confirmed in person. Its subject is a key, as defined in `kernel.earning`."""
+"""A single-use attestation that an institution confirmed an attendance in person. Its subject is the key with which the
+reward is claimed, as defined in `kernel.earning`.
+"""
 CONFIRMED: Final = FactKind("rewards.confirmed")
-"""A record that prevents a second confirmation after the reward is claimed. It cannot earn a reward itself."""
+"""A marker that an attendance was confirmed, which prevents a second confirmation after the reward is claimed. It
+cannot earn a reward itself.
+"""
 EARNED: Final = FactKind("rewards.earned")
-"""An earned reward. The programme is its maker, and its subject is a `grant` of `kernel.earning`."""
+"""A single-use attestation that a member has earned a reward, which authorises a voucher. The programme issues it, and
+its subject is a `grant` of `kernel.earning`.
+"""
 
 
 # --- queries ----------------------------------------------------------------------------------------------------------

@@ -1,4 +1,6 @@
-"""`consilium demo timestamps`: files are timestamped, a witness cosigns the chain, and a second history is refused."""
+"""`consilium demo timestamps`: files are timestamped, a witness cosigns the chain, and the witness then rejects a
+forked chain.
+"""
 
 from __future__ import annotations
 

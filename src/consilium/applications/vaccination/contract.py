@@ -253,7 +253,9 @@ def _create_reward_fact(key: bytes, context: OperationContext) -> None:
 
 
 def _remove_reward_fact(key: bytes, context: OperationContext) -> bool:
-    """Remove a vaccination's reward fact, and return whether it was still unclaimed."""
+    """Remove the single-use attestation with which a vaccination's reward can be claimed, and return whether it was
+    still unclaimed.
+    """
     if not GIVEN.stands(context.state, context.time_ms, context.sender, about_key(key)):
         return False
     GIVEN.use_up(context, context.sender, about_key(key), UNKNOWN)

@@ -87,10 +87,10 @@ SETTLE_MS: Final = 14 * DAY_MS
 RETENTION_MS: Final = 30 * DAY_MS
 """How long a visit and its booking note are retained after it ends."""
 FACT_VALIDITY_MS: Final = 400 * DAY_MS
-"""How long other applications can use the facts of a completed visit."""
+"""How long other applications can use the single-use attestations (facts) of a completed visit."""
 CLEARED_MAX: Final = 64
 DROP_WEIGHT: Final = 100
-"""The execution cost of removing an offer from its day's lists."""
+"""The execution cost of removing an offer from the lists of offers that begin on its day."""
 
 _VISIT: Final = Tag("consilium/visit/id/1")
 
@@ -455,17 +455,17 @@ HOURS: Final = EventKind("visit.hours", HoursChanged)
 CHANGED: Final = EventKind("visit.changed", Changed)
 
 OWED: Final = FactKind("visit.owed")
-"""The fact that releases a visit's fee to the clinic."""
+"""The single-use attestation that releases a visit's fee from escrow to the clinic."""
 KEPT: Final = FactKind("visit.kept")
-"""The fact that a visit took place, on which a claim can be based."""
+"""The single-use attestation that a visit took place, on which an insurance claim can be based."""
 ATTENDED: Final = FactKind("visit.attended")
-"""The fact that lets a booking token's holder claim a reward (`earning.about_key`)."""
+"""The single-use attestation that lets a booking token's holder claim a reward (`earning.about_key`)."""
 
 LETTER: Final = LetterKind(
     VISITS, digest="text", readers=("clinic", "key"), until="until_ms", kept_ms=RETENTION_MS
 )
 ROOM: Final = RoomKind(VISITS, sides=("key", "desk"), opens="opens_ms", until="closes_ms", keeper="clinic")
-"""Side 0 is the patient, side 1 the clinician."""
+"""The signaling channel for a visit's video call. Side 0 is the patient, and side 1 is the clinician."""
 
 
 # --- queries ----------------------------------------------------------------------------------------------------------
@@ -474,8 +474,8 @@ ROOM: Final = RoomKind(VISITS, sides=("key", "desk"), opens="opens_ms", until="c
 def visit_of(token_key: bytes) -> bytes:
     """Derive the 16-byte visit id from a booking token's public key, so that each token books one visit.
 
-    The id differs from `about_key(key)` on purpose. The key's holder can consume any fact with that subject, so the
-    facts for fees and claims need a separate one.
+    The id differs from `about_key(key)` on purpose. The key's holder can consume any single-use attestation with that
+    subject, so the attestations for fees and claims need a different subject.
     """
     return bytes(_VISIT.digest(token_key)[:ID_BYTES])
 
@@ -908,9 +908,10 @@ def _require_signature(
 def _finish(
     visit_id: bytes, visit: Visit, outcome: Literal["kept", "missed"], context: OperationContext
 ) -> None:
-    """Mark a visit as kept or missed.
+    """Mark a visit as kept (it took place) or missed.
 
-    A fact belongs to the transaction's sender, so the visit's facts are created only if the clinic is the sender.
+    A single-use attestation belongs to the transaction's sender, so the visit's attestations are created only if the
+    clinic is the sender.
     """
     is_from_clinic = context.sender == visit.clinic
     if is_from_clinic:

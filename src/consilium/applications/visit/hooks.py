@@ -15,7 +15,9 @@ from consilium.contracts.api import DAY_MS, credentials as licences
 from consilium.ledger.api import SigningKey, StateReader
 
 _BOOKING_CODE: Final = re.compile(rf"(?:^|[#/=])\s*{booking_token.WORD}[^#/=.]*$", re.IGNORECASE)
-"""Matches a booking code only in the last part of a link, because file and host names may also contain the word."""
+"""Matches a booking code only in the last part of a link, because file and host names may also contain the code's
+prefix, "visit".
+"""
 
 
 @hooks.EARNED_BY.implement

@@ -28,7 +28,9 @@ _REFERENCE: Final = re.compile(r"(?:https?://.+|urn:.+|[A-Z][A-Za-z]+/[A-Za-z0-9
 
 
 class ConsentRestrictions(NamedTuple):
-    """The parsed restrictions of a consent. `references` maps each author's tag to the reference as typed."""
+    """The parsed restrictions of a consent. `references` maps the tag that stands for each author to the reference that
+    the user typed.
+    """
 
     types: tuple[str, ...] = ()
     references: dict[bytes, str] = {}  # noqa: RUF012

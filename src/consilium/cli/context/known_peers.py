@@ -65,7 +65,10 @@ def of_node(url: str, tls: ssl.SSLContext | None = None) -> list[KnownName]:
 
 
 def named_in(status: Mapping[str, Any], url: str) -> list[KnownName]:
-    """Return the institution names of the validators in a node's status. Nobody vouches for the node's own name."""
+    """Return the institution names of the validators in a node's status.
+
+    The node counts as vouching for each name except that of its own institution.
+    """
     own_institution = status.get("institution")
     validators: Sequence[Mapping[str, Any]] = status.get("validators", [])
     return [

@@ -1,4 +1,6 @@
-"""Format the reason why a record was written, for command output."""
+"""Format the reason why an author was entitled to add a record to a chart, such as treatment or an order, for command
+output.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,8 @@ from consilium.contracts.writing.writing import Written
 
 
 def reason_value(write_reason: Written | None) -> dict[str, Any]:
-    """Return the reason why a record was written, as JSON.
+    """Return, as JSON, why the author was entitled to add a record to the chart, and whether the record is confirmed or
+    hidden.
 
     `confirmed` is null for old records, which were written before the ledger stored reasons.
     """

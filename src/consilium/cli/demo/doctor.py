@@ -42,7 +42,7 @@ GATEWAY_SETTINGS: Final = {"login.demo": "true", "gateway.recorder_process": "fa
 
 
 async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: Wallet) -> None:
-    """Enrol both doctors, have `issuer` license them, and put the patient on today's list."""
+    """Enrol the demo's two doctors, have `issuer` license them, and put the patient on today's patient list."""
     ids_by_name = {}
     for name, wallet_file in zip((NAME, COLLEAGUE), wallet_paths(node.path.parent), strict=True):
         doctor = Wallet.create(name, identity.PRACTITIONER)

@@ -1,4 +1,4 @@
-"""Create and start the demo's four-hospital network, run the story, and leave the network running.
+"""Create and start the demo's four-hospital network, run the narrated scenario, and leave the network running.
 
 Any failure or Ctrl-C before the end removes the new network.
 """
@@ -38,7 +38,9 @@ from consilium.node.portal.pages import is_built
 from consilium.testkit.cluster.folder import create_cluster, open_cluster, start_cluster
 
 STEPS: Final = 3 * len(HOSPITALS) + 1
-"""Three steps per hospital (keys, stores, start), plus one for launching the processes."""
+"""The number of steps in the progress bar: three per hospital (keys, stores, start), plus one for launching the
+processes.
+"""
 
 
 Progress = Callable[[str], AbstractContextManager[Callable[[int, int], None]]]
@@ -46,7 +48,8 @@ Progress = Callable[[str], AbstractContextManager[Callable[[int, int], None]]]
 
 
 def run_demo_network(folder: Path, teller: Teller, progress: Progress) -> None:
-    """Create the network, run the story, and leave the network running. An existing network is only restarted.
+    """Create the demo network, run the narrated scenario, and leave the network running. An existing network is only
+    restarted.
 
     Raises:
         Refused: `demo.*` or `cluster.*`. A new network is removed, as it is after KeyboardInterrupt.

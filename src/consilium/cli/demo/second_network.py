@@ -37,5 +37,5 @@ class LocalSecondNetwork:
         )
 
     async def fork(self) -> tuple[bytes, bytes]:
-        """Return two receipts with different signed headers of the same height."""
+        """Simulate a fork: return two receipts with conflicting signed block headers of the same height."""
         return await validators.conflicting_receipts(self._cluster.nodes, self.sessions[0])

@@ -47,7 +47,7 @@ PASSPHRASE_BYTES: Final = 16
 
 
 class Story:
-    """Runs the story on a demo network that is already running."""
+    """Runs the narrated demo scenario on a network that is already running."""
 
     def __init__(self, folder: Path, teller: Teller) -> None:
         self._folder = folder
@@ -60,7 +60,7 @@ class Story:
         self._originals: tuple[bytes, ...] = ()
 
     async def tell(self, payloads: Sequence[recording.Payload]) -> Wallet:
-        """Run the story with the patient's validated records, and return her wallet."""
+        """Run the narrated demo scenario with the patient's validated records, and return her wallet."""
         async with AsyncExitStack() as stack:
             for node in self._nodes:
                 rpc = await stack.enter_async_context(RpcClient(node.url(), node.token()))

@@ -36,7 +36,9 @@ TIMEOUT_S: Final = 30.0
 
 
 class WitnessedCluster:
-    """The `DemoWitness` of a cluster whose first node publishes checkpoints. Pass `prepare` to the cluster."""
+    """An external witness that cosigns the ledger checkpoints of a demo cluster's first node. It implements
+    `DemoWitness`. Pass `prepare` to the cluster.
+    """
 
     policy: WitnessPolicy
     _cluster: LocalCluster
@@ -45,7 +47,9 @@ class WitnessedCluster:
         self._witness = witness
 
     def prepare(self, cluster: LocalCluster) -> None:
-        """Configure the first node's log, and register it with the witness."""
+        """Configure the first node to publish a transparency log of checkpoints, and register that log with the
+        witness.
+        """
         self._cluster = cluster
         node, witness = cluster.nodes[0], self._witness
         change_config(node.path / CONFIG_FILE, SETTINGS)
@@ -56,12 +60,16 @@ class WitnessedCluster:
         self.policy = WitnessPolicy.parse(policy_content.encode())
 
     def backdate(self, receipt: bytes, by_ms: int) -> bytes:
-        """See `DemoWitness.backdate`."""
+        """Forge a copy of a receipt that is backdated by `by_ms`, using all the nodes' keys. Implements
+        `DemoWitness.backdate`.
+        """
         keys = [load_node_key(node.config().key_path) for node in self._cluster.nodes]
         return backdated(receipt, by_ms, self._cluster.genesis, keys)
 
     async def submit_history(self, receipt: bytes) -> None:
-        """See `DemoWitness.submit_history`."""
+        """Ask the witness to cosign an alternative history that contains the forged receipt's header. Implements
+        `DemoWitness.submit_history`.
+        """
         node, witness = self._cluster.nodes[0], self._witness
         history = await SecondHistory.with_header(self._cluster.clients[0], decode_receipt(receipt).header)
         seed = load_node_key(node.path / node.config().witnesses.log_key_file).seed

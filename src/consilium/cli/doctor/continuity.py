@@ -39,7 +39,7 @@ def backups(node: ExaminedNode) -> Iterator[Finding]:
 
 @check(after=(configuration, secrets))
 def history(node: ExaminedNode) -> Iterator[Finding]:
-    """An institution's node has all events, from which it lists records and consents."""
+    """An institution's node has the full event history, which it needs to list records and consents."""
     base_height = (node.status or {}).get("sync", {}).get("base_height")
     if base_height and wallet_path(node.config).exists():
         yield Finding(

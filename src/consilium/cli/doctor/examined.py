@@ -60,7 +60,7 @@ class ExaminedNode:
 
     @cached_property
     def process(self) -> int | None:
-        """The node's process id, if it is visibly running on this machine."""
+        """The node's process id, or None if no such process is visible on this machine."""
         node_folder = self.config.folder
         return next((pid for pid, folder in node_processes() if folder.resolve() == node_folder), None)
 
@@ -74,7 +74,9 @@ class ExaminedNode:
 
     @property
     def is_running(self) -> bool:
-        """Whether the node is running, healthy or not. In a container, only its lock may be visible."""
+        """Whether the node is running, healthy or not. If it runs in another container, the lock on its chain store may
+        be the only evidence.
+        """
         return self.process is not None or self.status is not None or self._is_locked
 
     @cached_property

@@ -132,9 +132,9 @@ def clock(node: ExaminedNode) -> Iterator[Finding]:
 
 
 def _nodes_with_same_key(node: ExaminedNode) -> Iterator[tuple[int, Path]]:
-    """Yield the local node processes with this node's key.
+    """Yield the other local node processes that use this node's key.
 
-    It compares descriptors, because other nodes' key files are private.
+    It compares the public keys in the nodes' `card.json` files, because other nodes' key files are private.
     """
     for pid, folder in node_processes():
         with suppress(Refused):

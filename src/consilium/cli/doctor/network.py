@@ -33,7 +33,7 @@ CHECKED_ELSEWHERE: Final = (
     "repair",
     "witnesses",
 )
-"""The status components that other checks cover."""
+"""The node components whose failures this module ignores, because other doctor checks report them."""
 MEMBERSHIP_CODES: Final = {"removed": "node.removed", "doubled": "key.doubled"}
 """Maps the membership problems that a running node reports to error codes."""
 _CODES_BY_ERROR: Final = {OTHER_NODE: "peer.other_node", SHUT_OUT: "peer.shut_out"}

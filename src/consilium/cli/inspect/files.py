@@ -356,7 +356,9 @@ def _inspect_envelope(source: Source) -> dict[str, Any]:
 
 
 def _inspect_votes(source: Source) -> dict[str, Any]:
-    """Return the newest intact entry of a validator's vote log. The first slot is used last, so it may be empty."""
+    """Return the newest intact entry of a validator's vote log. The file's first fixed-size slot is written last, so it
+    may be empty.
+    """
     raw = source.read_all(UNPREFIXED_BYTES_MAX)
     slots = [raw[start : start + VOTES_SLOT_BYTES] for start in range(0, len(raw), VOTES_SLOT_BYTES)]
     used_slots = [slot for slot in slots if slot.startswith(VOTES_MAGIC) and len(slot) > VOTES.size]
@@ -378,7 +380,9 @@ def _inspect_votes(source: Source) -> dict[str, Any]:
 
 
 def _intact_entry(slot: bytes) -> Iterator[tuple[int, tuple[int, int]]]:
-    """Yield a slot's sequence number and the range of its votes, if its checksum is valid."""
+    """Yield the sequence number and the byte range of the votes in one slot of a vote log file, if the slot's checksum
+    is valid.
+    """
     _, _, sequence, length, name_count = VOTES.unpack_from(slot)
     start = VOTES.size + name_count * 32
     end = start + length

@@ -44,4 +44,4 @@ IDENTIFIERS: Final[Mapping[str, tuple[str, Callable[[tuple[Any, ...]], str]]]] =
     "Header": ("hash", lambda fields: _tagged_hash("consilium/header/1", msgpack.packb(fields))),
     "Transaction": ("id", _transaction_id),
 }
-"""For each type, the name of its id field and the function that computes it."""
+"""For each wire type, the field under which `inspect` shows its id, and the function that computes the id."""

@@ -14,7 +14,7 @@ SHAPES_BY_LENGTH: Final = {16: "id", 32: "digest", 64: "signature"}
 
 
 class ShapeBuilder:
-    """Collects the shapes of structures under unique names, each of which begins with `prefix`."""
+    """Collects the field layouts (shapes) of wire types under unique names, each of which begins with `prefix`."""
 
     def __init__(self, prefix: str = "") -> None:
         self.prefix = prefix

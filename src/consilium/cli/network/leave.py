@@ -99,7 +99,9 @@ async def leave(
 
 
 def _describe_unrecorded(node: Node) -> str:
-    """Describe the accepted content that exists only in the institution's database, or return an empty string."""
+    """Describe the data that the institution has accepted but not yet recorded on the ledger, or return an empty
+    string.
+    """
     from consilium.database.layout import was_created
     from consilium.ingest.backlog import Backlog, backlog_of
 
@@ -162,7 +164,9 @@ async def _manager_of(session: Session, patient: bytes) -> bytes | None:
 def _outstanding(
     session: Session, json_output: dict[str, Any], remaining_dependencies: Dependencies | None
 ) -> list[str]:
-    """Describe what still depends on the institution, and who must act."""
+    """Describe the key shares, records and patients that still depend on the departing institution, and who
+    must act.
+    """
     outstanding_steps = []
     if remaining_dependencies is None:
         outstanding_steps.append("the node is scanning its compartments")

@@ -1,4 +1,6 @@
-"""`consilium network lost-changes`: list the restrictions in the blocks that a recovery discarded."""
+"""`consilium network lost-changes`: list the revocations, erasures and other restrictions in the blocks that a chain
+recovery discarded.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +41,9 @@ ORDINARY_RESTRICTIONS: Final = frozenset(
         "writing.hide",
     }
 )
-"""Operations that retire a key or restrict data, but lack the rank that would run them first in their block."""
+"""The operations that retire a key or restrict data, but cannot be recognised as restrictions by their execution rank
+within a block.
+"""
 
 
 def add_to(app: typer.Typer) -> None:

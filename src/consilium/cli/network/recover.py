@@ -92,7 +92,9 @@ class _Node:
         is_done: Callable[[Status], bool],
         distrust: bool = False,
     ) -> Status:
-        """Send a recovery request that is based on `base_status`, and return the status once `is_done` accepts it."""
+        """Send the node a chain recovery request that is based on `base_status`, and return the node's status once
+        `is_done` is true for it.
+        """
         generation, tip = base_status["recovery"]["generation"], bytes.fromhex(base_status["tip_hash"])
         request = requests.Request(secrets.token_hex(8), action, generation, tip, distrust)
 

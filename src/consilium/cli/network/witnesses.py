@@ -1,4 +1,6 @@
-"""`consilium witnesses`: create a log's key, and audit the checkpoints that nodes publish."""
+"""`consilium witnesses`: create the signing key of a node's transparency log, and audit the checkpoints that nodes
+publish.
+"""
 
 from __future__ import annotations
 

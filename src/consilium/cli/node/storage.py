@@ -183,7 +183,7 @@ def check(report: Report, folder: FolderArgument) -> Answer:
 
 
 def _refuse_outdated_clients(report: Report, config: Config) -> None:
-    """Create the marker file that makes the node treat clients without a version as outdated.
+    """Create the marker file that makes the node treat clients that report no version as outdated.
 
     This applies to a node that never ran release 0.3.0.
     """

@@ -419,7 +419,8 @@ def _read_answers(path: Path) -> dict[bytes, bool]:
 
 
 def _moves_by_record(activities: Sequence[Meanwhile], moves_by_id: Mapping[bytes, bool]) -> dict[bytes, bool]:
-    """Return whether each record moves, given the user's answers for bundles and for single records.
+    """Return whether each record moves to the other account when two accounts are unlinked, given the user's answers
+    for bundles and for single records.
 
     An answer for a single record takes precedence over the answer for its bundle.
     """
@@ -434,7 +435,9 @@ def _moves_by_record(activities: Sequence[Meanwhile], moves_by_id: Mapping[bytes
 
 
 def _prompt_for_moves(activities: Sequence[Meanwhile]) -> dict[bytes, bool]:
-    """Ask the user whether each bundle stays or moves, and record by record if a bundle is mixed."""
+    """Ask the user whether each bundle of records stays or moves to the other account. If the user answers `each`, ask
+    for each record.
+    """
     moves_by_id: dict[bytes, bool] = {}
     for activity in activities:
         records_by_bundle: dict[bytes, list[bytes]] = {}

@@ -39,7 +39,7 @@ def report_classification(
 async def survey_of(
     report: Report, node: Target, institution: Wallet, journal: IntakeJournal, files: Sequence[ValidatedFile]
 ) -> Survey:
-    """Classify the records of all files and return the statistics."""
+    """Assign a sensitivity category to the records of all files, and return the classification statistics."""
     config = node.config
     systems = () if config is None else config.intake.record_number_systems
     survey = Survey()

@@ -167,7 +167,7 @@ async def read_file(
 
 
 def file_value(downloaded_file: ReadFile) -> dict[str, Any]:
-    """Describe a downloaded file as JSON, without its write reason."""
+    """Describe a downloaded file as JSON, without the reason why its author was entitled to add it to the chart."""
     fields = downloaded_file.header.fields
     return {
         "record": downloaded_file.record.hex(),

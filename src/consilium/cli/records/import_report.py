@@ -95,7 +95,7 @@ def accepted_parts(
     is_patient_specified: bool,
     is_check: bool,
 ) -> list[Part]:
-    """Return the parts to import, and report the rest.
+    """Return the per-patient parts of the input files that can be imported, and report the other parts.
 
     `is_patient_specified` is true if the user specified the patient.
 
@@ -124,7 +124,7 @@ def accepted_parts(
 
 
 def leave_out(report: Report, input_files: InputFiles, part: Part, refusal: Refused) -> None:
-    """Record and report that a previously accepted part is skipped."""
+    """Record and report that one patient's part of an input file is skipped, although it passed validation."""
     outcome = input_files.outcome_of(part.path)
     outcome.records -= len(part.places)
     outcome.left_out.add(Problem(refusal.code, "", refusal.words))
@@ -196,7 +196,7 @@ def _require_one_patient(input_files: InputFiles) -> None:
 
 
 def _parts_with_patient(input_files: InputFiles, *, is_patient_specified: bool) -> list[Part]:
-    """Return the parts whose patient is specified or can be identified from their content."""
+    """Return the parts of the input files whose patient the user specified or their content identifies."""
     parts = []
     for part in input_files.parts:
         if is_patient_specified or part.chart.says_who:

@@ -46,7 +46,9 @@ class ImportReview:
         ]
 
     def leave_out(self, part: Part, refusal: Refused) -> None:
-        """Report a part that is skipped, and note it for review unless it was imported before."""
+        """Report that one patient's part of an input file is skipped, and note it for the review queue unless it was
+        imported before.
+        """
         import_report.leave_out(self._report, self._input_files, part, refusal)
         if kind_of(refusal.code) == IDENTITY_CONFLICT:
             self._conflicts.append((part, refusal))

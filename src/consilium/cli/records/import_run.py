@@ -66,7 +66,7 @@ _IMPORTED_BEFORE: Final = "records.imported_before"
 
 @contextmanager
 def open_journal(node: Target, institution: Wallet) -> Iterator[IntakeJournal]:
-    """Yield the import journal in the database of a node that is given by its folder."""
+    """Yield the import journal from the institution's database. The user must have specified the node by its folder."""
     if node.config is None:
         raise Refused("cli.bad_value", f"{node.url}: give the node's folder instead")
     with open_database(node.config, institution) as database:
@@ -187,7 +187,8 @@ class ImportRun:
             )
 
     async def _plan(self, intake: Intake) -> list[bulk.PlannedFile]:
-        """Match all parts to patients first, so that the user sees every unclear match together.
+        """Match the contents of all input files to patient accounts before importing, so that the user sees every
+        unclear match together.
 
         Parts that were already imported are skipped, so an interrupted run can simply be repeated.
 
@@ -311,7 +312,7 @@ class ImportRun:
     async def _record_results(
         self, session: Session, group: bulk.Group, group_result: bulk.GroupResult
     ) -> None:
-        """Store and report a group's results."""
+        """Store and report the import results of one group of patients."""
         self._is_stopped |= group_result.stops_run
         files_by_position = {planned_file.position: planned_file for files in group for planned_file in files}
         self._deferred += [

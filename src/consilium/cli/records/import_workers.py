@@ -37,7 +37,8 @@ THREADS_PER_WORKER: Final = 1
 class Connection(NamedTuple):
     """An import's connection to its node.
 
-    `intake` builds an `Intake`. Its argument says whether other patients of the run may be in progress meanwhile.
+    `intake` builds the object that records the files (`Intake`). Its argument says whether other patients may be
+    imported concurrently.
     """
 
     session: Session
@@ -47,7 +48,9 @@ class Connection(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Importer:
-    """What an import needs to build an `Intake`. `recorder` is a practitioner's wallet and identity."""
+    """The node, wallets and settings from which an import builds the object that records the files (`Intake`).
+    `recorder` is a practitioner's wallet and identity.
+    """
 
     node: Target
     institution: Wallet
@@ -143,7 +146,9 @@ class _LoadedFile(BundleFile):
 
 
 def detached(group: bulk.Group) -> bulk.Group:
-    """Return a group with its files' resources loaded, so that it can be sent to a worker."""
+    """Return a copy of a group of patients' files with their FHIR resources in memory, so that it can be sent to a
+    worker process.
+    """
     loaded_group = [
         [
             planned_file._replace(

@@ -60,7 +60,7 @@ class Node:
 
     @cached_property
     def examined(self) -> ExaminedNode:
-        """The doctor's view of the node."""
+        """The node's files and status, as `consilium doctor` loads them."""
         return ExaminedNode(self.folder)
 
     @property

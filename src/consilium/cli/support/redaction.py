@@ -23,7 +23,7 @@ ITEMS_MAX: Final = 200
 SAFE_NUMBER_LIMIT: Final = 1_000
 """Numbers below this, such as counts and status codes, cannot identify a person."""
 ID_DIGITS_MIN: Final = 12
-"""The length of the prefix by which two ids are treated as the same."""
+"""Two ids get the same alias if this many of their leading hexadecimal digits match."""
 PUBLIC: Final = frozenset({"chain_id", "tip_hash"})
 """Network-wide values that are kept, so that two bundles can be compared."""
 COUNT_FIELD_PATTERN: Final = re.compile(

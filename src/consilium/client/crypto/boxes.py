@@ -28,7 +28,9 @@ CIPHER_KEY_BYTES: Final = 32
 CIPHER_NONCE_BYTES: Final = 24
 CIPHER_OVERHEAD_BYTES: Final = 16
 CUSTODIANS_CACHED_MAX: Final = 64
-"""The number of custodians' public keys for which the extension keeps a table of 30 KiB."""
+"""The number of custodians' public keys for which the compiled extension caches a precomputed multiplication table of
+30 KiB.
+"""
 
 SINGLE_USE: Final = bytes(CIPHER_NONCE_BYTES)
 """The fixed nonce for a key that only ever encrypts one message."""
@@ -45,8 +47,8 @@ class BoxKey(NamedTuple):
 
 
 class KeyRing(BoxKey):
-    """A wallet's current key pair. `other_pairs` are the pairs of its other generations, which `open_sealed` also
-    tries.
+    """A wallet's current X25519 key pair. `other_pairs` are its key pairs from other key rotations, which `open_sealed`
+    also tries for decryption.
     """
 
     other_pairs: tuple[BoxKey, ...]
@@ -87,7 +89,8 @@ def seal_to(public: bytes, message: bytes) -> bytes:
 
 
 def seal_to_custodian(public_key: bytes, message: bytes) -> bytes:
-    """Encrypt like `seal_to`, to a key that receives many messages. The extension does this with a table for the key.
+    """Encrypt a message anonymously to a custodian's X25519 public key, like `seal_to`. If the compiled extension is
+    installed, it caches a precomputed table for the key, which speeds up further messages.
 
     Raises Refused `sealing.bad_recipient` for a key of small order.
     """

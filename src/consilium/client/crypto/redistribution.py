@@ -31,7 +31,8 @@ def split_share(share: Share, threshold: int, holder_count: int) -> CompartmentS
 def deals_own_share(
     dealer_commitments: Sequence[bytes], previous_commitments: tuple[bytes, ...], index: int
 ) -> bool:
-    """Return whether a dealer's commitments are to its own share of the sharing in `previous_commitments`.
+    """Return whether the secret that a dealer is re-sharing is really its own key share, according to the old sharing's
+    `previous_commitments`.
 
     Raises Refused `sealing.bad_point`.
     """

@@ -41,7 +41,7 @@ _PLAN: Final = Tag("consilium/tag-key-plan/1")
 _DEAL: Final = Tag("consilium/tag-key-deal/1")
 
 Members = Annotated[tuple[Bytes16, ...], msgspec.Meta(min_length=1, max_length=CUSTODIANS_MAX)]
-"""Institutions, in the order of their indexes."""
+"""The ids of the institutions that hold shares of the OPRF key, in the order of their share indexes."""
 
 
 class TagKey(codec.Wire, frozen=True):
@@ -141,7 +141,9 @@ def make_deal(
 
 
 def dealers(key_plan: Plan) -> tuple[bytes, ...]:
-    """Return the institutions that may deal: all members for a new key (all must), or the old members for resharing."""
+    """Return the institutions that may contribute to this key generation. For a new key, all members must contribute.
+    For a resharing, the previous key's members may.
+    """
     return key_plan.members if key_plan.previous is None else key_plan.previous.members
 
 
@@ -181,7 +183,8 @@ def combine(deals: Sequence[Deal], is_authorised_signer: Callable[[bytes, bytes]
 def share_of(
     deals: Sequence[Deal], key: TagKey, member_id: bytes, recipient_key: boxes.BoxKey
 ) -> Share | None:
-    """Decrypt and sum a member's share of the key from `combine`. Return None for a non-member.
+    """Decrypt the sub-shares that the dealers sent to a member, and combine them into that member's share of the OPRF
+    key. Return None for a non-member.
 
     Raises Refused `patients.bad_deal`, naming the institution that sent an invalid share.
     """
@@ -233,7 +236,9 @@ def _verify_deal(deal: Deal, is_authorised_signer: Callable[[bytes, bytes], bool
 
 
 def _deal_key(key_plan: Plan, dealer_id: bytes, commitments: tuple[bytes, ...]) -> CompartmentKey:
-    """Describe a deal as a compartment key: the plan id is the compartment and the dealer's index is the epoch."""
+    """Represent a dealer's commitments as a `CompartmentKey`, so that the key share code in `sharing` can be reused.
+    The plan's id serves as the compartment id, and the dealer's index as the epoch.
+    """
     return CompartmentKey(
         key_plan.chain_id, key_plan.place, dealers(key_plan).index(dealer_id) + 1, commitments
     )

@@ -56,7 +56,9 @@ def encrypt_wallet_shares(
 
 
 def decode_deposit(raw: bytes) -> ShareParcel | WalletShare:
-    """Decode a decrypted deposit, without verifying it. Raises Refused `codec.*`."""
+    """Decode a decrypted key share that was deposited with a custodian, as a `WalletShare` or an ordinary share. It is
+    not verified. Raises Refused `codec.*`.
+    """
     try:
         return codec.decode(raw, WalletShare, sharing.PARCEL_BYTES_MAX)
     except Refused:

@@ -42,7 +42,9 @@ class Recipient(Enum):
 
 
 class AuthorSecret(bytes):
-    """An institution's current secret scalar. `other_secrets` are those of its other generations of keys."""
+    """The current secret scalar with which an institution decrypts the records that it wrote. `other_secrets` are its
+    secrets from other key rotations.
+    """
 
     other_secrets: tuple[bytes, ...]
 
@@ -55,7 +57,7 @@ class AuthorSecret(bytes):
 
 
 def author_secrets(secret: bytes) -> tuple[bytes, ...]:
-    """Return the single scalars that an author's secret holds, starting with the current one."""
+    """Return an institution's current secret scalar, followed by its secrets from other key rotations."""
     return (secret[:], *secret.other_secrets) if isinstance(secret, AuthorSecret) else (secret,)
 
 

@@ -21,7 +21,9 @@ LATE_S: Final = 5.0
 """The grace period for the remaining nodes after enough have confirmed."""
 SILENT: Final = frozenset({"rpc.behind", "rpc.timeout", "rpc.unreachable"})
 UNCERTIFIED: Final = frozenset({"custodian.not_ours", "sealing.bad_share"})
-"""The errors of a custodian that has not certified a share's epoch yet."""
+"""The error codes with which a custodian rejects a key share if the share's compartment epoch is not in its certified
+state yet.
+"""
 DEPOSIT_RETRY: Final = Retry(attempts=20, first_s=0.5)
 
 
@@ -34,7 +36,7 @@ async def send_to_all(
 ) -> tuple[bytes, ...]:
     """Call `send` for all nodes concurrently and return the ids of those that did not respond.
 
-    `can_spare` selects the errors that count as no response. Any other error is raised, and so is one of these if
+    `can_spare` is true for errors that mean no response. Any other error is raised, and so is one of these if
     the nodes that succeeded do not satisfy `is_enough`.
     """
     served_ids: set[bytes] = set()

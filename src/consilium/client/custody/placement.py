@@ -36,7 +36,7 @@ class Membership(NamedTuple):
 
     @property
     def is_replicated(self) -> bool:
-        """Whether the network replicates general records."""
+        """Whether the network stores general (non-sensitive) records at several custodians."""
         return min(self.factor, len(self.members)) >= replication.FACTOR_MIN
 
     def place(self, custodian: bytes, other_custodians: Sequence[bytes], *, general: bool) -> Placement:

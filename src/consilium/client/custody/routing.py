@@ -66,10 +66,11 @@ async def needed_clients(
     index_by_institution: Mapping[bytes, int],
     epoch_ids: Collection[EpochId],
 ) -> set[int]:
-    """Return the indexes of the identified clients that must be asked to reach each epoch's threshold. Earlier clients
-    are preferred.
+    """Return the indexes of the clients that a read must ask, so that enough custodians answer for each key epoch's
+    decryption threshold. Only clients whose institution is known are chosen, and earlier ones are preferred.
 
-    The caller always asks its unidentified clients too. They are assumed to be the remaining custodians.
+    The caller always asks the clients whose institution is unknown too. They are assumed to be the remaining
+    custodians.
     """
     chosen_indexes = set[int]()
     if not index_by_institution:

@@ -136,7 +136,9 @@ class Signature(msgspec.Struct, frozen=True):
 
 
 class Facts(NamedTuple):
-    """The ledger's facts about a record. `bundle_size` is None while the record's bundle is incomplete."""
+    """What the ledger's state says about one record, such as its patient and whether it is erased. `bundle_size` is
+    None while the record's bundle is incomplete.
+    """
 
     record: records.Record
     patient: bytes
@@ -148,12 +150,14 @@ class Facts(NamedTuple):
 
     @property
     def is_readable(self) -> bool:
-        """Whether the record is part of the chart."""
+        """Whether the record is part of the chart, which means that its bundle is complete and it is not erased."""
         return self.bundle_size is not None and not self.is_erased
 
 
 def facts_of(state: StateReader, identifier: bytes) -> Facts | None:
-    """Return the facts about a record, or None if the ledger does not have it."""
+    """Read a record's patient, erasure status, bundle size and next version from ledger state. Return None if the
+    ledger does not have the record.
+    """
     record = records.RECORDS.get(state, identifier)
     compartment = None if record is None else records.COMPARTMENTS.get(state, record.compartment)
     if record is None or compartment is None:

@@ -72,8 +72,8 @@ class SharedClass(codec.Wire, frozen=True):
 
 
 class Shared(codec.Wire, frozen=True):
-    """The guest's part of a share link: wallet `root`, patient, shared compartments, recipient label and the sharer's
-    name.
+    """The part of a share link's encrypted data that its recipient reads: the root secret of the recipient's wallet,
+    the patient, the shared compartments, the recipient's label and the sharer's name.
     """
 
     root: codec.Bytes32

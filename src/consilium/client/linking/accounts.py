@@ -75,8 +75,8 @@ def _is_half_active(state: StateReader, account: bytes, record: bytes, erasure_i
 
 
 async def record_for(session: Session, wallet: Wallet, other_account: bytes) -> bytes:
-    """Return the record id for this account's half of a link: the existing one if already linked, otherwise the next
-    unused.
+    """Return the id of the record that stores this account's link to `other_account`. It is the existing record if they
+    are already linked, and otherwise the next unused id.
     """
     for linked_account in await links_of(session, wallet):
         if linked_account.account == other_account:

@@ -65,7 +65,9 @@ def covered(purposes: Iterable[str] | None) -> frozenset[str]:
 
 
 def regions_of(provision: Provision, map_compartments: CompartmentMapper) -> list[AccessRegion]:
-    """Convert a provision to one region per actor."""
+    """Convert a consent provision to one `AccessRegion` (purposes, compartments and time range) for each actor that it
+    names.
+    """
     return [
         AccessRegion(
             actor,
@@ -79,7 +81,9 @@ def regions_of(provision: Provision, map_compartments: CompartmentMapper) -> lis
 
 
 def permitted(consent: Consent, map_compartments: CompartmentMapper) -> list[AccessRegion]:
-    """Return the regions that a consent permits, ignoring its exceptions."""
+    """Return the combinations of reader, purposes, compartments and time that a consent permits, ignoring its
+    exceptions.
+    """
     region_lists = [
         regions_of(provision, map_compartments)
         for provision in consent.provisions

@@ -81,7 +81,7 @@ class Link(msgspec.Struct, frozen=True):
     vouchers: Annotated[tuple[Voucher, ...], msgspec.Meta(max_length=VOUCHERS_MAX)] = ()
 
     def half(self, account: bytes) -> Half | None:
-        """Return an account's half of the link, or None if it has not signed."""
+        """Return the part of the link document that an account has signed, or None if it has not signed."""
         return next((half for half in self.halves if half.account == account), None)
 
     def record_in(self, account: bytes) -> bytes:
@@ -155,7 +155,9 @@ def read_link(raw: bytes) -> Link:
 
 
 def signed_by_account(link: Link, wallet: Wallet, record_id: bytes, wallet_manager: bytes | None) -> Link:
-    """Return the link with the wallet's account's half signed, replacing any earlier one."""
+    """Sign the link document for the wallet's account, and return the updated document. An earlier signature of that
+    account is replaced.
+    """
     link.other(wallet.identity)
     erasure_id = end_of(wallet, record_id)
     signature = wallet.signing.sign(

@@ -17,9 +17,10 @@ _REQUEST: Final = Tag("consilium/deposit-request/1")
 
 
 class Deposit(codec.Wire, frozen=True):
-    """A patient's text about the application's object `reference`. Any holder of the `ticket` can read it.
+    """A text that a patient stores at an institution about one of an application's objects, whose id is `reference`.
+    Anyone who knows the secret `ticket` can read it.
 
-    It replaces the patient's earlier text about the same object, and an empty text deletes that.
+    It replaces the patient's earlier text about the same object. An empty text deletes the earlier one.
     """
 
     patient: codec.Bytes16

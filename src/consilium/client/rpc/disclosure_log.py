@@ -17,7 +17,9 @@ from consilium.ledger.crypto import Digest, Tag
 from consilium.ledger.merkle import InclusionProof
 
 LEAF_VERSION: Final = 2
-"""The version that distinguishes a disclosure's leaf from a local read in the same log."""
+"""The format version of a disclosure's Merkle leaf. It distinguishes disclosures from the staff reads that the same log
+contains.
+"""
 PATIENTS_PER_CALL_MAX: Final = 256
 """The number of ids that fit into a relayed call."""
 TIME_MS_MAX: Final = 2**47
@@ -54,7 +56,7 @@ class DisclosureEntry(codec.Wire, frozen=True):
 
     @property
     def digest(self) -> Digest:
-        """The digest that the entry's leaf contains."""
+        """The salted digest of this entry, which the access log stores in place of the entry itself."""
         return _ENTRY.digest(codec.encode(self))
 
 

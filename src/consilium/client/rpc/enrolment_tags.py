@@ -34,14 +34,18 @@ class ScopeValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class TagValue(msgspec.Struct, frozen=True):
-    """The result of `tags.find`: the stored tag, if any, and the node's random contribution to a new one."""
+    """The result of `tags.find`: the person's stored enrolment tag, if any, and the node's random contribution to a new
+    tag.
+    """
 
     tag: Hex32 | None
     nonce: Hex32
 
 
 class LinksValue(msgspec.Struct, frozen=True):
-    """The number of links that a node stored for a person, and the lookups that matched them, newest first."""
+    """The number of links from a person's national identifier to their enrolment tag that a node stores, and the
+    lookups that matched those links, newest first.
+    """
 
     links: int
     lines: list[LineValue]
@@ -56,8 +60,8 @@ async def find(
     locator: bytes,
     time_ms: int,
 ) -> TagValue:
-    """Ask an institution for the tag that it stores under a locator, in order to enrol a person in
-    `enrolling_scope_id`.
+    """Ask an institution for a person's enrolment tag, in order to enrol them in the trial or programme
+    `enrolling_scope_id`. The locator is the lookup key derived from their national identifier.
     """
     signed_request = requester.question(
         institution, FIND, scope.payload(enrolling_scope_id, locator), time_ms
@@ -83,8 +87,8 @@ async def store(
     time_ms: int,
     patient: bytes | None = None,
 ) -> None:
-    """Store a tag under a locator. `directory_locator` finds the person in that institution's patient directory,
-    and `patient` names their account directly.
+    """Store a person's enrolment tag at an institution under a lookup key (the locator). `directory_locator` finds the
+    person in that institution's patient directory, and `patient` names their account directly.
     """
     signed_request = requester.question(
         institution, STORE, scope.payload(locator, tag, directory_locator, patient), time_ms

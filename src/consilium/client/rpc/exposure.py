@@ -1,4 +1,6 @@
-"""List the patients whose compartments are exposed to an institution (`contracts.records.exposure`)."""
+"""List the patients for whom an institution once held a compartment's complete current secret, so that the key must be
+rotated (`contracts.records.exposure`).
+"""
 
 from __future__ import annotations
 
@@ -11,14 +13,18 @@ from consilium.client.rpc.values import Hex16, Hex32
 
 
 class ExposedPage(msgspec.Struct, frozen=True):
-    """The result of `keys.exposed`: the patients found in one part of the state, and where the next part begins."""
+    """The result of `keys.exposed`: one page of the patients whose compartment secrets an institution once held, and
+    the cursor for the next page.
+    """
 
     patients: list[Hex16]
     next: Hex32 | None
 
 
 async def exposed_patients(rpc: RpcClient, institution: bytes, until_ms: int) -> AsyncIterator[list[bytes]]:
-    """Yield, in pages, the patients with an exposed epoch that began by `until_ms`. It needs the node's token."""
+    """Yield, in pages, the patients with a compartment key whose complete secret the institution once held, if the
+    key's epoch began by `until_ms`. The call needs the node's token.
+    """
     after: str | None = None
     while True:
         params = {"institution": institution.hex(), "until_ms": until_ms, "after": after}

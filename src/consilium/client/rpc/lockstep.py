@@ -43,10 +43,12 @@ class _Gate:
 
 
 class LockstepClient:
-    """A view of a batching client that holds reads and submissions, each for at most HELD_S_MAX.
+    """A wrapper around a batching client that delays the reads and submissions of concurrent tasks, each for at most
+    HELD_S_MAX, so that they share requests.
 
-    Once every member is waiting, the reads proceed. The submissions proceed only if no read is waiting. Members
-    must not wait for each other's calls in any other way, because each such call would be held for the whole time.
+    Once every registered task is waiting, the reads proceed. The submissions proceed only if no read is waiting. The
+    tasks must not wait for each other's calls in any other way, because each such call would be delayed for the whole
+    time.
     """
 
     def __init__(self, rpc: RpcClient) -> None:
@@ -61,7 +63,9 @@ class LockstepClient:
 
     @contextlib.contextmanager
     def member(self) -> Iterator[None]:
-        """Register the calling task as a member. Held calls are released once every member is waiting."""
+        """Register the calling task for the duration of the `with` block. Delayed calls are released once every
+        registered task is waiting.
+        """
         self._member_count += 1
         try:
             yield

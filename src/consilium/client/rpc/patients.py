@@ -45,8 +45,8 @@ class QuestionValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class KeyValue(msgspec.Struct, frozen=True):
-    """The result of `patients.key`: the contributions that form the identifier OPRF key, or none if the node has no
-    key.
+    """The result of `patients.key`: the institutions' contributions to the shared OPRF key that pseudonymises national
+    identifiers. The list is empty if the node has no key.
     """
 
     deals: Deals

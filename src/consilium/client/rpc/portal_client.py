@@ -18,7 +18,7 @@ _T = TypeVar("_T")
 
 
 def token_digest(chain_id: bytes, key: bytes, time_ms: int) -> Digest:
-    """Return the digest that a token's signature covers."""
+    """Return the digest that a caller signs to create an access token for a node's portal listener."""
     return _TOKEN.digest(codec.encode((chain_id, key, time_ms)))
 
 

@@ -99,7 +99,9 @@ def letter_digest(sealed: bytes) -> Digest:
 
 
 def check_of(answer: bytes) -> Digest:
-    """Return the 32-byte prefix of passcode-protected private data, against which nodes check a reader's `answer`."""
+    """Return the 32-byte passcode verifier with which passcode-protected private data begins. Nodes check a reader's
+    `answer` against it.
+    """
     return _CHECK.digest(answer)
 
 

@@ -111,7 +111,9 @@ class Together(Session):
 
 
 def combined_keep(parts: Sequence[BatchPart]) -> Keep:
-    """Return a callback that passes the signed transaction to the `keep` callback with which each caller saves it."""
+    """Return one callback that passes the batch's signed transaction to each caller's `keep` callback, so that every
+    caller can save it before it is submitted.
+    """
 
     async def keep(signed_transaction: Verified[Transaction]) -> None:
         for part in parts:
@@ -122,7 +124,9 @@ def combined_keep(parts: Sequence[BatchPart]) -> Keep:
 
 
 def resolve_parts(parts: Sequence[BatchPart], submit_task: asyncio.Task[Committed]) -> None:
-    """Resolve each part's future with its share of the joint transaction's outcome."""
+    """Resolve the future of each caller in a batch with the outcome of that caller's operations in the shared
+    transaction.
+    """
     error, start = submit_task.exception(), 0
     for part in parts:
         end = start + len(part.operations)
@@ -136,7 +140,7 @@ def resolve_parts(parts: Sequence[BatchPart], submit_task: asyncio.Task[Committe
 
 
 def _groups(parts: Sequence[BatchPart]) -> list[list[BatchPart]]:
-    """Group parts, in order, so that each group fits in one transaction."""
+    """Split the callers' submissions, in order, into groups that each fit in one transaction."""
     groups: list[list[BatchPart]] = []
     operation_count = free_bytes = 0
     for part in parts:

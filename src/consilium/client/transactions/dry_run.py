@@ -25,7 +25,9 @@ from consilium.runtime.retry import Retry
 
 FAULT: Final = "contract.fault"
 FAULT_RETRY: Final = Retry(attempts=4)
-"""Entries are read one after another, so a block between two reads can make them contradict each other."""
+"""The retry policy for a dry run that ends in a contract fault. State entries are read one after another, so a block
+that commits between two reads can make them inconsistent.
+"""
 
 
 async def rehearse(

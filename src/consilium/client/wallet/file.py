@@ -133,7 +133,9 @@ class _Contents2(_Contents1, frozen=True):
 
 class _Contents(_Contents2, frozen=True):
     blindings: Annotated[tuple[KeptBlinding, ...], msgspec.Meta(max_length=BLINDINGS_MAX)]
-    """Blinding values for compartments that an earlier wallet created. All others derive from the root."""
+    """The secret blinding values that hide the sensitivity categories of compartments created by an earlier wallet. The
+    values for all other compartments derive from this wallet's root secret.
+    """
 
 
 class Signing(codec.Wire, frozen=True):
@@ -280,12 +282,14 @@ class Wallet:
 
     @property
     def first_generation(self) -> Wallet:
-        """The wallet with only the decryption keys of its root, for derived values that must never change."""
+        """A copy of the wallet with only its original decryption keys, before any key rotation. Use it to derive values
+        that must never change.
+        """
         return self.with_generations(_FIRST_GENERATION) if self.generations.known else self
 
     @property
     def each_generation(self) -> list[Wallet]:
-        """The wallet as it was in each generation of its decryption keys, starting with the current one."""
+        """One copy of the wallet for each set of decryption keys that it has had, starting with the current set."""
         seeds = self.generations.seeds
         return [
             self,
@@ -317,8 +321,8 @@ class Wallet:
         return None
 
     def class_blinding(self, compartment: bytes) -> bytes:
-        """Return the blinding value of a compartment's category commitment, either stored (`knowing`) or derived from
-        the root.
+        """Return the secret blinding value that hides a compartment's sensitivity category in its on-chain commitment.
+        The value is either inherited from an earlier wallet (`knowing`) or derived from the root secret.
         """
         for stored_blinding in self._contents.blindings:
             if stored_blinding.compartment == compartment:
@@ -347,7 +351,8 @@ class Wallet:
         return copy
 
     def knowing(self, *blindings: KeptBlinding) -> Wallet:
-        """Return a copy with an earlier wallet's blinding values added.
+        """Return a copy that also stores an earlier wallet's blinding values, with which it can recognise the
+        sensitivity categories of that wallet's compartments.
 
         Raises Refused `wallet.full` beyond BLINDINGS_MAX.
         """

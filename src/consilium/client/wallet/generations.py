@@ -25,9 +25,10 @@ _DATABASE: Final = Tag("consilium/wallet-database/1")
 
 
 class Generations(codec.Wire, frozen=True):
-    """The seeds of a wallet's later generations, oldest first.
+    """The secret seeds of the decryption keys that a wallet got through key rotations, oldest first.
 
-    `pending` is the next seed. It only decrypts, until every process that uses the wallet has loaded it.
+    `pending` is the seed of the next rotation. Its keys are used only to decrypt, until every process that uses the
+    wallet has loaded it.
     """
 
     seeds: Annotated[tuple[codec.Bytes32, ...], msgspec.Meta(max_length=GENERATIONS_MAX)] = ()
@@ -46,7 +47,9 @@ class Generations(codec.Wire, frozen=True):
 
 
 def encryption_key(root: bytes, generations: Generations) -> boxes.BoxKey:
-    """Return the current X25519 key pair, which also carries the pairs of the other generations."""
+    """Return the wallet's current X25519 key pair. After a key rotation, the result is a key ring that also holds the
+    earlier and pending key pairs, so that it decrypts data for any of them.
+    """
     current_key, *other_keys = (
         boxes.box_key_of(_ENCRYPTION.digest(seed)) for seed in _ordered_seeds(root, generations)
     )
@@ -54,7 +57,9 @@ def encryption_key(root: bytes, generations: Generations) -> boxes.BoxKey:
 
 
 def author_secret(root: bytes, generations: Generations) -> bytes:
-    """Return the current secret scalar for an author's records, which also carries those of the other generations."""
+    """Return the secret scalar with which an institution decrypts the records that it authored. After a key rotation,
+    the result also holds the earlier and pending scalars, so that it decrypts records for any of them.
+    """
     current_secret, *other_secrets = (
         group.hash_to_scalar(_POINT, seed) for seed in _ordered_seeds(root, generations)
     )
@@ -62,10 +67,12 @@ def author_secret(root: bytes, generations: Generations) -> bytes:
 
 
 def database_secret(seed: bytes) -> bytes:
-    """Return a later generation's secret for the institution's database."""
+    """Derive the secret for the institution's database from the seed of a key rotation."""
     return bytes(_DATABASE.digest(seed))
 
 
 def _ordered_seeds(root: bytes, generations: Generations) -> list[bytes]:
-    """Return the seeds from the current one back to the root, and then the pending one."""
+    """Return the seeds of all of a wallet's decryption keys: the current seed, the earlier ones back to the root
+    secret, and then the seed of a pending rotation.
+    """
     return [*reversed(generations.seeds), root, *generations.known[len(generations.seeds) :]]

@@ -26,7 +26,9 @@ _CODES: Final = {"data": "receipt.bad_data", "path": "receipt.bad_path", "header
 
 @dataclass(frozen=True, slots=True)
 class Witnessed:
-    """A proven fact, and the checkpoint that contains its header. The fact existed by `cosigned.time_ms`."""
+    """What a verified receipt proves, and the witnessed checkpoint that contains the receipt's block header. The proven
+    data existed by `cosigned.time_ms`.
+    """
 
     proved: Proved
     checkpoint: Checkpoint

@@ -82,7 +82,9 @@ from consilium.ledger.weight import Weight
 DECISION_VERSION: Final = 1
 RECORDS_PER_REQUEST_MAX: Final = RECORDS_NAMED_MAX
 COMPARTMENTS_PER_REQUEST_MAX: Final = VERDICTS_MAX
-"""The most compartments that a request may touch, directly or through records, so that the verdicts fit in a result.
+"""The maximum number of compartments that an access request may name, directly or through records.
+
+Each gets a verdict, and all verdicts must fit in the operation's result.
 """
 RELEASE_WINDOW_MS: Final = 15 * 60 * 1000
 TRANSACTION_ID_BYTES: Final = 32
@@ -397,10 +399,10 @@ def _give_notice(decision: Decision, context: OperationContext) -> None:
 
 
 def opens(verdict: Verdict, record: records.Record, record_id: bytes) -> bool:
-    """Return whether a verdict allows a record, directly or through its compartment.
+    """Return whether an access verdict allows reading a record, by its id or as part of its compartment.
 
-    A record with several categories needs a verdict on all of them, so a single-compartment verdict never covers
-    it.
+    A record in several sensitivity categories needs a verdict on all of their compartments, so a single-compartment
+    verdict never covers it.
     """
     is_requested = verdict.records is None or record_id in verdict.records
     has_same_compartments = verdict.compartment == record.compartment and verdict.also == record.also
@@ -442,7 +444,8 @@ def permits_record(
     record: RecordFacts,
     conditions: Mapping[bytes, Conditions],
 ) -> bool:
-    """Return whether a valid allow covers this record, given its decrypted header.
+    """Return whether an access verdict that is still valid allows reading this record, given the record's decrypted
+    header.
 
     `conditions` are the decrypted consent conditions by digest. A missing condition counts against the reader.
     """
@@ -452,9 +455,10 @@ def permits_record(
 def owed_conditions(
     state: StateReader, decision: Decision, verdict: Verdict, time_ms: int
 ) -> dict[bytes, list[bytes]]:
-    """Return the digests of the conditions that `permits_record` needs, each with the consents it may belong to.
+    """Return the digests of the encrypted consent conditions that a custodian must check before it releases a record.
 
-    They reflect current state, so there may be more than at the time of the decision.
+    Each digest maps to the consents that it may belong to. The result reflects the current state, so there may be more
+    conditions than at the time of the decision.
     """
     if verdict.patient is None:
         return {}

@@ -136,9 +136,10 @@ class AccountingConsulted(codec.Wire, frozen=True):
 
 
 class SummaryDisclosed(codec.Wire, frozen=True):
-    """The data of `disclosure.opened`: the report of an emergency summary that was opened without a quorum.
+    """The data of `disclosure.opened`: a report that clinicians read a patient's emergency summary offline, while the
+    network had no quorum.
 
-    `glass` is the emergency to review. `opened_ms` is by the institution's own clock.
+    `glass` is the id of the break-glass emergency to review. `opened_ms` is measured by the institution's own clock.
     """
 
     patient: fields.Patient

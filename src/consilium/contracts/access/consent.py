@@ -80,7 +80,10 @@ ACTORS_PER_CONSENT_MAX: Final = 8
 CONSENTS_PER_GRANTEE_MAX: Final = 16
 """The limit of live consents per patient and grantee. A request evaluates all of them, so this bounds its cost."""
 CONSENTS_OF_OTHERS_MAX: Final = 8
-"""The limit for consents from representatives or delegation, which leaves space for the patient's own denial."""
+"""The maximum number of live consents per patient and grantee that come from representatives or delegation.
+
+The lower limit ensures that the patient can always add a denial.
+"""
 DEPTH_MAX: Final = 3
 
 PERMIT: Final = "permit"
@@ -150,10 +153,11 @@ class RevokeConsent(codec.Wire, frozen=True):
 
 
 class Consent(codec.Wire, frozen=True):
-    """A consent in state. `revoked_ms` is None unless it was revoked.
+    """A consent as it is stored in the ledger state. `revoked_ms` is None unless it was revoked.
 
-    `granted_by` is the patient or a representative in that `generation` of the account. `parent` is the consent
-    from which it was delegated, or None.
+    `granted_by` is the patient or a representative. `generation` is the account's generation at the time of the grant,
+    which changes when the patient claims the account. `parent` is the consent from which this one was delegated, or
+    None.
     """
 
     patient: fields.Patient
@@ -226,10 +230,11 @@ def stands(state: StateReader, consent: Consent) -> bool:
 
 
 def opens(state: StateReader, consent: Consent) -> bool:
-    """Return whether a consent's permits are still valid, which ends when the patient claims the account.
+    """Return whether a consent's permit provisions are still valid. They end when the patient takes control of an
+    account that an organisation created.
 
-    The organisation that created the account may have signed permits with the patient's first key, so the patient
-    must grant them again. Denials expose nothing and remain until revoked.
+    That organisation may have signed permits with the patient's first key, so the patient must grant them again.
+    Denials expose nothing and remain until revoked.
     """
     return consent.generation == representation.account_of(state, consent.patient).generation
 
@@ -468,7 +473,9 @@ def revoke(body: RevokeConsent, context: OperationContext) -> None:
 
 
 def _is_protected_denial(state: StateReader, consent: Consent) -> bool:
-    """Return whether this is the patient's own denial beyond the general category, which a guardian cannot revoke."""
+    """Return whether the patient personally granted this consent and it denies access to a sensitive category. A
+    guardian cannot revoke such a consent.
+    """
     is_patients_own = consent.granted_by == consent.patient
     return is_patients_own and any(
         provision.effect == DENY and _reaches_beyond_general(state, provision)

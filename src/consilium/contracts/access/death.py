@@ -88,7 +88,11 @@ class RemoveExecutor(codec.Wire, frozen=True):
 
 
 class ExecutorChoice(codec.Wire, frozen=True):
-    """A patient's executor and their access, as chosen in that `generation` of the account."""
+    """The executor whom a patient named, with the compartments and the number of days for which the executor may read.
+
+    `generation` is the account's generation at the time of the choice, which changes when the patient claims the
+    account.
+    """
 
     executor: fields.Proxy
     compartments: Annotated[CompartmentIds | None, fields.SCOPE]
@@ -97,7 +101,9 @@ class ExecutorChoice(codec.Wire, frozen=True):
 
 
 class DeathChanged(codec.Wire, frozen=True):
-    """The data of the events about attestations: who acted, and when the death now takes effect, if at all."""
+    """The data of an event that attests, vetoes or reverses a death: who sent it, and when the death now takes effect,
+    if at all.
+    """
 
     sender: fields.Who
     effective_ms: fields.Time | None

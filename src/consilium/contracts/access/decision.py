@@ -355,9 +355,11 @@ CONDITIONS: Final[Mapping[str, Callable[[Question], Match | None]]] = {
     "otherwise": _always,
 }
 ENDED_BY_DEATH: Final = ("matching_permit", "representative", "network_policy")
-"""The rows whose allows expire when a pending death takes effect."""
+"""The rows of the decision table whose permission to read ends when the patient's attested death takes effect."""
 AFTER_DENIALS: Final = ("executor", *ENDED_BY_DEATH)
-"""The rows after the denial row, whose allows remain subject to encrypted conditions."""
+"""The rows of the decision table that follow the row for denials. Access that they allow remains subject to the
+consents' encrypted conditions.
+"""
 
 
 def _load_table() -> Table:
@@ -400,7 +402,11 @@ class Weighing:
         self._context = context
 
     def facts(self, patient: bytes) -> Facts:
-        """Return the cached facts about the sender and a patient. Raises Refused `transaction.too_heavy`."""
+        """Return the cached inputs of an access decision for the sender and a patient, such as their consents, mandates
+        and emergencies.
+
+        Raises Refused `transaction.too_heavy`.
+        """
         patient_facts = self._facts.get(patient)
         if patient_facts is None:
             context = self._context

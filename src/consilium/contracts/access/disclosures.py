@@ -143,7 +143,7 @@ CONSULTATIONS: Final = Slot(
 def release_key_parts(
     transaction_id: bytes, operation_index: int, verdict_index: int, custodian: bytes
 ) -> tuple[bytes, ...]:
-    """Return the key parts of an entry in RELEASES."""
+    """Return the parts of the state key under which one custodian's releases for one access verdict are stored."""
     verdict_bytes = verdict_index.to_bytes(VERDICT_BYTES, "big")
     return (transaction_id, access.operation_bytes(operation_index), verdict_bytes, custodian)
 
@@ -264,7 +264,9 @@ def _consult(body: ConsultAccounting, context: OperationContext) -> Consultation
 
 
 def consultation_problem(state: StateReader, consultation: Consultation, time_ms: int) -> str | None:
-    """Return None if a node may serve a committed consultation at block time `time_ms`, otherwise the error code."""
+    """Return None if a node may serve a committed request for a patient's accounting of disclosures at block time
+    `time_ms`, and otherwise the error code.
+    """
     if not consultation.allow:
         return "accounting.denied"
     if not consultation.time_ms <= time_ms < consultation.valid_until:

@@ -178,9 +178,10 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
 def _consents(
     state: StateReader, patient: bytes, parties: tuple[bytes, ...], *, allow_permits: bool
 ) -> tuple[tuple[bytes, Consent], ...]:
-    """Return the consents in force for these parties.
+    """Return the patient's consents in force that name any of these parties.
 
-    Permits are disabled unless `allow_permits` is set and they are still valid.
+    A consent's permit provisions are disabled unless `allow_permits` is set and they are still valid. Its denials
+    always apply.
     """
     consents_by_id = {
         consent_id: patient_consent

@@ -85,13 +85,13 @@ class Mandate(codec.Wire, frozen=True):
 
 
 class Mandated(codec.Wire, frozen=True):
-    """The ids of the possibly active mandates for one patient and one reader."""
+    """The index of the legal mandates that may still give one reader access to one patient's records."""
 
     mandates: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=MANDATES_PER_PAIR_MAX), fields.LIST]
 
 
 class MandateIssued(codec.Wire, frozen=True):
-    """The data of `mandate.issued`."""
+    """The data of the `mandate.issued` event."""
 
     mandate: fields.Id
     not_after: fields.Instant

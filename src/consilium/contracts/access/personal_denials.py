@@ -18,7 +18,7 @@ from consilium.contracts.records import records
 from consilium.ledger.state import StateReader
 
 OVERRIDING_BASES: Final = ("break-glass", "legal-mandate")
-"""The access bases that override a patient's denial, because their rows come first in the decision table."""
+"""The grounds for access that override a patient's denial, because the access decision checks them first."""
 NO_CHART: Final = bytes(16)
 """A placeholder for the compartments of a patient who has none. Only a denial of everything covers it."""
 

@@ -30,7 +30,7 @@ def names_reader(patient_consent: Consent, reader: bytes) -> bool:
 
 
 def consents_for(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> Consents:
-    """Return the consents in force for another patient or a foreign practitioner.
+    """Return a patient's consents in force for a reader who is another patient or a practitioner of another network.
 
     Only the permits that name this reader, or a foreign reader's institution, stay valid.
     """
@@ -76,7 +76,9 @@ def guest_consents(state: StateReader, guest_id: bytes, patient: bytes, time_ms:
 
 
 def is_permitted(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> bool:
-    """Return whether a current permit names a relative or a guest. Denials and deaths may still prevent reading."""
+    """Return whether the patient currently permits this relative or share-link guest to read. A denial or a death may
+    still prevent reading.
+    """
     return any(
         provision.effect == PERMIT and provision.not_before <= time_ms < provision.not_after
         for _, patient_consent in consents_for(state, reader, patient, time_ms)
@@ -85,7 +87,9 @@ def is_permitted(state: StateReader, reader: bytes, patient: bytes, time_ms: int
 
 
 def _is_grantor_authorised(state: StateReader, patient_consent: Consent, time_ms: int) -> bool:
-    """Return whether the grantor is the patient, or is still a guardian and has not been blocked since."""
+    """Return whether a consent was granted by the patient, or by a person who is still a guardian and has not been
+    blocked since.
+    """
     capacity = representation.capacity_of(state, patient_consent.granted_by, patient_consent.patient, time_ms)
     if capacity != representation.GUARDIAN:
         return capacity == representation.PATIENT

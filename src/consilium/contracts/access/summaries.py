@@ -140,7 +140,7 @@ class SummaryOpening(codec.Wire, frozen=True):
 
     @property
     def glass(self) -> bytes:
-        """The 16-byte id of the emergency that this entry becomes on the chain."""
+        """The 16-byte id under which the ledger records this offline access as a break-glass emergency."""
         return self.hash[:ID_BYTES]
 
 
@@ -172,7 +172,9 @@ class SummaryPlaced(codec.Wire, frozen=True):
 
 
 class SummaryOpened(codec.Wire, frozen=True):
-    """The data of `summary.opened`, which notifies the patient. `glass` is the emergency to review."""
+    """The data of the `summary.opened` event, which notifies the patient. `glass` is the id of the break-glass
+    emergency to review.
+    """
 
     glass: fields.Id
     sequence: Annotated[codec.Uint, fields.SEQUENCE]

@@ -1,1 +1,3 @@
-"""The contracts that re-share compartment keys, and the rules that choose their new custodians."""
+"""The contracts that redistribute the shares of record encryption keys, and the rules that choose the
+new custodians.
+"""

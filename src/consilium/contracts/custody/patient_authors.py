@@ -1,4 +1,6 @@
-"""The erasure contract of protocol version 6, in which a patient who supplied records need not attest."""
+"""The erasure contract of protocol version 6, in which a patient who uploaded records need not attest their
+destruction.
+"""
 
 from __future__ import annotations
 

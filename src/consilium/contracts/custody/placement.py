@@ -1,4 +1,4 @@
-"""Compute the only custodians and threshold to which an existing epoch may be re-shared.
+"""Compute the custodians and threshold that a compartment key (an epoch) must have when its shares are redistributed.
 
 The result follows from the ledger alone, so no member chooses it. It does not depend on a compartment's category
 or use, so re-sharing reveals neither.
@@ -28,7 +28,7 @@ class Membership:
     factor: int
 
     def remains(self, custodian: bytes) -> bool:
-        """Return whether a custodian keeps its compartments.
+        """Return whether an institution may remain a custodian of the compartment keys whose shares it holds.
 
         A custodian that never ran a validator may stay, but one whose last validator was removed may not.
         """
@@ -113,7 +113,7 @@ def _placement(epoch: records.Epoch, network: Membership, passed_over: Collectio
 
 
 def confirmations_needed(placement: Placement) -> int:
-    """Return how many custodians must hold a new sharing before it replaces the old one.
+    """Return how many custodians must confirm that they hold new key shares before those replace the old shares.
 
     One more than the threshold is needed, so that a custodian that confirms falsely cannot make the key unusable.
     """

@@ -29,7 +29,7 @@ from consilium.ledger.state import StateReader
 from consilium.ledger.weight import Weight
 
 EPOCHS_MAX: Final = 128
-"""The maximum number of epochs in one operation."""
+"""The maximum number of compartment keys (epochs) that one `custody.reshare` operation re-shares."""
 REPEAT_PAUSE_MS: Final = 30_000
 """How long a custodian must wait before it refreshes the same epoch twice in a row.
 
@@ -40,7 +40,7 @@ _CONFIRMATION: Final = Tag("consilium/resharing-confirmation/1")
 
 
 class NewSharing(codec.Wire, frozen=True):
-    """The commitments of an epoch's next sharing, whose number is `generation`."""
+    """The Feldman commitments for the next set of shares of a compartment key. `generation` is that set's number."""
 
     compartment: fields.Compartment
     epoch: Annotated[records.EpochNumber, fields.EPOCH]
@@ -49,7 +49,7 @@ class NewSharing(codec.Wire, frozen=True):
 
 
 class Terms(codec.Wire, frozen=True):
-    """The parameters that all epochs of one re-sharing have in common.
+    """The parameters that are common to all compartment keys (epochs) in one redistribution of key shares.
 
     `passed_over` names a member that did not cooperate, so that the next one becomes a custodian in its place. The
     ledger rejects the re-sharing from `expires_ms` on, so custodians can then delete its shares.
@@ -101,7 +101,7 @@ class NoteRemoval(codec.Wire, frozen=True):
 
 
 def confirmation_digest(chain_id: bytes, terms: Terms, new_sharings: Sequence[NewSharing]) -> Digest:
-    """Return the digest that a custodian signs once it holds its shares of these sharings."""
+    """Return the digest that a custodian signs to confirm that it holds its new shares of these compartment keys."""
     return _CONFIRMATION.digest(codec.encode((chain_id, terms, list(new_sharings))))
 
 

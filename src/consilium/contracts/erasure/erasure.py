@@ -186,7 +186,8 @@ def _require_compartment(compartment_id: bytes, patient: bytes, state: StateRead
 
 
 def _require_may_order(body: RequestErasure, context: OperationContext) -> bool:
-    """Authorise the sender, and return whether the erasure is contestable (requested by an author).
+    """Check that the sender may request this erasure, and return whether the patient may contest it because the
+    records' author requested it.
 
     Raises `erasure.not_yours`.
     """
@@ -256,7 +257,9 @@ def carry_out(body: CarryOutErasure, context: OperationContext) -> ErasureVerdic
 
 
 def _apply(erasure: Erasure, erasure_id: bytes, context: OperationContext) -> Erasure:
-    """Write tombstones for everything that no hold retains, and list its holders."""
+    """Write tombstones for the data that no legal hold retains, and list the institutions that must destroy their
+    copies.
+    """
     if erasure.records is not None:
         executed_erasure = _erase_records(erasure, erasure_id, context)
     else:

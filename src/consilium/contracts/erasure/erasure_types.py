@@ -167,7 +167,7 @@ class Erasure(codec.Wire, frozen=True):
 
     @property
     def missing(self) -> list[bytes]:
-        """The holders that have not attested."""
+        """The institutions that have not yet attested that they destroyed their copies and key shares."""
         return [holder for holder in self.holders if holder not in self.attested]
 
     @property

@@ -25,7 +25,9 @@ _GRANT: Final = Tag("consilium/earning/grant/1")
 
 
 def about_key(key: bytes) -> bytes:
-    """Return the 16-byte fact subject for a reward that the holder of a signing key can redeem."""
+    """Return the 16-byte subject of the single-use attestation that lets the holder of a signing key redeem
+    a reward.
+    """
     return bytes(_KEY.digest(key)[:ID_BYTES])
 
 
@@ -37,7 +39,7 @@ def programme_of(owner: bytes, name: str) -> bytes:
 
 
 def grant(programme: bytes, currency: bytes, voucher: bytes, key: bytes, amount: int) -> bytes:
-    """Return the 16-byte fact subject that authorises converting `amount` of a programme's money into a voucher for
-    `key`.
+    """Return the 16-byte subject of the single-use attestation that authorises converting `amount` of a reward
+    programme's money into a voucher for `key`.
     """
     return bytes(_GRANT.digest(codec.encode((programme, currency, voucher, key, amount)))[:ID_BYTES])

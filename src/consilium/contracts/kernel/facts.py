@@ -45,8 +45,7 @@ class Fact(codec.Wire, frozen=True):
 
 
 def meant_for(who: bytes, subject: bytes) -> bytes:
-    """Return a 16-byte fact subject that is bound to the recipient `who`, so that no other party can consume the
-    fact."""
+    """Return a 16-byte subject for a single-use attestation that only the recipient `who` can consume."""
     return bytes(_MEANT_FOR.digest(who, subject)[:ID_BYTES])
 
 
@@ -64,7 +63,7 @@ class FactKind:
         object.__setattr__(self, "code", _KIND.digest(self.name.encode())[:KIND_BYTES])
 
     def stands(self, state: StateReader, time_ms: int, maker: bytes, subject: bytes) -> bool:
-        """Return whether the fact exists and is neither expired at `time_ms` nor consumed."""
+        """Return whether the single-use attestation exists and is neither expired at `time_ms` nor consumed."""
         fact = FACTS.get(state, self.code, maker, subject)
         return fact is not None and time_ms < fact.not_after
 
@@ -77,14 +76,18 @@ class FactKind:
         *,
         maker: bytes | None = None,
     ) -> None:
-        """Create a fact as the sender, or in the name of `maker`. Raises `refusal` if a valid one already exists."""
+        """Create a single-use attestation as the sender, or in the name of `maker`. Raises `refusal` if a valid one
+        already exists.
+        """
         maker_id = context.sender if maker is None else maker
         if self.stands(context.state, context.time_ms, maker_id, subject):
             raise refusal(subject.hex())
         FACTS.put(context.state, Fact(not_after), self.code, maker_id, subject)
 
     def use_up(self, context: OperationContext, maker: bytes, subject: bytes, refusal: Refusal) -> None:
-        """Consume a fact, so that it cannot be used again. Raises `refusal` if it is missing or expired."""
+        """Consume a single-use attestation, so that it cannot be used again. Raises `refusal` if it is missing or
+        expired.
+        """
         if not self.stands(context.state, context.time_ms, maker, subject):
             raise refusal(subject.hex())
         context.state.delete(FACTS.key(self.code, maker, subject))

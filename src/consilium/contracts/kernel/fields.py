@@ -128,13 +128,17 @@ Team = Annotated[codec.Bytes16, TEAM]
 Runs = Annotated[codec.Bytes16, RUNS]
 
 BELOW: Final[dict[str, Why]] = {"Evidence": FAULT, "Validator": VALIDATOR}
-"""Types from lower layers, which cannot import these annotations, each with one reason for all its fields."""
+"""The on-chain types from lower layers, which cannot import this module's annotations. Each maps to the reason why its
+fields must be on the chain.
+"""
 ABOVE: Final = ("consilium.applications.", "consilium.contracts.")
 """The module prefixes in which an unrelated type may share a name from BELOW."""
 
 
 def reasons_of(kind: type[codec.Wire]) -> dict[str, str]:
-    """Return the reason for each field of a wire type, or an empty string if a field has none."""
+    """Return, for each field of a wire type, the declared reason why it must be on the chain, or an empty string if it
+    has none.
+    """
     if kind.__name__ in BELOW and not kind.__module__.startswith(ABOVE):
         return dict.fromkeys(kind.__struct_fields__, str(BELOW[kind.__name__]))
     type_hints = typing.get_type_hints(kind, include_extras=True)

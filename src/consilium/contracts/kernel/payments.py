@@ -25,34 +25,41 @@ _PAYMENT: Final = Tag("consilium/payment/1")
 
 
 def payment(currency: bytes, to: bytes, amount: int, name: bytes) -> bytes:
-    """Return the 16-byte fact subject for a payment of `amount` minor units to `to`, under a 16-byte `name`."""
+    """Return the 16-byte subject of the single-use attestation that proves a payment of `amount` minor units to `to`.
+    `name` is the payment's 16-byte id.
+    """
     return bytes(_PAYMENT.digest(codec.encode((currency, to, amount, name)))[:ID_BYTES])
 
 
 PLEDGED: Final = FactKind("accounts.pledged")
-"""The fact that money is held in escrow for a `pledge`.
+"""The single-use attestation that money is held in escrow on the terms that `pledge` hashes.
 
-Its maker is the party that reserves the money or, for a voucher, the recipient. It is made only if the recipient
-alone can create the fact that releases the money.
+Its issuer is the party that reserves the money or, for a voucher, the recipient. It is issued only if the recipient
+alone can create the attestation that releases the money.
 """
 
 _PLEDGE: Final = Tag("consilium/pledge/1")
 
 
 def pledge(currency: bytes, to: bytes, amount: int, fact: str, subject: bytes, until_ms: int) -> bytes:
-    """Return the 16-byte fact subject for an escrow of `amount` minor units for `to` until `until_ms`.
+    """Return the 16-byte subject of the single-use attestation that `amount` minor units are in escrow for `to` until
+    `until_ms`.
 
-    The money is released once the recipient creates a fact of kind `fact` about `subject`.
+    The money is released once the recipient creates an attestation of kind `fact` about `subject`.
     """
     return bytes(_PLEDGE.digest(codec.encode((currency, to, amount, fact, subject, until_ms)))[:ID_BYTES])
 
 
 INSTALMENT_SUFFIX: Final = ".instalment"
-"""The suffix of the fact names for which an escrow pays out in instalments. Other escrows pay out in full."""
+"""An escrow pays out in instalments if the name of the attestation kind that releases it has this suffix. Other escrows
+pay out in full.
+"""
 
 _DRAWDOWN: Final = Tag("consilium/drawdown/1")
 
 
 def drawdown(subject: bytes, left: int) -> bytes:
-    """Return the fact subject that lets the recipient draw the escrow for `subject` down to `left` minor units."""
+    """Return the subject of the single-use attestation that lets the recipient withdraw from the escrow for `subject`
+    until `left` minor units remain.
+    """
     return bytes(_DRAWDOWN.digest(codec.encode((subject, left)))[:ID_BYTES])

@@ -21,7 +21,7 @@ UNKNOWN: Final = Weight(fixed=10, each=0)
 CONSENT: Final = 12
 """The cost of evaluating one consent for one compartment."""
 FACT: Final = 10
-"""The cost of gathering one fact about a reader and a patient."""
+"""The execution cost of reading one input of an access decision, such as a consent or a treatment relationship."""
 FURTHER_CLASS: Final = 100
 """The cost of recording a record's replica holders in one additional compartment."""
 ERASED_EPOCH: Final = 40
@@ -29,6 +29,6 @@ ERASED_EPOCH: Final = 40
 DOCUMENT_PIECE: Final = 50
 """The cost of reading and hashing, or deleting, one piece of a published document."""
 REASON: Final = 150
-"""The cost of determining and storing a bundle's basis for writing."""
+"""The execution cost of determining and storing why an author may write a bundle of records to a chart."""
 ERASED_RECORD: Final = 60
 """The cost of erasing one record, including the check against every hold."""

@@ -35,7 +35,9 @@ from consilium.ledger.execution import OperationContext
 STATE: Final = "state"
 """The field that a workflow reads and changes."""
 ANYBODY: Final = None
-"""Allows any sender. The handler must then check something else, such as a signature by the object's own key."""
+"""Marks a state transition that any sender may make. The handler must then check something else, such as a signature by
+the object's own key.
+"""
 
 _T = TypeVar("_T", bound=codec.Wire)
 

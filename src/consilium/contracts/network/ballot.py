@@ -252,8 +252,8 @@ class ReportEvidence(codec.Wire, frozen=True):
 class Returned(codec.Wire, frozen=True):
     """`governance.returned`: an institution reports that its validator lost its vote log.
 
-    The validator abstains for a few heights, and this transaction's block and the one that certifies it advance the
-    chain by those heights.
+    Such a validator abstains from voting for a few heights. The block with this transaction and the next block, which
+    certifies it, move the chain past those heights.
     """
 
     key: fields.ValidatorKey
@@ -393,7 +393,9 @@ class LastReturn(codec.Wire, frozen=True):
 
 
 class Renewal(codec.Wire, frozen=True):
-    """An accepted `RenewKeys`. It covers the epochs that began by `voted_ms`."""
+    """The state entry of an accepted vote to renew exposed compartment keys (`RenewKeys`). It covers the epochs that
+    began by `voted_ms`.
+    """
 
     renewer: fields.Who
     voted_ms: fields.Time

@@ -55,7 +55,7 @@ def check(change: KeyChange, validator_set: ValidatorSet, context: OperationCont
 
 
 def enact(change: KeyChange, validator_set: ValidatorSet, context: OperationContext) -> None:
-    """Apply an accepted change that has passed `check`."""
+    """Apply a key change that the members have accepted by vote and that has passed `check`."""
     match change:
         case RenewKeys(institution, renewer):
             renewal = Renewal(renewer, context.time_ms, context.time_ms + RENEWAL_LIFETIME_MS)

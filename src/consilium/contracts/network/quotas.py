@@ -86,7 +86,7 @@ class _Allowance(msgspec.Struct, frozen=True):
     period_ms: int
     code: str
     strict: int
-    """The usage at which the most restricted operations are rejected."""
+    """The state growth in bytes at which the operations with the lowest quota limit are rejected."""
 
 
 DEFAULTS: Final = Quotas(member_bytes=1024**3, patient_bytes=64 * 1024)
@@ -148,7 +148,9 @@ class Meter:
         self._quotas = current(state)
         self._usage_by_payer: dict[bytes, int] = {}
         self._allowances: dict[bytes, _Allowance] = {}
-        """A cache by sender, which is safe because an identity's payer never changes."""
+        """A cache of each sender's quota and of the identity that it is charged to. It is safe because that identity
+        never changes.
+        """
         self._granted_by_payer: dict[bytes, int] = {}
         """The remaining allowance in bytes of each paying institution that had one when the block first charged it."""
         self._spent_by_payer: dict[bytes, int] = {}

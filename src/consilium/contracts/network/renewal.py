@@ -57,9 +57,11 @@ NextEpochs = Annotated[list[NextEpoch], msgspec.Meta(max_length=CLASSES_MAX), fi
 
 
 class BeginEpochs(codec.Wire, frozen=True):
-    """`keys.begin_epochs`: the renewer that a vote has named starts new epochs for one patient, who need not take part.
+    """`keys.begin_epochs`: the institution that a key renewal vote has named rotates one patient's compartment keys.
+    The patient need not take part.
 
-    Each compartment must be exposed to `institution`. If that is not the sender, it cannot be a new custodian.
+    `institution` must once have held the complete secret of each compartment. If it is not the sender, it cannot be a
+    new custodian.
     """
 
     institution: fields.Who
@@ -194,7 +196,9 @@ def _begin_next_epoch(
 
 
 def _hand_over(patient: bytes, former_manager: bytes, context: OperationContext) -> None:
-    """Make the sender a patient's sponsor and managing organisation, and give it the former one's appointment."""
+    """Make the sender a patient's sponsor and managing organisation. If the former managing organisation was the
+    patient's delegate, the sender takes over that role.
+    """
     state, manager = context.state, context.sender
     account = representation.account_of(state, patient)
     is_appointed = any(representative.identity == manager for representative in account.representatives)

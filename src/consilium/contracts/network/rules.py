@@ -51,8 +51,8 @@ from consilium.ledger.weight import Weight
 CUSTODY_VERSION_MIN: Final = 5
 """The first protocol version with replication, re-sharing and the replacement of encryption keys."""
 SOLO_PROPOSALS_MAX: Final = 2
-"""The maximum number of pending upgrades that only their proposer has approved, so that one institution cannot fill
-the list.
+"""The maximum number of pending upgrades that only their proposer has approved, so that one institution cannot fill the
+list of pending upgrades.
 """
 AHEAD_MS_MAX: Final = 365 * 24 * 60 * 60 * 1000
 FIRST_VOTES_MAX: Final = 64

@@ -52,7 +52,9 @@ class Switch(codec.Wire, frozen=True):
 
     @property
     def is_due(self) -> bool:
-        """Whether the upgrade has both quorums and will activate at its time."""
+        """Whether a quorum has approved the upgrade and a quorum of nodes supports it, so that it will activate at its
+        scheduled time.
+        """
         return self.is_accepted and self.is_equipped
 
     @property

@@ -36,7 +36,8 @@ def attestation_digest(*, chain_id: bytes, sender: bytes, operation: str, body: 
 def require_attested(
     attestation: Attestation, operation: str, bare: codec.Wire, context: OperationContext
 ) -> identity.Identity:
-    """Verify a co-signature over `bare` and return the active signer.
+    """Verify a co-signature over `bare`, the operation's body without that signature, and return the signer, who must
+    be active.
 
     Raises Refused `attestation.bad_signature` or `identity.*`.
     """

@@ -63,7 +63,9 @@ def act_digest(
 def require(
     act: CarriedAct, operation: str, bare: codec.Wire, key: bytes, context: OperationContext, *, once: bool
 ) -> None:
-    """Verify that the holder of `key` authorised `bare` for this sender and time. Raises Refused `carried.*`."""
+    """Verify that the holder of `key` signed `bare`, the body of a relayed operation without its signature, for this
+    relayer and time. Raises Refused `carried.*`.
+    """
     if act.carrier not in (None, context.sender):
         raise Refused("carried.other_carrier", context.sender.hex())
     if context.time_ms >= act.not_after:

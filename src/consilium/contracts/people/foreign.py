@@ -78,5 +78,7 @@ def add_key(who: bytes, key: bytes, not_after: int, context: OperationContext) -
 
 
 def _placeholder_key(sponsor_id: bytes | None, remote_id: bytes) -> bytes:
-    """Return the hash that takes the place of a first key. It is never registered as a key, so it cannot sign."""
+    """Return the hash that stands in for the first signing key of a party from another network. It is never registered
+    as a key, so it cannot sign.
+    """
     return _TAG.digest(codec.encode((sponsor_id, remote_id)))

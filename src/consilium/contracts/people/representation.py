@@ -191,8 +191,9 @@ def require_patient(state: StateReader, patient: bytes) -> identity.Identity:
 
 
 def _appoint_released(body: Appoint, context: OperationContext) -> None:
-    """Appoint as in protocol version 1, in which the manager consents without an appointment and cannot be
-    appointed."""
+    """Appoint a patient's representative as in protocol version 1. In that version, the managing organisation can
+    consent without an appointment and cannot be appointed.
+    """
     _appoint_unless(body, context, account_of(context.state, body.patient).manager)
 
 

@@ -42,7 +42,7 @@ STATUSES: Final = Slot(keys.DEATH, (ID_BYTES,), VitalStatus, 128)
 
 
 def status_of(state: StateReader, patient: bytes) -> VitalStatus:
-    """Return a patient's status. By default, no institution attests a death."""
+    """Return a patient's vital status. By default, no institution attests a death."""
     return STATUSES.get(state, patient) or LIVING
 
 

@@ -1,4 +1,6 @@
-"""The institutions that no longer keep compartments, because they are leaving or their validator was removed."""
+"""The institutions that no longer act as custodians of compartments, because they are leaving or their validator was
+removed.
+"""
 
 from __future__ import annotations
 

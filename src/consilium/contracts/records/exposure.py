@@ -59,7 +59,9 @@ def is_exposed(state: StateReader, compartment_id: bytes, institution: bytes, un
 def _held_only_share(
     state: StateReader, compartment_id: bytes, epoch_number: int, epoch: records.Epoch, institution: bytes
 ) -> bool:
-    """Return whether the institution is or was a custodian while the epoch's threshold was 1."""
+    """Return whether the institution is or was a custodian of a compartment key while one share was enough
+    to decrypt.
+    """
     history = sharings.history(state, compartment_id, epoch_number)
     if institution not in (*epoch.custodians, *([] if history is None else history.former)):
         return False
@@ -72,7 +74,9 @@ def _held_only_share(
 def _generated_secret(
     state: StateReader, compartment_id: bytes, stored_compartment: records.Compartment, institution: bytes
 ) -> bool:
-    """Return whether the institution generated the secret, under a vote or as the managing organisation."""
+    """Return whether the institution generated a compartment's current secret key, after a key renewal vote or as the
+    patient's managing organisation.
+    """
     dealer = DEALERS.get(state, compartment_id)
     if dealer is not None and dealer.epoch == stored_compartment.epoch:
         return dealer.institution == institution

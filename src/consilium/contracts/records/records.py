@@ -398,7 +398,7 @@ def _require_acts_for_patient(patient: bytes, context: OperationContext) -> None
 
 
 class Destination(msgspec.Struct, frozen=True, gc=False):
-    """The values that all records share if one author anchors them in one epoch of a compartment.
+    """The values that are common to all records that one author anchors in one epoch of a compartment.
 
     They are computed once per block.
     """
@@ -407,7 +407,7 @@ class Destination(msgspec.Struct, frozen=True, gc=False):
     patient: bytes
     is_erased: bool
     subjects: list[bytes]
-    """The subjects of the events, which share this list."""
+    """The ids under which the records' events are indexed. All these events share this list."""
     single_bundle: bytes
     """The encoded state of a complete bundle of one record."""
 

@@ -50,7 +50,8 @@ class Reshared(codec.Wire, frozen=True):
 
 SHARINGS: Final = Slot(keys.SHARING, (ID_BYTES, records.EPOCH_BYTES), Sharing, 5 * 1024)
 ADDED_FOR: Final = Slot(keys.ADDED_CUSTODIANS, (ID_BYTES,), Keepers, 8_192)
-"""The institutions that re-sharing has added to any of a patient's epochs that had records."""
+"""The institutions that became custodians, through re-sharing, of any of a patient's compartment keys that had records.
+"""
 RESHARED: Final = EventKind("custody.reshared", Reshared)
 
 

@@ -20,7 +20,9 @@ from consilium.ledger.state import StateReader
 
 
 def _anchor(body: records.AnchorRecord, context: OperationContext) -> None:
-    """Anchor a record, for the employer if a practitioner sends it, and store the basis once the bundle is complete."""
+    """Anchor a record, on behalf of the employer if a practitioner sends it. Once the bundle is complete, store why the
+    author may write to this chart.
+    """
     destination = context.state.recall(_destination_of, context.sender, body.compartment, body.epoch)
     if records.anchor(body, destination, context):
         context.charge(weights.REASON)
@@ -40,7 +42,9 @@ def _destination_of(
 
 
 def _end_treatment(body: treatment.EndTreatment, context: OperationContext) -> None:
-    """End a treatment relationship and remember it as a basis for writing, because it leaves the active index."""
+    """End a treatment relationship, and store its id separately, because it leaves the active index but still entitles
+    the institution to write to the chart.
+    """
     treatment.end_treatment(body, context)
     ended_relationship = treatment.RELATIONSHIPS.get(context.state, body.relationship)
     if ended_relationship is None:

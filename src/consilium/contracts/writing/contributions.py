@@ -29,7 +29,7 @@ class Contribute(records.AnchorRecord, frozen=True):
 
 
 def is_patient_supplied(write_basis: writing.Written | None) -> bool:
-    """Return whether a bundle was written with `contributions.add`.
+    """Return whether the patient or a representative added a bundle of records with `contributions.add`.
 
     Such a bundle has the basis `patient` and no order. If an institution writes on that basis, it always names an
     order.

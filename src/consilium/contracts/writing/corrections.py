@@ -43,7 +43,9 @@ from consilium.ledger.state import StateReader
 
 VERSIONS_MAX: Final = 32
 READINGS_MAX: Final = 32
-"""The maximum number of decisions in one operation. Repeat the correction to notify more readers."""
+"""The maximum number of past access decisions that one correction lists, so that their readers are notified. Repeat the
+correction to notify more readers.
+"""
 
 
 class Reading(codec.Wire, frozen=True):

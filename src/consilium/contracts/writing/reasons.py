@@ -27,8 +27,8 @@ NONE: Final = "none"
 
 
 class Reason(NamedTuple):
-    """A basis for writing, with the id that supports it: an order, relationship or emergency, or the represented or
-    enrolled patient.
+    """The reason why an institution may write to a chart, with the id that supports it: an order, treatment
+    relationship or emergency, or the represented or enrolled patient.
     """
 
     kind: Kind
@@ -52,8 +52,8 @@ class Order(codec.Wire, frozen=True):
 
 
 class Ties(codec.Wire, frozen=True):
-    """An institution's remembered links to a patient: the last ended relationship, the last emergency, and the
-    longest-lasting orders by the patient (`invitation`) and by others.
+    """The past events that may entitle an institution to write to a patient's chart: the last ended treatment
+    relationship, the last emergency, and the longest-lasting orders by the patient (`invitation`) and by others.
     """
 
     treatment: fields.Id | None = None

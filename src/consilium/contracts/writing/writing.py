@@ -118,7 +118,8 @@ class Written(codec.Wire, frozen=True):
 
 
 class Unfounded(codec.Wire, frozen=True):
-    """An institution's counts of bundles written without a basis, confirmed and hidden in one period of COUNTED_MS.
+    """For one period of COUNTED_MS, the number of bundles that an institution wrote without a basis such as treatment
+    or an order, and how many of those were confirmed or hidden.
 
     It also holds the votes for a ban and the end of any current ban.
     """
@@ -150,7 +151,9 @@ class Decided(codec.Wire, frozen=True):
 
 
 class Stopped(codec.Wire, frozen=True):
-    """The data of `writing.stopped`."""
+    """The data of the `writing.stopped` event, which reports that an institution is banned from writing to charts
+    without a basis.
+    """
 
     stopped_until_ms: fields.Instant
 
@@ -174,7 +177,9 @@ STOPPED: Final = EventKind("writing.stopped", Stopped)
 
 
 def confirmation_rank(write_basis: Written | None) -> int:
-    """Return a bundle's confirmation rank: 0 if confirmed or older than write bases, 1 if unconfirmed, 2 if hidden."""
+    """Return a bundle's confirmation rank: 0 if it is confirmed or predates protocol version 3, 1 if it is unconfirmed,
+    and 2 if the patient or a representative hid it.
+    """
     if write_basis is None or write_basis.is_confirmed:
         return 0
     return 2 if write_basis.is_hidden else 1
@@ -190,7 +195,9 @@ def unfounded_of(state: StateReader, author: bytes, time_ms: int) -> Unfounded:
 
 
 def record_reason(bundle_id: bytes, patient: bytes, author: bytes, context: OperationContext) -> None:
-    """Store the author's basis for a bundle that has just been completed. Raises Refused `writing.stopped`."""
+    """Store why the author may write a just-completed bundle of records to the patient's chart. Raises Refused
+    `writing.stopped`.
+    """
     state, time_ms = context.state, context.time_ms
     write_basis, encoded_basis, subjects = state.recall(
         _write_basis_of, context.sender, author, patient, time_ms
@@ -211,7 +218,9 @@ def record_reason(bundle_id: bytes, patient: bytes, author: bytes, context: Oper
 def _write_basis_of(
     state: StateReader, sender: bytes, author: bytes, patient: bytes, time_ms: int
 ) -> tuple[Written, bytes, list[bytes]]:
-    """Return the basis of a sender's bundles for a patient in one block, its encoding, and its event's subjects."""
+    """Return why a sender may write to a patient's chart in this block, the encoding of that value, and the subjects of
+    the resulting event.
+    """
     reason = reasons.reason_of(state, author, patient, time_ms)
     write_basis = Written(reason.kind, reason.ground, None if sender == author else sender, time_ms)
     return (
@@ -263,8 +272,8 @@ def _is_patient_or_representative(patient: bytes, context: OperationContext) -> 
 
 
 def _require_may_order(body: PlaceOrder, context: OperationContext) -> None:
-    """Check that the sender's institution has a basis to write, and that an order based on another does not outlast
-    it.
+    """Check that the sender's institution may itself write to the chart, and that an order that depends on another
+    order does not outlast it.
     """
     ordering_institution = institution_of(context.state, context.sender)
     reason = reasons.NO_REASON
@@ -289,7 +298,9 @@ def _hide(body: Hide, context: OperationContext) -> None:
 
 
 def _decide(body: Confirm | Hide, outcome: Outcome, context: OperationContext) -> bytes:
-    """Store a confirm or hide decision and return the bundle's patient."""
+    """Store the decision to confirm or hide a bundle of records that was written without a basis, and return the
+    bundle's patient.
+    """
     state = context.state
     write_basis = WRITTEN.get(state, body.author, body.bundle)
     bundle = records.BUNDLES.get(state, body.author, body.bundle)

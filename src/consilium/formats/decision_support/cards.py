@@ -59,7 +59,9 @@ class ChartRecord:
 
 
 class Rule(NamedTuple):
-    """A built-in rule or a table, with the SHA-256 digest of its file, and the table's row."""
+    """The rule that a card cites as its source: a built-in rule or a row of a rule table. `digest` is the SHA-256
+    digest of the file that defines it.
+    """
 
     name: str
     digest: str = ""
@@ -76,7 +78,9 @@ class Rule(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Card:
-    """An alert. `order` refers to the draft order that it concerns, and `limits` says what was not checked."""
+    """A decision support alert (a CDS Hooks card). `order` refers to the draft order that it concerns, and `limits`
+    says what was not checked.
+    """
 
     kind: Kind
     indicator: Indicator

@@ -46,7 +46,9 @@ _REACTION_WORD: Final = re.compile(
 )
 _ALLERGY_WORD: Final = re.compile(rf"allerg|hypersensitiv|intoleran|{_REACTION_WORD.pattern}", re.IGNORECASE)
 _NAMES_ALLERGEN: Final = re.compile(r"allerg(?:y|ie)|\b(?:to|by|of|gegen)\b", re.IGNORECASE)
-"""The pattern distinguishes `allergy to X` and `X allergy` from `allergic rhinitis`."""
+"""Matches a diagnosis that names an allergen, such as `allergy to X` or `X allergy`. It does not match `allergic
+rhinitis`.
+"""
 _DRUG_WORD: Final = re.compile(r"drug|medic|arznei|medikament", re.IGNORECASE)
 _DRUG_ALLERGY_DIAGNOSES: Final = (
     Code(ICD_10, "Z88"),

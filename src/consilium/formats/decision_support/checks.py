@@ -25,7 +25,9 @@ NOTICE: Final = (
     "Only coded records that you may read were checked. Others may exist, such as sensitive medications and "
     "genetic results. Doses were not checked. This is not a certified medical device, and the decision is yours."
 )
-"""The text is the same for every patient, so that it does not reveal whether a record is withheld."""
+"""The disclaimer about what decision support did not check. It is the same for every patient, so that it does not
+reveal whether a record is withheld.
+"""
 OWN_RECORDS_ONLY: Final = (
     "The patient has not shared all general records with you, so other institutions' records may be missing."
 )
@@ -162,7 +164,9 @@ def _is_void(order: Resource) -> bool:
 def _identification_gaps(
     chart: Chart, checked_medications: Sequence[Medication], other_medications: Sequence[Medication]
 ) -> tuple[list[str], list[ChartRecord]]:
-    """Return a gap for the medications and allergens that could be compared only by name or code, and their records."""
+    """Return a warning about the unidentified medications and allergens, which could be compared only by name or code.
+    Also return their chart records.
+    """
     unidentified_medications = [
         medication
         for medication in (*checked_medications, *other_medications)
@@ -219,8 +223,8 @@ def _table_limits(chart: Chart, checked_medications: Sequence[Medication]) -> li
 def _finalise_cards(
     cards: list[Card], gap_notes: list[str], limit_notes: list[str], source_records: Sequence[ChartRecord]
 ) -> list[Card]:
-    """Sort the cards by urgency and add a card for the gaps. List the limits on that card, or on the first card if
-    there are no gaps.
+    """Sort the cards by urgency, and add a warning card for the data that could not be evaluated (gaps). The checks
+    that were not run (limits) are listed on that card, or on the first card if there are no gaps.
     """
     cards = sorted(cards, key=lambda card: INDICATORS.index(card.indicator))
     if len(cards) > CARDS_MAX:

@@ -57,7 +57,9 @@ def gene_cards(chart: Chart, medication: Medication, limit_notes: list[str]) -> 
 
 
 def _phenotype(chart: Chart, gene: str) -> _Phenotype | None:
-    """Combine a gene's results. A certain result settles an uncertain one, unless they contradict each other."""
+    """Combine the chart's results for a gene into one phenotype, or return None if there are none. A certain result
+    overrides an uncertain one, unless they contradict each other.
+    """
     results = [result for result in chart.gene_results if gene in result.genes]
     results = [result for result in results if not result.is_genotype] or results
     if not results:
@@ -132,7 +134,9 @@ def _card(
 
 
 def _required_phenotypes(row: RuleRow) -> dict[str, str]:
-    """Return the phenotype that a row needs for each gene. An empty phenotype means that there is no result."""
+    """Return, for each gene, the phenotype that a patient must have for this drug-gene table row to apply. An empty
+    phenotype means that the gene has no result.
+    """
     cells = row.cells
     return {
         cells[f"gene{n}"].upper(): normalised(cells[f"phenotype{n}"]) for n in (1, 2) if cells[f"gene{n}"]
@@ -170,7 +174,9 @@ def _uncertainty_message(gene: str, phenotype: _Phenotype) -> str:
 
 
 def _indicator(row: RuleRow) -> Indicator:
-    """Use the table's indicator. Otherwise warn, unless the recommendation only confirms the usual dose."""
+    """Return the card's urgency, as the drug-gene table row states it. If the row states none, return `warning`, or
+    `info` if its recommendation only confirms the usual dose.
+    """
     advice = row.cells["recommendation"]
     is_usual = _USUAL_DOSE.search(advice) and not _CHANGE.search(advice)
     table_indicators = (

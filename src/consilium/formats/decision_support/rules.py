@@ -92,7 +92,9 @@ class Rules:
         )
 
     def built_in(self, name: str) -> Rule:
-        """Return a rule that depends on the built-in list of substances."""
+        """Return the citation for the built-in rule with this name. Its version is the digest of the built-in list of
+        substances.
+        """
         return Rule(name, self.built_in_digest)
 
     def _load_rows(self, table_kind: str) -> list[RuleRow]:

@@ -25,7 +25,9 @@ _TIMES: Final = (
 
 
 class _Event(NamedTuple):
-    """A record that matches a row. `day` is None if it has no date."""
+    """A chart record that matches a row of the screening and vaccination schedule. `day` is None if the record has no
+    date.
+    """
 
     record: ChartRecord
     day: date | None
@@ -115,7 +117,7 @@ def _card(
 
 
 def _events_by_row(chart: Chart, term_index: TermIndex, *types: str) -> dict[int, list[_Event]]:
-    """Return the records that match each row."""
+    """Return the chart records of these resource types that match each row of the schedule, by row number."""
     events_by_row: dict[int, list[_Event]] = {}
     for record in chart.of_types(*types):
         resource = record.resource
@@ -157,8 +159,8 @@ def _incomparable_vaccinations(chart: Chart) -> int:
 
 
 def _next_age(to_age_text: str, age: Duration) -> Duration:
-    """Return the first age above a row's `to_age`. That limit includes the whole of its last year, month, week or
-    day.
+    """Return the youngest age that is above a schedule row's `to_age`. For example, `75y` includes all of the age 75,
+    so the result is 76 years.
     """
     step = duration("1" + to_age_text.lstrip("0123456789")) or Duration()
     return Duration(age.months + step.months, age.days + step.days)

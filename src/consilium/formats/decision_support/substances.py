@@ -61,7 +61,9 @@ class DrugClass(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Substance(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """An active ingredient. `codes` identify it, the concepts in `also_in` contain it, and `genes` affect its use."""
+    """An active ingredient. `codes` identify it, `also_in` lists the codes of other concepts that contain it, and
+    `genes` lists the genes that affect its use.
+    """
 
     name: str
     codes: tuple[str, ...] = ()
@@ -147,7 +149,9 @@ def vocabulary() -> Vocabulary:
 
 
 def words(text: str) -> tuple[str, ...]:
-    """Return a text's words in a spelling that is the same for `Penicillins`, `Penizillin` and `penicilina`."""
+    """Split a text into words and normalise their spelling, so that `Penicillins`, `Penizillin` and `penicilina`
+    compare equal.
+    """
     folded_text = folded(text[:TEXT_CHARS_MAX]).replace("ph", "f").replace("th", "t").translate(_SPELLING)
     return tuple(
         re.sub(r"(?<=..)(.)\1", r"\1", re.sub(r"(?<=...)[aeo]?s?$", "", word))
@@ -156,7 +160,9 @@ def words(text: str) -> tuple[str, ...]:
 
 
 def name_parts(name: str) -> list[str]:
-    """Split a name where it may list several substances. German joins `allergie` to a substance's name."""
+    """Split a medication's or allergen's name into parts that may each name one substance. The German suffix `allergie`
+    is separated from the word before it.
+    """
     separated_name = _NEXT_INGREDIENT.sub(r"\1/", name[:TEXT_CHARS_MAX])
     return _PART_SEPARATOR.split(re.sub("(?i)(?=allergie)", " ", separated_name))
 
@@ -214,7 +220,9 @@ def identify(fact: Fact) -> IdentifiedDrug:
 
 
 def identify_medication(fact: Fact) -> IdentifiedDrug:
-    """Identify a medication. A broad class, as in `antibiotic ointment`, does not say what it contains."""
+    """Identify a medication's substances. If it names only a broad drug class, as `antibiotic ointment` does, the
+    result is marked as incomplete.
+    """
     drug = identify(fact)
     classes = () if drug.substances else drug.named_classes
     is_vague = bool(classes) and not any(drug_class.shares_allergy for drug_class in classes)

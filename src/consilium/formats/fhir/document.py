@@ -138,7 +138,9 @@ class Document:
         return list(reached_resources.values())
 
     def excerpt(self, wanted: Found, around: Collection[Found]) -> bytes:
-        """Return a JSON Bundle of a resource and the resources that `reached` returned for it."""
+        """Return a JSON Bundle with the resource `wanted` and the resources `around` that it references. The method
+        `reached` finds those resources.
+        """
         resource = dict(wanted.value)
         contained_resources = [related.value for related in around if related.container is not None]
         if contained_resources:

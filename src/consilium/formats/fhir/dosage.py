@@ -103,11 +103,13 @@ _DOSAGE_MEMBERS: Final = (
 )
 
 Limits = tuple[str, str]
-"""The digits of a lower and an upper limit. The upper one is empty unless it is greater."""
+"""The lower and upper limits of a range, as decimal strings. The upper limit is empty unless it is greater than the
+lower one.
+"""
 
 
 class _Unsupported(Exception):
-    """A step has an element that cannot be expressed."""
+    """Raised if a dosage step has an element that cannot be expressed as text."""
 
 
 def dosage_text(dosage: Any) -> str:
@@ -241,7 +243,9 @@ def _format_frequency(limits: Limits) -> str:
 
 
 def _interval(repeat: Mapping[str, Any]) -> str:
-    """Return `2 times a day` or `every 7 days`, or nothing if the other phrases already say how often."""
+    """Return a dosage's frequency as text, such as `2 times a day` or `every 7 days`. Return an empty string if the
+    rest of the timing, such as its times of day, already says how often.
+    """
     frequency, period = _limits(repeat, "frequency"), _limits(repeat, "period")
     unit, count = text(repeat.get("periodUnit")), float(frequency[1] or frequency[0] or 0)
     weekday_count, times_per_day = (

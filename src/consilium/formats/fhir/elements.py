@@ -186,7 +186,9 @@ class Member:
 
 
 def bounded(names: Iterable[str], names_max: int = NAMES_MAX) -> tuple[str, ...]:
-    """Return the first distinct names, without those that are too long."""
+    """Return at most `names_max` of the names, in order, without duplicates and without names longer than
+    WORD_CHARS_MAX.
+    """
     return tuple(dict.fromkeys(name for name in names if len(name) <= WORD_CHARS_MAX))[:names_max]
 
 

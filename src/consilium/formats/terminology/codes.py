@@ -97,7 +97,9 @@ class Code(NamedTuple):
         return (self, *(Code(NDC, f"{digits[:index]}0{digits[index:]}") for index in (0, 5, 9)))
 
     def lineage(self) -> tuple[Code, ...]:
-        """Return the forms of this code and then their ancestors, from the most specific to the most general."""
+        """Return this code, its equivalent codes from `forms`, and then their ancestors, from the most specific to the
+        most general.
+        """
         if self.system in _HIERARCHICAL:
             return tuple(Code(self.system, self.code[:end]) for end in range(len(self.code), 0, -1))
         forms = self.forms()

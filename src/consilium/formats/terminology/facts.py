@@ -1,4 +1,6 @@
-"""Extract from a patient's chart the facts that queries and eligibility criteria ask about."""
+"""Extract from a patient's chart the diagnoses, medications and measurements that queries and eligibility criteria ask
+about.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,9 @@ _VALUES: Final = "value"
 def facts_of(
     chart: Sequence[Resource], kinds: Collection[str], tables: Tables, current_on: date | None = None
 ) -> list[Fact]:
-    """Return a fact for each resource of these types that is not negated, and that applies on `current_on` if given."""
+    """Return the coded concepts of the chart's resources of these types, as `Fact` values. Negated resources are
+    skipped. If `current_on` is given, so are the resources that do not apply on that day.
+    """
     references = References(chart if set(kinds).intersection(MEDICATIONS) else ())
     facts = []
     for resource in chart:
@@ -54,7 +58,9 @@ def facts_of(
 def medication_fact(
     resource: Resource, references: References, tables: Tables, certainty: Truth = Truth.YES
 ) -> Fact:
-    """Return a resource's medication with what the drug tables say about it, whatever its status."""
+    """Return a resource's medication as a `Fact`, with the codes and ingredients that the drug tables add. The
+    resource's status is ignored.
+    """
     product, ingredients, is_resolved = medication_of(resource, references)
     codes = [code for concept in (product, *ingredients) for code in tables.drug_codes(concept.codes)]
     names = [name for concept in (product, *ingredients) for name in concept.names]

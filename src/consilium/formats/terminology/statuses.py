@@ -30,7 +30,9 @@ _CERTAIN: Final = frozenset(
         *("plan", "order", "original-order", "reflex-order", "filler-order", "instance-order"),
     }
 )  # fmt: skip
-"""Any other status or intent, such as `unconfirmed` or a local code, leaves the fact uncertain."""
+"""The statuses and intents which confirm what a resource states. With another one, such as `unconfirmed` or a local
+code, the statement is uncertain.
+"""
 _ENDED: Final = frozenset({"stopped", "ended", "revoked", "inactive", "resolved"})
 _PAUSED: Final = frozenset({"on-hold", "remission"})
 _EVENTS: Final = ("MedicationAdministration", "MedicationDispense")

@@ -21,7 +21,7 @@ ROWS_MAX: Final = 500_000
 NAME_CHARS_MAX: Final = 200
 
 BAD_TABLE: Final = Refusal("terminology.bad_table", "", "")
-"""The cause and the remedy of this code are in `formats.errors`."""
+"""The error for an invalid terminology table. Its cause and remedy are described in `formats.errors`."""
 _COLUMNS: Final = {
     "system": ("system", "code system", "code system oid"),
     "code": ("code",),
@@ -131,7 +131,9 @@ def _entries(parent: Member) -> Iterator[Member]:
 
 
 def _composition(groups: Member) -> tuple[tuple[Pair, ...], tuple[Pair, ...]]:
-    """Return the listed codes, and the codes that a filter includes with their descendants."""
+    """Read the `include` or `exclude` groups of a ValueSet. Return the codes that they list, and the codes that an
+    `is-a` filter selects together with their descendants.
+    """
     codes, subtrees = [], []
     for group in groups:
         filters = list(group["filter"])
@@ -262,7 +264,9 @@ def _items(cell: str) -> tuple[str, ...]:
 
 
 def _schedule(text: str) -> str:
-    """Normalise `CII`, `C-2` and `Schedule 2` to `II`. Keep the text of another scheme."""
+    """Normalise a controlled-substance schedule: `CII`, `C-2` and `Schedule 2` become `II`. A schedule from another
+    classification is returned unchanged.
+    """
     if schedule_match := _SCHEDULE.fullmatch(text.upper()):
         return _SCHEDULES[int(schedule_match[1]) - 1] if schedule_match[1].isdecimal() else schedule_match[1]
     return "none" if text.upper() in _NOT_CONTROLLED else text

@@ -29,7 +29,7 @@ FORMS: Final = {
         PZN: r"[0-9]{8}",
     }.items()
 }
-"""The forms that the codes of the well-known systems can have."""
+"""The regular expression that the codes of each well-known code system match."""
 
 _CACHED_TERMS: Final = 4_096
 _DIAGNOSIS_SYSTEMS: Final = frozenset({ICD_9, ICD_10, code_systems.ICD_11, code_systems.ICPC})
@@ -52,12 +52,14 @@ def value_set_name(term: str) -> str:
 
 @lru_cache(_CACHED_TERMS)
 def systems_of(code: str) -> frozenset[str]:
-    """Return the well-known systems in which a code of this form can occur."""
+    """Return the well-known code systems whose code pattern matches this code."""
     return frozenset(system for system, form in FORMS.items() if form.fullmatch(code))
 
 
 def qualified(code: Code) -> list[Code]:
-    """Return a code that has a system, or else the code in each system in which it can occur."""
+    """Return the code itself if it has a system. Otherwise return one copy of it for each well-known code system whose
+    pattern it matches.
+    """
     return [code] if code.system else [Code.of(system, code.code) for system in sorted(systems_of(code.code))]
 
 
@@ -72,7 +74,9 @@ def alternatives(term: str) -> tuple[str, ...]:
 
 
 def codes_of(term: str, resource_types: Collection[str] = ()) -> list[Code]:
-    """Return the codes that a term may stand for, without those that resources of these types cannot have."""
+    """Return the codes that a query term may stand for. Codes from systems that these resource types cannot use are
+    left out.
+    """
     codes = [code for simple_term in alternatives(term) for code in qualified(Code.parse(simple_term))]
     foreign_system_sets = [_foreign_systems(resource_type) for resource_type in resource_types]
     return [
@@ -83,7 +87,9 @@ def codes_of(term: str, resource_types: Collection[str] = ()) -> list[Code]:
 
 
 def applies_to(term: str, kinds: Collection[str]) -> bool:
-    """Return false if a term is a drug code and the types are diagnoses, or the reverse."""
+    """Return whether a query term can match resources of these types. For example, a drug code cannot match a
+    diagnosis, and a diagnosis code cannot match a medication.
+    """
     return bool(value_set_name(term) or codes_of(term, kinds)) or not codes_of(term)
 
 

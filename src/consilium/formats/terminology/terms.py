@@ -67,7 +67,9 @@ class Matcher:
         self.matches = lru_cache(_CACHED_MATCHES)(self._matches)
 
     def has(self, facts: Iterable[Fact], terms: Iterable[str]) -> Truth:
-        """Return whether any fact matches any term."""
+        """Return yes, no or unknown for whether any of a patient's diagnoses, medications or other concepts (`facts`)
+        matches any of the query terms.
+        """
         terms = tuple(terms)
         return Truth.any(self.matches(fact, term) for fact in facts for term in terms)
 
@@ -189,7 +191,9 @@ def may_be_related(first: str, second: str) -> bool:
 
 
 def _match_other_code(fact_code: Code, term_code: Code, term: str) -> Truth:
-    """Compare a code whose system is missing or not well known."""
+    """Return whether a patient's code matches a query term's code, for the case that a code system is missing or not
+    well known.
+    """
     if fact_code.system and term_code.system:
         return match([fact_code], [term_code])
     if fact_code.system in code_systems.STRUCTURED and fact_code.is_a(term_code):

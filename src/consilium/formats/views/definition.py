@@ -89,7 +89,9 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Select:
-    """A selection. `iteration` is `forEach`, `forEachOrNull`, `repeat` or empty, and `paths` are its expressions."""
+    """One `select` element of a ViewDefinition. `iteration` is `forEach`, `forEachOrNull`, `repeat` or empty, and
+    `paths` are the expressions over which it iterates.
+    """
 
     columns: tuple[Column, ...] = ()
     selects: tuple[Select, ...] = ()

@@ -42,7 +42,7 @@ _TEXTS: Final[Mapping[str, tuple[str, ...]]] = {
     "QuestionnaireResponse.item": ("linkId",),
     **dict.fromkeys(_QUANTITIES, ("system", "unit")),
 }
-"""The strings that are kept, by the type that has them."""
+"""The string elements that de-identification keeps, by the FHIR type that contains them."""
 _EXTENSION_KEYS: Final = (
     "url",
     "extension",
@@ -57,11 +57,15 @@ _REMOVED_NAMES: Final = frozenset(
         *("text", "note", "meta", "contained", "valueString", "presentedForm", "conclusion", "lotNumber"),
     }
 )
-"""Common elements that are never kept. A view that names one is rejected, so that no column is silently empty."""
+"""Common elements that de-identification always removes. A view that names one is rejected, so that no column is
+silently empty.
+"""
 
 
 def require_deidentified(view: View) -> None:
-    """Raise Refused `views.identifying` unless a view suits de-identified resources."""
+    """Raise Refused `views.identifying` if a view reads a resource type that cannot be de-identified, or names an
+    element that de-identification removes.
+    """
     if view.resource not in RESOURCE_TYPES:
         raise Refused("views.identifying", f"resource: expected one of {', '.join(RESOURCE_TYPES)}")
     for expression in (*view.where, *_expressions(view.select)):

@@ -40,7 +40,9 @@ class Call(NamedTuple):
         return None if item is None else item.value
 
     def text(self) -> str | None:
-        """Return the input as one string, and charge for reading it."""
+        """Return the function's input as one string, or None if it is empty. The string's length is deducted from the
+        view's work budget.
+        """
         item = single(self.focus, self.name)
         if item is None:
             return None
@@ -144,7 +146,9 @@ def _to_moment(target_type: str, call: Call) -> list[Item]:
 
 
 def _intersect_or_exclude(is_shared: bool, call: Call) -> list[Item]:
-    """Return the distinct items that are also in the argument, or else all items that are not in it."""
+    """Implement FHIRPath's `intersect` if `is_shared` is set, and otherwise `exclude`. Only `intersect` removes
+    duplicates.
+    """
     other_items = call.arguments[0]
     call.budget.spend(len(call.focus) * len(other_items))
     matching_items = [

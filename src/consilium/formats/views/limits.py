@@ -33,13 +33,17 @@ class Budget:
         self.steps = self.left = steps
 
     def spend(self, steps: int) -> None:
-        """Charge steps. Raises Refused `views.over_limit` if the budget is exhausted."""
+        """Deduct evaluation steps from the view's work budget. Raises Refused `views.over_limit` if the budget is
+        exhausted.
+        """
         self.left -= steps
         if self.left < 0:
             raise Refused("views.over_limit", f"the view needs more than {self.steps:,} steps")
 
     def spend_text(self, chars: int) -> None:
-        """Charge for text before it is built or searched."""
+        """Deduct the cost of processing `chars` characters from the view's work budget. Call this method before the
+        text is built or searched.
+        """
         if chars > TEXT_CHARS_MAX:
             raise Refused("views.over_limit", f"a text has more than {TEXT_CHARS_MAX:,} characters")
         self.spend(1 + chars // STEP_CHARS)

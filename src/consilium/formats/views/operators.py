@@ -69,7 +69,9 @@ def _same_json(left: Any, right: Any, budget: Budget) -> bool:
 
 
 def _moments(left: Item, right: Item) -> tuple[temporal.Moment, temporal.Moment] | None:
-    """Parse both items if one is a date or time. Views often compare a date with a string, so that is allowed."""
+    """Parse both operands as dates or times if either has such a type, and otherwise return None. The other operand may
+    be a string, because views often compare a date with one.
+    """
     type_name = left.type if left.type in temporal.TYPES else right.type
     if type_name not in temporal.TYPES:
         return None

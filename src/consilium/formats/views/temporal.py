@@ -23,7 +23,9 @@ _TIME_CHARS_BY_PRECISION: Final = {2: 2, 4: 5, 6: 8, 9: 12}
 
 
 class Moment(NamedTuple):
-    """The fields that a value states, from the year to the second. A time of day has the date 0001-01-01."""
+    """A parsed FHIR date or time, with only the fields that it states, from the year down to the second. A time of day
+    has the date 0001-01-01.
+    """
 
     fields: tuple[int, ...]
     fraction: str

@@ -34,7 +34,9 @@ from consilium.runtime.logging.setup import configure_logging, flush_log, log_un
 
 PATIENTS_AT_ONCE_MAX: Final = 512
 START_INTERVAL_S: Final = 0.2
-"""Under load, patients are started together this often. The first write after a pause does not wait."""
+"""The interval at which the recorder starts recording the waiting patients' batches under load. The first write after
+an idle period does not wait.
+"""
 THREADS: Final = 4
 NICENESS: Final = 5
 """The process yields the processor to the gateway and the node, whose clients are waiting."""

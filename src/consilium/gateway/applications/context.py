@@ -129,7 +129,7 @@ class RouteContext(ApplicationContext):
 
     @property
     def desk(self) -> Desk:
-        """The context as a staff action receives it."""
+        """This request's session, user, folder and database, in the form that a staff action handler expects."""
         return Desk(self.session, self.caller.person, self.folder, self.database)
 
     @property
@@ -166,7 +166,9 @@ class RouteContext(ApplicationContext):
         return account if covers_patient(requester, account) else None
 
     async def visible(self, accounts: Collection[bytes], *, completely: bool = False) -> set[bytes]:
-        """Return the patients whom the caller may see under both the token's limits and the ledger's."""
+        """Return those of `accounts` that the caller may see under both the access token's patient restrictions and the
+        ledger's access rules.
+        """
         covered_accounts = covered_patients(self._requester, accounts)
         gate = self.services.gate
         find_withheld = gate.limited_patients if completely else gate.hidden_patients
@@ -193,7 +195,7 @@ class RouteContext(ApplicationContext):
         return patient_entries
 
     async def chart(self, patient: bytes, *types: str) -> list[dict[str, Any]]:
-        """Return the current resources that the gate releases to the caller."""
+        """Return a patient's current resources of the given types that the caller is authorised to read."""
         requester = self._requester
         require_patient(requester, patient)
         for resource_type in types:

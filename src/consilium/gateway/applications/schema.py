@@ -29,7 +29,9 @@ REQUESTS: Final = SCHEMA.table(
     sa.Index("ix_routes_requests_erasable", "names_patients", "is_erased"),
     backed_up=False,
 )
-"""A request is finished once its `seed` is null. `is_erased` means that its response must not be stored any more."""
+"""The requests that had an idempotency key. A request is finished once its `seed` is null. `is_erased` means that a
+patient's erasure forbids storing its response.
+"""
 STEPS: Final = SCHEMA.table(
     "steps",
     sa.Column("request", sa.LargeBinary, primary_key=True),

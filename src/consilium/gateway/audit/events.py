@@ -53,12 +53,12 @@ class Activity(NamedTuple):
 
 
 def outcome_of(error_code: str) -> str:
-    """Return the outcome for an error code, or that of a success for an empty string."""
+    """Return the AuditEvent outcome code for an error code. An empty error code means success."""
     return "0" if not error_code else "4" if error_code.startswith(_SENDER_FAULTS) else "8"
 
 
 def activity_events(activity: Activity, institution: bytes, at_ms: int) -> Iterator[dict[str, Any]]:
-    """Yield at least one event for an activity."""
+    """Yield the AuditEvents that describe an activity. There is always at least one."""
     code, display, action = activity.kind
     agent: dict[str, Any] = {"requestor": True}
     if activity.person is not None:
@@ -83,7 +83,8 @@ def activity_events(activity: Activity, institution: bytes, at_ms: int) -> Itera
 def with_entities(
     event: dict[str, Any], patients: Collection[bytes], data_entities: Sequence[dict[str, Any]]
 ) -> Iterator[dict[str, Any]]:
-    """Yield copies of an event that together have all entities. Each names at most one patient, as BALP requires.
+    """Yield copies of an AuditEvent, with the patients and records divided among them. Each copy names at most one
+    patient, as IHE BALP requires.
 
     If there are several patients, the records get their own events, because it is not known whose they are.
     """

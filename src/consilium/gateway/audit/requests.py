@@ -187,7 +187,7 @@ def _type_and_action(
 
 
 def _data_entities(request: AuditedRequest, pattern: _Pattern) -> list[dict[str, Any]]:
-    """Return the entities other than patients: the query, or else the records."""
+    """Return an AuditEvent's data entities: the query of a search, or else the records that the request accessed."""
     facts = request.facts
     if pattern is _QUERY:
         query = _base64(request.raw_query or f"{request.method} {request.route}")

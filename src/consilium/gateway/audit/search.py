@@ -31,7 +31,9 @@ _IDENTIFIERS: Final = {
     f"{parameter}.identifier": f"{parameter}:identifier"
     for parameter in ("agent", "entity", "patient", "source")
 }
-"""ITI-81 writes these parameters as chains, but they match the identifier in the reference itself."""
+"""Maps ITI-81's chained parameters, such as `agent.identifier`, to the `:identifier` modifier, because they match the
+identifier in the reference itself.
+"""
 _LEDGER_ID: Final = re.compile(r"(?:.*\|)?([0-9a-f]{32})")
 
 
@@ -101,7 +103,7 @@ def search_log(log: AuditLog, query: Query, after: Position | None) -> LogPage:
 
 
 def entry_of(event: dict[str, Any], time_ms: int = 0) -> Entry:
-    """Return a stored event as an entry for the search engine and the gate."""
+    """Wrap a stored AuditEvent in a chart `Entry`, the type that the search engine and the authorization gate take."""
     return Entry(TYPE, event["id"], "1", event, b"", b"", b"", time_ms, patient=patient_in(event) or b"")
 
 

@@ -37,7 +37,9 @@ SERVED: Final[Sequence[DeclaredCapabilities]] = (
 
 @dataclass(frozen=True, slots=True)
 class Hospital:
-    """Local data about the institution. `RouteDependencies` and `Members` describe the fields."""
+    """The institution's database and lookups that the whole-chart operations use. `RouteDependencies` and `Members`
+    describe the fields.
+    """
 
     database: Database
     names: Names = field(default_factory=lambda: NO_NAMES)

@@ -1,4 +1,6 @@
-"""Open a chart for the rules, with only the records that the gate releases to the requester."""
+"""Open a chart for the decision support rules, with only the records that the authorization gate releases to the
+requester.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +26,16 @@ from consilium.gateway.gate.token_limits import covers_patient, may_read_all
 from consilium.ledger.errors import Refused
 
 OPEN_TIMEOUT_S: Final = 15.0
-"""After this time a card says that the chart was not checked. The chart keeps opening for the next call."""
+"""The timeout for opening a chart. After it, a CDS card says that the chart was not checked, and the chart continues to
+load for the next call.
+"""
 IDENTIFIERS_MAX: Final = 16
 _CACHE_KEY: Final = "decision support"
 
 
 @dataclass(frozen=True, slots=True)
 class ReadableChart:
-    """A chart for the rules.
+    """The part of a patient's chart that the decision support rules may evaluate.
 
     `gaps` describe the missing parts, and `general` has the ids of the records that are known not to be sensitive.
     """
@@ -42,7 +46,7 @@ class ReadableChart:
     general: frozenset[bytes]
 
     def declare(self, cards: Sequence[Card]) -> None:
-        """Declare the cards' source records to the gate and to the audit log."""
+        """Report the records on which the CDS cards are based to the authorization gate and to the audit log."""
         sources = [self.entries[record] for card in cards for record in card.records]
         for source in sources:
             declare(source.type, source.patient, source.record, source)

@@ -46,8 +46,8 @@ _ACT_CODES: Final = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
 _ISSUE_CODES: Final = {"allergy": "ALGY", "duplicate": "DUPTHPY", "interaction": "DRG"}
 _SEVERITIES: Final = {"critical": "high", "warning": "moderate", "info": "low"}
 _ALL_SENSITIVITIES: Final = ("ADOL", "ETH", "GDIS", "HIV", "PRS", "PSY", "SDV", "SEX")
-"""The labels for an override that derives from a sensitive record. It gets all of them, because the reader does not
-know that record's category.
+"""The sensitivity labels for the override of a CDS card that derives from a sensitive record. The override gets every
+label, because the reader does not know that record's category.
 """
 _SENDER: Final = "decision support"
 """The sender name under which overrides are written. It contains a space, so it cannot equal a SMART client id."""

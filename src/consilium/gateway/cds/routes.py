@@ -49,7 +49,8 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
 
 PAGE_PATIENTS: Final = 24
-"""The number of patients per page. Their three batches of charts fit into the request's timeout even in the worst case.
+"""The number of patients per page of the overdue screening list. Their charts open in three batches, which fit into the
+request's timeout even in the worst case.
 """
 _HOOK: Final = f"{ROOT}/{{hook:{PATIENT_VIEW}|{ORDER_SELECT}|{ORDER_SIGN}}}"
 _UNKNOWN_USER: Final = "The user in context.userId is not a staff member of this institution."

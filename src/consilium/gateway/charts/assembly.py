@@ -40,9 +40,9 @@ UNCONFIRMED: Final = {
     "code": "unconfirmed",
     "display": "Written without a known reason",
 }
-"""Tags a record whose author had no known basis for writing it.
+"""The tag for an unconfirmed record, whose author had no known authorisation to write to this chart.
 
-Do not build allergy or medication lists from it alone.
+Do not build allergy or medication lists from such a record alone.
 """
 PATIENT_SUPPLIED: Final = {
     "system": UNCONFIRMED["system"],
@@ -90,7 +90,9 @@ class ChartRecord:
     """A legal notice that must accompany the record, such as a prohibition on redisclosure."""
     is_patient_supplied: bool = False
     bundles: tuple[bytes, ...] = ()
-    """The ledger bundles of this version and of the earlier ones, newest first. URNs resolve within them."""
+    """The ids of the bundles (batches of records anchored together) that hold this version and the earlier ones, newest
+    first. URN references are resolved within these bundles.
+    """
 
 
 @dataclass(slots=True)

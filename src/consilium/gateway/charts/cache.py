@@ -131,7 +131,8 @@ class OpenCharts:
         return chart
 
     async def reload(self, requester: FhirRequester, patient: bytes, *, permitted_only: bool) -> ReadChart:
-        """Open a chart, or add the records that are new, newly permitted or failed before. Return it with its details.
+        """Open a chart, or refresh it with the records that are new, newly permitted or previously failed to load.
+        Return the chart with its source records.
 
         With `permitted_only`, nothing is requested that the ledger would refuse.
 

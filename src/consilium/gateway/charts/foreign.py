@@ -34,7 +34,9 @@ class ForeignCharts:
     async def read(
         self, requester: FhirRequester, patient: bytes, previous_chart: ReadChart | None
     ) -> ReadChart:
-        """Read a chart like `ChartReader.read`, and tell the patient who reads it."""
+        """Read a foreign patient's chart like `ChartReader.read`. If access is permitted, first send the practitioner's
+        name to the patient.
+        """
         account = patient[NETWORK_BYTES:]
         async with self._session(requester, patient) as (readers, session):
             if (await scope_of(session, requester.purpose, account, wait=False)).permitted:
@@ -46,7 +48,9 @@ class ForeignCharts:
             )
 
     async def permitted(self, requester: FhirRequester, patient: bytes) -> frozenset[bytes]:
-        """Return the compartments that the patient's network permits now. Its events do not reach this gateway."""
+        """Ask the patient's network which compartments the requester may read now. This must be polled, because that
+        network's events do not reach this gateway.
+        """
         async with self._session(requester, patient) as (_, session):
             return (await scope_of(session, requester.purpose, patient[NETWORK_BYTES:], wait=False)).permitted
 

@@ -39,7 +39,7 @@ PARSED_FACTOR: Final = 10
 """The estimated ratio of a resource's memory use, including its index, to its stored size."""
 CHART_BYTES_MIN: Final = 16 * 1024
 OPENING_S: Final = 20.0
-"""The timeout for the access decision and the custodians' responses."""
+"""The timeout for opening a chart, which covers the access decision and the custodians' responses."""
 REPAIR_WAIT_S: Final = 1.0
 """How long to wait for the repair of an older record's envelope. The wait is longer for a new record, which may still
 be replicating.
@@ -49,7 +49,8 @@ OUTAGES: Final = ("rpc.", "custodian.stale", "recovery.unconfirmed")
 _QUOTA_FULL: Final = "the patient's apps and share links have used up their quota; try again in a few hours"
 
 Read = tuple[Opened, tuple[bytes, int] | None]
-"""A decrypted record and the decision that allowed it, or None for the institution's own."""
+"""A decrypted record and the access decision that allowed it. The decision is None for the institution's own records.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -306,7 +307,9 @@ class ChartReader:
     async def _read_by_compartment(
         self, requester: FhirRequester, requested_lines: Sequence[RecordLine], external_read: _ExternalRead
     ) -> Sequence[RecordLine]:
-        """Read whole compartments, and return the records that must still be requested by id."""
+        """Read records with one access request for their whole compartments, and return those that must still be
+        requested by id.
+        """
         if (part := await read_whole_compartments(requester, self._custodians, requested_lines)) is None:
             return requested_lines
         _update_expiry(external_read, part.asked.decision.verdicts)
@@ -454,7 +457,9 @@ async def _read_own(
 async def _request_compartments(
     requester: FhirRequester, compartments: Sequence[bytes], external_read: _ExternalRead
 ) -> None:
-    """Request compartments, so that the attempt is logged whether or not records exist."""
+    """Submit an access request for a patient's compartments, so that the attempt is logged whether or not records
+    exist.
+    """
     access_request = await reading.request(
         requester.session,
         requester.purpose,

@@ -23,7 +23,9 @@ from consilium.gateway.shared.schema import OPEN_CHARTS, SCHEMA
 from consilium.ledger.errors import Refused
 
 RECALLED_MAX: Final = 64
-"""One request opens at most this many of the charts that are open elsewhere, newest first."""
+"""The maximum number of charts that one request reopens here because the requester has them open at another gateway.
+The newest come first.
+"""
 RECORD_TIMEOUT_S: Final = 2.0
 NOT_OPENED: Final = frozenset({"accounting.denied", "gateway.denied", "gateway.ended"})
 
@@ -46,7 +48,9 @@ class SharedCharts:
         self._clock_ms = clock_ms
         self._gateway = new_holder()
         self._handled_until_ms: dict[tuple[bytes, bytes], int] = {}
-        """For each requester and patient, the expiry of the newest chart that this gateway has recorded or recalled."""
+        """For each requester and patient, the expiry of the newest chart that this gateway has registered in the
+        database, or has reopened from another gateway's entry.
+        """
 
     async def open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         """Open a chart through the cache, and record in the database that this gateway has it open."""
@@ -95,7 +99,9 @@ class SharedCharts:
         await self._database.run(rows.delete_expired, self._database, OPEN_CHARTS, now_ms)
 
     async def record(self, requester: FhirRequester, charts: Sequence[OpenChart]) -> None:
-        """Record newly opened charts. A failure does not fail the read, because this gateway has the chart."""
+        """Register newly opened charts in the database for the other gateways. A failure does not fail the read,
+        because this gateway has the chart.
+        """
         requester_key = self._requester_key(requester)
         expiry_by_patient = {
             chart.patient: chart.until_ms

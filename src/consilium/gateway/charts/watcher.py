@@ -39,7 +39,7 @@ LOST_S: Final = 1.0
 SYNC_CHECK_INTERVAL_S: Final = 1.0
 SYNC_CHECK_TIMEOUT_S: Final = 2.0
 CONFIRMED_S: Final = 4.0
-"""The maximum age of the quorum's last confirmation that this node is in sync."""
+"""The maximum age of the validator quorum's last confirmation that this node is in sync."""
 NONCE_BYTES: Final = 16
 
 _REVOKING_EVENTS: Final[tuple[EventKind, ...]] = (
@@ -60,7 +60,7 @@ _REVOKING_EVENTS: Final[tuple[EventKind, ...]] = (
     sessions.ENDED,
     teams.LEFT,
 )
-"""Events that may end the decisions of their first subject, whether patient or reader."""
+"""Ledger events that may end the access decisions of one patient or reader, who is the event's first subject."""
 _GLOBAL_EVENTS: Final = (settings.CHANGED, roles.ROLES_CHANGED)
 """Events that may end any decision."""
 _UPDATE_EVENTS: Final = (
@@ -73,7 +73,9 @@ _UPDATE_EVENTS: Final = (
     death.VETOED,
     death.REVERSED,
 )
-"""Events that add records to the chart of their first subject, or let more of them be read."""
+"""Ledger events that add records to a patient's chart or make more of them readable. The patient is the event's first
+subject.
+"""
 KINDS: Final = tuple(event_kind.name for event_kind in (*_REVOKING_EVENTS, *_GLOBAL_EVENTS, *_UPDATE_EVENTS))
 
 

@@ -98,7 +98,9 @@ def json_of(response: SourceResponse, resource_type: str) -> dict[str, Any]:
 
 
 def _select_types(types: list[str], configured_types: tuple[str, ...]) -> tuple[str, ...]:
-    """Filter the types and put Patient first, because other records refer to it."""
+    """Limit the server's resource types to the configured ones, and put Patient first, because other records refer to
+    it.
+    """
     selected_types = [
         resource_type
         for resource_type in types

@@ -23,7 +23,9 @@ Find = Callable[[str], Awaitable[Version | None]]
 
 
 class Patients:
-    """The exclusions of one server. The lists are read again at the start of each sync cycle."""
+    """Decides which of a source server's patients are excluded from import. The opt-out lists and the Group are read
+    again at the start of each sync cycle.
+    """
 
     def __init__(self, client: SourceClient, opted_out: OptedOut) -> None:
         self._client = client
@@ -34,7 +36,7 @@ class Patients:
 
     @property
     def is_restricted(self) -> bool:
-        """Whether the server's lists exclude any patient."""
+        """Whether an opt-out list or a configured Group restricts which patients are imported."""
         return bool(self._opt_out_members) or self._group_members is not None
 
     def is_opt_out_list(self, reference: str) -> bool:

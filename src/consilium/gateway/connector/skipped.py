@@ -38,13 +38,14 @@ class SkippedResources:
         return self._queue.totals(self._base).open
 
     def numbers(self, patient: Version) -> Sequence[str]:
-        """Return the patient keys of a Patient's record numbers. This does not block."""
+        """Return the lookup keys for a Patient's medical record numbers. This does not block."""
         return record_number_keys(patient.value.get("identifier"), self._queue.systems)
 
     def hold(
         self, state: ResourceState, versions: Sequence[Version], patient: Version | None, refusal: Refused
     ) -> None:
-        """Hold a rejected resource. `versions` holds the resource and those that it references; a deletion has none.
+        """Put a rejected resource in the review queue. `versions` contains the resource and those that it references,
+        and is empty for a deletion.
 
         Raises Refused `erasure.erased` if the patient has been erased.
         """
@@ -87,7 +88,7 @@ class SkippedResources:
             )
 
     def hold_merge(self, merged: Version, survivor: Version | None) -> None:
-        """Hold the server's assertion that a Patient was replaced by another."""
+        """Put the source server's assertion that a Patient was merged into another in the review queue."""
         accounts_by_side = [self._accounts(name) for name in (merged.replaced_by, merged.name)]
         finding = Finding(
             self._key(merged.name, merged.replaced_by.encode()),
@@ -122,7 +123,7 @@ class SkippedResources:
         }
 
     def close(self, states: Iterable[ResourceState], reason: str) -> None:
-        """Close the open items of resources that were rejected earlier."""
+        """Resolve the open review queue items of resources that were rejected earlier."""
         for state in states:
             with self._queue.database.write():
                 review_item = self._queue.find(self._key(state.name, state.mark))

@@ -37,9 +37,9 @@ NAME_DIGITS: Final = 16
 ROWS_PER_STATEMENT: Final = 500
 STATUS: Final = "status"
 UNLINKED: Final = "unlinked"
-"""The key that is true if an earlier release's state was imported without the server's URL."""
+"""The name of the stored flag that is true if an earlier release's sync state was imported without the server's URL."""
 _PARTS_WITH_NAMES: Final = ("left_out", "merged")
-"""The parts of the status that name resources."""
+"""The fields of the status report that contain resource references."""
 
 _IS_ABSENT: Final = ~sa.exists().where(
     PRESENT.c.source == RESOURCES.c.source, PRESENT.c.name == RESOURCES.c.name
@@ -209,7 +209,7 @@ class SyncStateStore:
                 self.track(batch_key, [state.name for state in states], states[0].subject)
 
     def track(self, batch_key: bytes, references: Sequence[str], patient_reference: str) -> None:
-        """Track a patient's batch with these references as pending. Its key is a keyed hash already."""
+        """Record a patient's batch and its resource references as pending. `batch_key` is already a keyed hash."""
         with self._database.write() as transaction:
             subject = self._subject(patient_reference)
             row = {"source": self._source, "key": batch_key, "patient": subject}

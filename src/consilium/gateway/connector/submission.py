@@ -174,7 +174,9 @@ class SubmissionStats:
             _remember_recent(self.merged, reference, version.replaced_by)
 
     def settle(self, batch_key: bytes, *, is_recorded: bool) -> None:
-        """Count a finished batch's deletions, unless it was rejected and their resources are still in the chart."""
+        """Add a finished batch's deletions to the count of retractions. A rejected batch is not counted, because its
+        resources are still in the chart.
+        """
         deletions = self._deletions.pop(batch_key, 0)
         self.retracted_count += deletions if is_recorded else 0
 
@@ -268,7 +270,9 @@ class ChangeSubmitter:
         )
 
     async def skip_unreadable(self, resource_type: str, entries: Sequence[bytes]) -> None:
-        """Hold the entries of a page or file that cannot be read. Raises Refused `review.full` or `database.*`."""
+        """Put the unparsable entries of a page or export file in the review queue. Raises Refused `review.full` or
+        `database.*`.
+        """
         if entries:
             await asyncio.to_thread(self.skipped.hold_unreadable, resource_type, entries)
             self.stats.record_unreadable(resource_type, len(entries))
@@ -480,7 +484,9 @@ class ChangeSubmitter:
             )
 
     async def _is_held(self, change: _PendingChange) -> bool:
-        """Return whether a resource must not be imported, and record why. A retraction is never held."""
+        """Return whether a change must not be imported because its patient is or may be excluded, and record why. A
+        retraction is always imported.
+        """
         if change.version is None or (change.is_error and change.was_submitted):
             return False
         if not change.patient:

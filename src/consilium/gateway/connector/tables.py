@@ -41,11 +41,12 @@ ERASED_ROW: Final = {
     "is_submitted": False,
     "state": b"",
 }
-"""What remains of an erased patient's resource, beside its keyed hashes."""
+"""The column values that overwrite a resource's row when its patient is erased. Only the keyed hashes remain."""
 SUBJECT_MARKS: Final = SCHEMA.table(
     "subject_marks", sa.Column("mark", sa.LargeBinary, primary_key=True), patient_column(primary_key=True)
 )
-"""The hashes under which the ingestion queue knows each subject's reference and record numbers."""
+"""The keyed hashes by which the ingestion queue identifies each source patient's reference and medical record numbers.
+"""
 ERASED_SUBJECTS: Final = SCHEMA.table(
     "erased_subjects", sa.Column("subject", sa.LargeBinary, primary_key=True), journaled=True
 )

@@ -30,7 +30,7 @@ from consilium.gateway.connector.sync_loop import SyncComponents, SyncLoop
 from consilium.ledger.errors import Refused
 
 LOCK_TIMEOUT_S: Final = 1.0
-"""How long to wait for the server's lock, which a status command holds for a moment."""
+"""How long to wait for the source server's sync lock, which a status command may hold briefly."""
 ONCE_TRIES_MAX: Final = 5
 
 

@@ -186,7 +186,9 @@ def _disclosure(content: Released, accounting: Accounting, names: Names) -> dict
 
 
 def _emergency_access(content: Opened, accounting: Accounting, names: Names) -> dict[str, Any]:
-    """Convert an offline emergency access. The institution holding the summary is the source, with a witness."""
+    """Convert an offline emergency access to an AuditEvent. Its source is the institution that held the emergency
+    summary, and the second person is listed as a witness.
+    """
     data_reference = {"display": SUMMARY}
     institution = _identity_reference(content.institution, "Organization", names)
     opener = _identity_reference(content.opener, None, names)
@@ -239,9 +241,9 @@ def _export(
 
 
 def _query(content: Consulted, accounting: Accounting, names: Names) -> dict[str, Any]:
-    """Convert a consultation of the accounting.
+    """Convert a request to view the accounting of disclosures to an AuditEvent.
 
-    A denial claims no profile, because the pattern covers only success.
+    A denied request claims no IHE profile, because the audit pattern covers only success.
     """
     reader, network = _identity_reference(content.reader, None, names), _network(accounting)
     encoded_query = base64.b64encode(

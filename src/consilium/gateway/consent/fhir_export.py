@@ -140,7 +140,7 @@ def _labels(
 
 
 def _label(compartment_id: bytes, context: Known, table: Table) -> dict[str, str]:
-    """Return the security label that means exactly a compartment's category."""
+    """Return the FHIR security label that selects a compartment's sensitivity category and no other."""
     code = context.class_map.class_of(compartment_id)
     if code is None:
         raise ConsentRefused(

@@ -514,7 +514,7 @@ class _Reader:
     def _compartments(self, rule: _Rule) -> list[bytes] | None:
         """Map a rule's sensitivity labels to compartments.
 
-        A permit up to normal confidentiality maps to the general one.
+        A permit whose confidentiality level is at most normal maps to the general (non-sensitive) compartment.
         """
         class_map = self._context.class_map
         if f"{RECORD_CLASS}|{EVERY_CLASS}" in rule.sensitivities:

@@ -72,7 +72,7 @@ def is_foreign(patient: bytes) -> bool:
 
 
 def sender_of(client_id: str) -> bytes:
-    """Return the owner (16 bytes) of the ids that a SMART client assigns."""
+    """Derive a SMART client's 16-byte sender id, which is the namespace of the resource ids that the client assigns."""
     return hashlib.sha256(f"client {client_id}".encode()).digest()[:16]
 
 
@@ -115,7 +115,9 @@ class FhirRequester:
 
     @property
     def sender(self) -> bytes:
-        """The owner (16 bytes) of client-assigned ids: the application, or else the practitioner."""
+        """The 16-byte sender id, which is the namespace of client-assigned resource ids. It identifies the application,
+        or else the practitioner.
+        """
         if self.client:
             return sender_of(self.client)
         return self.application or self.session.identity

@@ -142,7 +142,8 @@ class Gate:
         }
 
     async def limited_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> set[bytes]:
-        """Return the patients whose unclassified data must be withheld, because it could belong to any compartment.
+        """Return the patients for whom the ledger restricts this requester. Their unclassified data must be withheld,
+        because it could belong to any compartment.
 
         Raises:
             Refused: `gateway.unreachable`.
@@ -150,7 +151,8 @@ class Gate:
         return set(await self._limits(requester, patients))
 
     async def fingerprint(self, requester: FhirRequester, patients: Collection[bytes]) -> bytes:
-        """Return a hash of the limits on these patients. A stored result is valid only while the hash is unchanged.
+        """Return a hash of the erasures and denials that restrict the requester's access to these patients. A stored
+        result is valid only while the hash is unchanged.
 
         Raises:
             Refused: `gateway.unreachable`.
@@ -167,7 +169,7 @@ class Gate:
     async def _limits(
         self, requester: FhirRequester, patients: Collection[bytes], *, may_be_unknown: bool = False
     ) -> dict[bytes, Limit]:
-        """Return the limits of those patients who have any."""
+        """Return the ledger's access restrictions on the requester for each of these patients who has any."""
         if self._ledger is None:
             return {}
         limits_by_patient = await self._ledger.of_patients(
@@ -183,7 +185,7 @@ class Gate:
         return {patient: limit for patient, limit in limits_by_patient.items() if limit != NO_LIMIT}
 
     async def _forbidden_by(self, limit: Limit, disclosures: Collection[Disclosure]) -> set[Disclosure]:
-        """Return one patient's disclosures that a limit forbids."""
+        """Return the resources of one patient that an access restriction forbids the gateway to release."""
         if limit.code or self._ledger is None:
             return set(disclosures)
         denied_records = await self._ledger.denied_records(

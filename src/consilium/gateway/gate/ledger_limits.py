@@ -37,7 +37,8 @@ LOOKUP_TIMEOUT_S: Final = 15.0
 SUSPENDED: Final = "identity.suspended"
 NO_LICENCE: Final = "gateway.no_licence"
 _REQUESTER: Final = b""
-"""A stand-in for the patient in the cache key of the requester's own limit."""
+"""The placeholder for the patient id in the cache key of a restriction that applies to the requester for all patients.
+"""
 _LICENCE: Final = b"licence"
 """A stand-in for the patient in the cache key of the requester's licence check."""
 
@@ -71,7 +72,9 @@ class _Result(NamedTuple):
 
 
 class LedgerLimits:
-    """Looks up limits at the institution's node. It is an `EvictionListener` of the chart cache."""
+    """Looks up access restrictions, such as suspensions and denials, at the institution's node. It is an
+    `EvictionListener` of the chart cache.
+    """
 
     has_others: Final = False
 
@@ -82,10 +85,14 @@ class LedgerLimits:
         self._last_event_s: dict[bytes, float] = {}
         """The time of the last recent event about each identity."""
         self._running_lookups: dict[object, asyncio.Event] = {}
-        """The requesters whose own limit is being looked up, each with an event that is set afterwards."""
+        """The requesters whose access restrictions are being looked up, each with an asyncio event that is set when the
+        lookup ends.
+        """
 
     async def of_requester(self, requester: FhirRequester) -> Limit:
-        """Return the limit on the practitioner, their institution and their application."""
+        """Return the access restriction that applies to the practitioner, their institution or their application, for
+        all patients.
+        """
 
         async def look_up(_: Sequence[bytes]) -> list[Limit]:
             rule = partial(_requester_limit, requester, self._institution.clock_ms)
@@ -121,8 +128,8 @@ class LedgerLimits:
         return limits[_LICENCE] == NO_LIMIT
 
     async def of_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> dict[bytes, Limit]:
-        """Return each patient's limit. A patient is omitted if the node is unreachable and no earlier result is
-        cached.
+        """Return the requester's access restriction for each patient. A patient is omitted if the node is unreachable
+        and no earlier result is cached.
         """
         return await self._limits(requester, patients, partial(self._look_up_patients, requester))
 
@@ -207,18 +214,18 @@ class LedgerLimits:
         )
 
     def close_of(self, ledger_id: bytes, *, erased: bool = False) -> None:
-        """Stop reusing the results about a patient, reader, application or institution."""
+        """Invalidate the cached lookups about a patient, reader, application or institution."""
         self._last_event_s[ledger_id] = monotonic_s()
 
     def close_ended(self) -> None:
-        """Forget the events that are older than every reusable result."""
+        """Forget the ledger events that are too old to invalidate any cached lookup."""
         oldest_s = monotonic_s() - EVENT_RETENTION_S
         self._last_event_s = {
             ledger_id: at_s for ledger_id, at_s in self._last_event_s.items() if at_s > oldest_s
         }
 
     def close_others(self) -> None:
-        """Do nothing. Without events, a result is still reused for no longer than FRESH_MS."""
+        """Do nothing if the event stream is lost, because a cached lookup expires after FRESH_MS anyway."""
 
 
 def _requester_limit(requester: FhirRequester, time_ms: int, state: StateReader) -> Limit:

@@ -32,7 +32,7 @@ _FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
 }
 """The parameters that search the institution's patients, most selective first, with their fields in the index."""
 _BROAD: Final = len(_FIELDS)
-"""The rank of a criterion that selects a large share of all patients."""
+"""The penalty that is added to the sort rank of a criterion that matches a large share of all patients."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +83,9 @@ def requested_domains(parameters: Iterable[tuple[str, str]]) -> set[str]:
 
 
 def _group(name: str, values: Sequence[str]) -> tuple[int, frozenset[Term]]:
-    """Return a parameter's rank and terms. It has no terms if the index cannot evaluate it."""
+    """Return a search parameter's selectivity rank and its index terms. It has no terms if the patient index cannot
+    evaluate it.
+    """
     if name == "identifier":
         terms = {_identifier(search_value) for search_value in values}
         is_broad = any(not term.value for term in terms)

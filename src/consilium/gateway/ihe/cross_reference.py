@@ -140,7 +140,7 @@ class _Lookup:
         return target_systems - {self._base, *(term.system for term in self._identifiers(chart))}
 
     def _patient_entries(self, chart: OpenChart) -> list[Entry]:
-        """Return a chart's Patient resources, except those that another institution wrote without a known reason."""
+        """Return a chart's Patient resources, except unconfirmed ones that another institution wrote."""
         own_institution = self._pending_writes.institution
         return [
             entry

@@ -32,7 +32,8 @@ TRANSACTIONS: Final[Mapping[str, str]] = {
 }
 _PATIENT_IDENTIFIER: Final = re.compile(r"(?:patient|subject|beneficiary)(?::Patient)?\.identifier")
 _LIMITS: Final = ("gateway.too_costly", "gateway.too_often", "gateway.unreachable")
-"""The errors that keep a search from covering more than the open charts."""
+"""The error codes after which a search cannot use the patient index, and covers only the charts that are already open.
+"""
 _INDEX_NOT_SEARCHED: Final = (
     "The institution's patient index was not searched, so this result covers only your open charts. Do not conclude "
     "that a patient is new."

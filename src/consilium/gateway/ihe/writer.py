@@ -98,7 +98,9 @@ class ProfileWriter:
     async def _replacements(
         self, requester: FhirRequester, requests: Sequence[WriteRequest], base: str
     ) -> list[WriteRequest]:
-        """Check the documents that a submission replaces, and return the updates for those that it does not update."""
+        """Validate the documents that a submission replaces. Return a PATCH that marks each as superseded, unless the
+        submission already updates it.
+        """
         updated_ids = {
             request.id
             for request in requests

@@ -49,7 +49,9 @@ DIFFERENCES_MAX: Final = 1
 """
 _AGAIN: Final = "again"
 _SHARED_LISTS: Final = ("allergies", "diagnoses")
-"""The topics in which release ef180154 mixed the entries of all applications, which `_continued_lists` handles."""
+"""The lists for which release ef180154 stored the entries of all sending applications together. `_continued_lists`
+handles them.
+"""
 _NO_BASE: Final = uuid.UUID(int=0)
 
 
@@ -135,7 +137,9 @@ class MessageConverter:
         return effects
 
     def _patient_reference(self, system: str, number: str, patient: Json) -> str:
-        """Return a patient's reference. If release ef180154 knew the same person, they keep their earlier one."""
+        """Return a patient's FHIR reference. If release ef180154 stored the same person under another reference, return
+        that one.
+        """
         reference, former_reference = (
             self._record_ids.name("Patient", authority, number)
             for authority in (system, former_authority(system))
@@ -319,7 +323,7 @@ class _Message:
         }
 
     def _former_members(self, key: ResourceKey) -> set[str]:
-        """Return the active records that an earlier release stored for a report, under its topic of that time."""
+        """Return a report's active records that an earlier release stored under a different topic (grouping key)."""
         if key.former is None or key.former.topic == key.topic or key.topic[0] in _SHARED_LISTS:
             return set()
         return self._active_records.references_of(self._topic(key.former.topic))
@@ -330,7 +334,9 @@ class _Message:
     def _outdated_references(
         self, key: ResourceKey, retained_references: Set[str], *, is_ended: bool, is_erroneous: bool
     ) -> set[str]:
-        """Return the active records of a topic that this message withdraws, with the originals that contain them."""
+        """Return the references that this message retracts within a topic, such as an order or an allergy list. They
+        include the stored original messages that contain those records.
+        """
         active_references = self._active_records.references_of(self._topic(key.topic)) | self._former_members(
             key
         )

@@ -45,7 +45,9 @@ _UNKNOWN: Final = "receiving.unknown_patient"
 
 @dataclass(slots=True)
 class DeliveryResult:
-    """The result of a delivery. The caller must hold the `findings` before it acknowledges the message."""
+    """The result of queueing an HL7 v2 message's records. The caller must store the `findings` in the review queue
+    before it acknowledges the message.
+    """
 
     batches: list[AcceptedBatch] = field(default_factory=list)
     findings: list[Finding] = field(default_factory=list)
@@ -54,7 +56,7 @@ class DeliveryResult:
 
 @dataclass(frozen=True, slots=True)
 class Replay:
-    """The circumstances of a replay.
+    """The options for processing a message from the review queue again.
 
     Attributes:
         key: Derives the batch's idempotency key from the converted changes.

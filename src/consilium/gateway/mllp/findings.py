@@ -19,7 +19,7 @@ from consilium.ledger.errors import Refused
 
 @dataclass(frozen=True, slots=True)
 class MessageFindings:
-    """Builds the findings about one message. `key` is the message's idempotency key."""
+    """Builds the review queue entries (findings) about one HL7 v2 message. `key` is the message's idempotency key."""
 
     key: bytes
     message: Message

@@ -39,7 +39,7 @@ _ASSIGN_PATIENTS: Final = (
 
 
 class TopicRecord(NamedTuple):
-    """Links a record (`Observation/v2-…`) to its topic."""
+    """Links a record (`Observation/v2-…`) to its topic, which is the order, list or document that it belongs to."""
 
     topic: bytes
     reference: str

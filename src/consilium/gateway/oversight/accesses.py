@@ -88,7 +88,9 @@ def from_events(events: Iterable[Event]) -> list[Access]:
 def from_decision(
     transaction_id: bytes, operation_index: int, patient: bytes, decision: Decision
 ) -> Access | None:
-    """Return a patient's part of a decision in state, or None if it does not concern the patient."""
+    """Return the `Access` that a stored access decision describes for one patient, or None if the decision does not
+    concern that patient.
+    """
     lines = [
         accounting.AccessLine(
             index,
@@ -144,7 +146,7 @@ def visits(reads: Iterable[OwnReading]) -> list[list[OwnReading]]:
 
 
 def from_visit(reads: Sequence[OwnReading]) -> Access:
-    """Return the access that one group of `visits` describes."""
+    """Combine one group of local log entries, as `visits` returns them, into a single `Access`."""
     first_read, record_count = reads[0], len({record for reading in reads for record in reading.records})
     return Access(
         id=f"local-{first_read.sequence}",

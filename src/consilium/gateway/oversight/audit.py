@@ -78,7 +78,9 @@ class Finding(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def search_accesses(context: Context, request: Request) -> dict[str, Any]:
-    """Return the matching accesses and their flags. The rules see all of a person's accesses, whatever the filter."""
+    """Return the matching accesses and their flags for unusual access. The flags are computed from all of a person's
+    accesses, regardless of the filter.
+    """
     search_filter, status = request.parameters, await context.session.rpc.status()
     first_day, last_day, period = _period(search_filter, status)
     patient = await _patient(context, search_filter.patient)
@@ -270,7 +272,9 @@ def _emergency(
 
 
 def _period(search_filter: Filter | Selection, status: Mapping[str, Any]) -> tuple[date, date, range]:
-    """Return the first day, the last day, and their times. The default is the last DEFAULT_DAYS."""
+    """Return a search's first day, its last day, and the range of milliseconds that they span. The default is the last
+    DEFAULT_DAYS.
+    """
     last_day = (
         search_filter.last_day or datetime.fromtimestamp(status["clock"]["time_ms"] / 1_000, UTC).date()
     )

@@ -40,7 +40,9 @@ class AuditData(NamedTuple):
 
 
 async def load(session: Session, status: Mapping[str, Any], period: range, limits: Thresholds) -> AuditData:
-    """Load the period and its baseline. Each has its own limits, so a busy baseline cannot crowd out the period."""
+    """Load the accesses of the audited period and of the baseline period before it. Each has its own size limits, so a
+    busy baseline cannot crowd out the audited period.
+    """
     rpc, kinds = session.rpc, (*accesses.EVENT_KINDS, treatment.ATTESTED.name)
     baseline = range(period.start - BASELINE_DAYS * DAY_MS, period.start)
     (

@@ -16,8 +16,8 @@ from consilium.gateway.oversight.accesses import BREAK_GLASS, Access
 from consilium.gateway.oversight.event_scan import DAY_MS
 
 BASELINE_DAYS: Final = 30
-"""The days of history that the flags compare with. No treatment relationship lasts longer, so this history also shows
-all that were in force.
+"""The number of earlier days with which the rules compare a person's accesses. No treatment relationship lasts longer,
+so these days also include the start of every relationship that was in force.
 """
 EXEMPT_BASES: Final = frozenset({BREAK_GLASS, "legal-mandate", "policy", "representative"})
 """The access bases that are exempt from the relationship rule. The ledger has already checked a relationship or an

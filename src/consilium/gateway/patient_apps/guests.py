@@ -1,4 +1,5 @@
-"""Verify a patient's approval, and use the guest that the patient invited for the application.
+"""Verify a patient's approval of a SMART application, and sign that application's reads as a guest (the recipient of a
+share link from the patient).
 
 The portal creates an ordinary share link and hands it to the gateway. A link does not prove who sent it, because its
 recipient could forward it. The patient therefore also signs the approval.
@@ -110,7 +111,7 @@ async def approved_guest(institution_session: Session, request_id: str, approval
 
 
 async def guest_session(institution_session: Session, store: Store, grant: Grant) -> Session | None:
-    """Return a session that signs as a grant's guest.
+    """Return a ledger session that signs as the guest (share-link identity) of a patient application's OAuth grant.
 
     If the guest's access has ended on the ledger, revoke the grant and return None.
 
@@ -141,7 +142,9 @@ async def guest_session(institution_session: Session, store: Store, grant: Grant
 
 
 def _has_ended(guest_wallet: Wallet, patient: bytes, time_ms: int, state: StateReader) -> bool | None:
-    """Return whether a guest's access has ended, or None if the node is so far behind that it lacks the guest."""
+    """Return whether a share-link recipient's access has ended, or None if the node lags so far that it does not have
+    the recipient's key yet.
+    """
     ledger_key = identity.KEYS.get(state, guest_wallet.signing.public)
     if ledger_key is None:
         return None

@@ -67,7 +67,9 @@ class PortalApps:
         return await self._flow.begin(parameters, browser)
 
     async def session(self, grant: Grant) -> Session | None:
-        """Return the guest's session. If the ledger has ended its access, revoke the grant and return None."""
+        """Return the ledger session with which a patient's application reads. If the ledger has ended its access,
+        revoke the grant and return None.
+        """
         return await guest_session(self._institution, self._server.store, grant)
 
     async def _describe(self, request: web.Request) -> web.Response:

@@ -65,10 +65,10 @@ def searchset(
     *,
     is_incomplete: bool = False,
 ) -> dict[str, Any]:
-    """Return a searchset Bundle, with the warning that results may be incomplete.
+    """Return a searchset Bundle, which always ends with a general warning that results may be incomplete.
 
-    `total` counts the matches on all pages, and `next_url` is the URL of the next page. `is_incomplete` adds the
-    warning that allowed records are missing.
+    `total` counts the matches on all pages, and `next_url` is the URL of the next page. `is_incomplete` adds a second
+    warning, which says that records that the requester may read are missing.
     """
     missing_warnings = [partial_results.missing_entry()] if is_incomplete else []
     links = [{"relation": "self", "url": self_url}]

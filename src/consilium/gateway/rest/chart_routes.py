@@ -1,4 +1,6 @@
-"""The routes that staff may use without a licence. Every other route counts as a use of the chart."""
+"""The routes that staff may use without a professional licence. The gateway treats every other route as access to a
+patient's chart.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,9 @@ WORK_ROUTES: Final = frozenset(
         "/staff/review/{number}",
     }
 )
-"""The routes of the login, of a person's own patient list, and of the review queue, which checks its reviewers."""
+"""The routes that need no professional licence with any HTTP method: the login, a staff member's own patient list, and
+the review queue, which checks its reviewers itself.
+"""
 READ_ROUTES: Final = frozenset(
     {
         "/fhir/$lists",
@@ -38,7 +42,9 @@ A reader without a licence receives no patient lists and no handover notes from 
 """
 STAFF_ACTIONS: Final = "/staff/desk/"
 DEMOGRAPHICS: Final = frozenset({"identifier", "name", "family", "given", "birthdate", "gender", "_count"})
-"""The parameters with which work pages find a patient. Others, such as `_has`, could reveal clinical content."""
+"""The demographic parameters with which staff may search for a Patient without a professional licence. Others, such as
+`_has`, could reveal clinical content.
+"""
 
 
 def uses_chart(request: web.Request, requester: FhirRequester) -> bool:

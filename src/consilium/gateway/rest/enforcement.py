@@ -21,7 +21,7 @@ from consilium.ledger.errors import Refused
 
 GATE: Final = web.AppKey("gate", Gate)
 ADMITTED: Final = web.RequestKey("admitted", FhirRequester)
-"""The requester whom the gate has admitted."""
+"""The request key that holds the requester once the authorization gate has admitted the request."""
 HAS_NO_DATA: Final = web.RequestKey("has no data", bool)
 """Set for a response that needs no access token: that of an application's public route, or an error."""
 

@@ -26,10 +26,10 @@ class TranslatedSearch(NamedTuple):
 
 
 class OwnWrites(Charts, Protocol):
-    """Charts that include the requester's accepted writes."""
+    """Patient charts that also show the requester's own writes that are still queued for the ledger."""
 
     async def with_writes(self, requester: FhirRequester, chart: OpenChart) -> OpenChart:
-        """Return a chart with the requester's accepted writes."""
+        """Return the chart with the requester's own queued writes added."""
         ...
 
     async def own_newest(self, requester: FhirRequester, resource_type: str, identifier: str) -> Entry | None:
@@ -46,15 +46,17 @@ class OwnWrites(Charts, Protocol):
 
 
 class SenderView(Protocol):
-    """Translates between a sender's own ids and those of the charts."""
+    """Translates between the resource ids that a sending system assigned and the ids that the gateway uses
+    in charts.
+    """
 
     @property
     def writes(self) -> OwnWrites:
-        """The charts with accepted writes."""
+        """The patient charts, including the requester's own writes that are still queued for the ledger."""
         ...
 
     async def has_own_ids(self, requester: FhirRequester) -> bool:
-        """Return whether the sender has assigned any id."""
+        """Return whether the sending system has assigned its own id to any resource."""
         ...
 
     async def chart_id(self, requester: FhirRequester, resource_type: str, identifier: str) -> str:
@@ -74,7 +76,8 @@ class SenderView(Protocol):
 
 SENDERS: Final = web.AppKey[SenderView]("senders")
 SENDER: Final = web.RequestKey("sender", FhirRequester)
-"""The requester, if they have their own ids. The response then uses those ids."""
+"""The request key that holds the requester if it has assigned its own resource ids. The response then uses those ids.
+"""
 
 
 def charts_of(request: web.Request, charts: Charts) -> Charts:

@@ -1,4 +1,4 @@
-"""Apply a sender's merge assertion after a person has confirmed it."""
+"""Apply a sending system's request to merge two patients, after a reviewer has confirmed it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Convert a review item's original again with the current converters and sender profiles, and record the result.
+"""Convert a review item's original message or file again with the current converters and sender profiles, and record
+the result.
 
 A batch's idempotency key derives from the item and from the converted content. A repeated replay therefore records
 nothing, unless an edit, an assignment or a better converter has changed the result.

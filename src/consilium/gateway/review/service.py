@@ -89,7 +89,7 @@ class ReviewService:
             )
 
     async def edit(self, item_number: int, original: bytes, reason: str) -> Item:
-        """Store an edited copy of the original, which a replay then reads."""
+        """Store an edited copy of the item's original message or file. The next replay converts this copy."""
         async with self._deciding(item_number, EDIT, reason) as review_item:
             if not 0 < len(original) <= ORIGINAL_BYTES_MAX:
                 raise Refused(
@@ -130,7 +130,7 @@ class ReviewService:
             return await self._decide(item_number, DISCARD, reason, state=State.DISCARDED)
 
     async def replay(self, item_number: int, reason: str, replayer: Replayer) -> Item:
-        """Read an item's original again, and close the item if all of it is now in a chart.
+        """Convert an item's original message or file again, and close the item if all of its content is now in a chart.
 
         It is idempotent: the same content is never recorded twice, and a resolved item is left as it is.
         """

@@ -13,7 +13,9 @@ from consilium.ingest.review.items import Item
 from consilium.ingest.review.store import ReviewQueue
 
 SHOWN_BYTES_MAX: Final = 256 * 1024
-"""A longer original is shortened in a view. `consilium review show --original` saves all of it."""
+"""The maximum number of bytes of an item's original message or file that a view shows. `consilium review show
+--original` saves all of it.
+"""
 
 
 def summary(review_item: Item) -> dict[str, Any]:

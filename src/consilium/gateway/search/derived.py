@@ -1,6 +1,8 @@
-"""Add derived Provenances and member institutions to the charts of a search that can reach them.
+"""Add generated Provenance resources and the member institutions' Organization resources to the charts of a search that
+needs them.
 
-The additions last for one request. An include derives only the Provenances of the page's matches.
+The additions last for one request. For an include, the gateway generates only the Provenances of the matches on the
+current page.
 """
 
 from __future__ import annotations
@@ -31,7 +33,11 @@ def for_matching(charts: Sequence[OpenChart], query: Query, provenances: Provena
 def for_including(
     chart: OpenChart, matches: Sequence[Entry], query: Query, provenances: Provenances
 ) -> OpenChart:
-    """Return the chart in which to resolve includes. `chart` is one of those that `for_matching` returned."""
+    """Return the chart in which to resolve `_include` and `_revinclude`, with generated Provenances and Organizations
+    added if the query needs them.
+
+    `chart` is one of those that `for_matching` returned.
+    """
     types = {rule.type for rule in query.including}
     if PROVENANCE not in types or PROVENANCE in types_of(query):
         return chart

@@ -91,7 +91,10 @@ def _entry_at(indexes: Sequence[TypeIndex], position: int) -> Entry:
 def _resume_offset(
     indexes: Sequence[TypeIndex], sorted_positions: Sequence[int], resume_position: Place
 ) -> int:
-    """Return the offset after the last match sent, or its former offset if it no longer matches."""
+    """Return the offset at which the next page starts, which is just after the last resource of the previous page.
+
+    If that resource no longer matches the search, return the offset that it had.
+    """
     sent_count = min(resume_position.passed, len(sorted_positions))
     if sent_count and _entry_at(indexes, sorted_positions[sent_count - 1]).id == resume_position.last:
         return sent_count

@@ -24,9 +24,14 @@ from consilium.gateway.smart.store import GRANTS_MAX, Grant, lookup
 from consilium.ledger.errors import Refused
 
 SCREENS_PER_PERSON_MAX: Final = SESSIONS_PER_PRACTITIONER_MAX - 2
-"""Two keys are reserved for the endpoint, which starts its next session before the current one ends."""
+"""The maximum number of browser session keys per practitioner.
+
+Two more session keys are reserved for the gateway itself, which creates its next key before the current one expires.
+"""
 TIME_MS_MAX: Final = 2**62
-"""Keeps a requested expiry within a database column. The ledger rejects an invalid one."""
+"""The upper bound on a key's requested expiry, so that it fits in a database column. The ledger rejects an invalid
+expiry.
+"""
 
 _Hex32 = Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
 

@@ -47,7 +47,9 @@ BASIC_METHOD: Final = "client_secret_basic"
 POST_METHOD: Final = "client_secret_post"
 PUBLIC_METHOD: Final = "none"
 BEARER_METHOD: Final = "bearer"
-"""An access token of the client, which only the introspection endpoint accepts."""
+"""The authentication method in which a client presents one of its access tokens. Only the introspection endpoint
+accepts it.
+"""
 CONFIDENTIAL_METHODS: Final = (KEY_METHOD, BASIC_METHOD, POST_METHOD)
 
 _ID: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")

@@ -31,12 +31,12 @@ class _ClientsFile(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def paths(config: Config) -> list[Path]:
-    """Return the files that may exist."""
+    """Return the paths at which an earlier release may have left its login files."""
     return endpoint_paths(config, *_LOADERS)
 
 
 def load(transaction: DatabaseTransaction, path: Path) -> None:
-    """Import one of the files."""
+    """Import one of an earlier release's login files into the database."""
     require_stopped(path)
     _LOADERS[path.name](transaction, path)
 

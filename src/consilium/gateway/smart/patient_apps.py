@@ -21,7 +21,9 @@ class PatientApps(Protocol):
         """Store a valid authorisation request, and return the URL at which the patient decides on it."""
 
     async def session(self, grant: Grant) -> Session | None:
-        """Return the guest's session. If the ledger has ended its access, revoke the grant and return None."""
+        """Return the ledger session with which a patient's application reads. If the ledger has ended its access,
+        revoke the grant and return None.
+        """
 
 
 class NoPatientApps:
@@ -36,5 +38,5 @@ class NoPatientApps:
         raise Refused("smart.no_login")
 
     async def session(self, grant: Grant) -> Session | None:
-        """Return None."""
+        """Return None, because this server has no sessions for patients' applications."""
         return None

@@ -106,7 +106,9 @@ class ScopeSet:
 
     @property
     def restrictions(self) -> tuple[str, ...]:
-        """The scopes for each resource type that has a granular scope, in a fixed order."""
+        """The sorted scopes that apply to any resource type that a granular scope (one with search parameters)
+        restricts.
+        """
         restricted_types = {right.type for right in self.rights if right.restriction}
         if not restricted_types:
             return ()
@@ -127,7 +129,9 @@ class ScopeSet:
         )
 
     def _alternatives(self, resource_type: str) -> set[frozenset[Restriction]]:
-        """Return the restrictions of a type's read scopes, and those of its search scopes."""
+        """Return the search-parameter restrictions on a resource type: one set from its read scopes and one from its
+        search scopes.
+        """
         rights = [right for right in self.rights if right.type in (ALL, resource_type)]
         return {
             frozenset(right.restriction for right in rights if letter in right.letters) for letter in READS

@@ -177,7 +177,7 @@ def revoke_grants(transaction: DatabaseTransaction, *conditions: sa.ColumnElemen
 
 
 def _update_expiry(transaction: DatabaseTransaction, grant: Grant) -> None:
-    """End a grant when its last token expires."""
+    """Set a grant's stored expiry to that of its last token, but no later than the grant's own end."""
     last_expiry_query = sa.select(sa.func.max(TOKENS.c.until_ms)).where(TOKENS.c.grant_id == grant.id)
     until_ms = min(grant.until_ms, transaction.execute(last_expiry_query).scalar() or 0)
     transaction.execute(GRANTS.update().where(GRANTS.c.id == grant.id).values(until_ms=until_ms))

@@ -111,7 +111,9 @@ def routes(
 
 
 def chart_fingerprint(chart: OpenChart) -> str:
-    """Return a hash of a chart's resource versions, independent of the decisions that allowed them."""
+    """Return a hash of a chart's resource versions. It does not depend on which access decisions allowed
+    reading them.
+    """
     digest = blake2b(digest_size=MARK_BYTES)
     for version_line in sorted(
         f"{resource.type}/{resource.id}/{resource.version}/{resource.record.hex()}/{resource.confirmed}\n"
@@ -122,7 +124,11 @@ def chart_fingerprint(chart: OpenChart) -> str:
 
 
 def _contents(chart_read: ReadChart | None, institution: bytes) -> dict[str, Any]:
-    """Describe the records that the clinician may read: which are sensitive, releasable, or too large for a chart."""
+    """Return the chart's fingerprint and three lists of records that the clinician may read.
+
+    The lists hold the sensitive records, the documents that the institution could relabel as normal, and the records
+    that are too large to load into a chart.
+    """
     if chart_read is None:
         return {"mark": "", "sensitive": [], "releasable": [], "large": []}
     large_records = [
@@ -154,7 +160,9 @@ def _coverage(scope: Scope, compartments: Sequence[bytes]) -> str:
 
 
 async def _has_write_basis(session: Session, institution: bytes, patient: bytes) -> bool:
-    """Return whether a record that the institution writes now counts as confirmed."""
+    """Return whether the ledger has a reason for this institution to write to the patient's chart, so that a new record
+    would be marked as confirmed.
+    """
     reason = await CertifiedState(session.rpc).judge(
         lambda state: reasons.reason_of(state, institution, patient, session.clock_ms)
     )

@@ -22,7 +22,7 @@ _LIMITS: Final = {draft_texts.KIND: draft_texts.LIMITS, patients.KIND: patients.
 
 
 def paths(config: Config) -> list[Path]:
-    """Return the folders that may exist."""
+    """Return the folders in which an earlier release may have left drafts, patient lists and handovers."""
     return endpoint_paths(config, *_LIMITS, HANDOVERS_FOLDER)
 
 

@@ -1,7 +1,9 @@
-"""Find an institution's documents that are restricted only because their author has not released them.
+"""Find an institution's documents that are treated as sensitive only because their author has not labelled them N
+(normal).
 
-The ingestion pipeline classifies a released version again, and its result counts. This preview keeps the portal from
-offering a release that would fail, or that would separate a letter from the sensitive record that it was written for.
+Adding that label releases a document. The ingestion pipeline then classifies the new version, and its result is final.
+This preview keeps the portal from offering a release that would fail, or that would separate a letter from the
+sensitive record that it was written for.
 """
 
 from __future__ import annotations

@@ -229,7 +229,7 @@ class StaffWorkspace:
 async def _redact_handovers(
     request: web.Request, requester: FhirRequester, stored_handovers: list[Handover]
 ) -> list[Handover]:
-    """Replace each note that the gate withholds with a notice.
+    """Replace each handover note that the requester may not read with a message that says it is withheld.
 
     Dropping the note would hide the fact that no clinician has taken over the patient.
     """

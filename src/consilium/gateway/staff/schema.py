@@ -20,14 +20,19 @@ ITEMS: Final = SCHEMA.table(
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
     sa.Index("ix_workspace_items_kind", "kind", "until_ms"),
 )
-"""`value` is encrypted `layers` times: once for each patient whom it concerns, or once under the institution's key."""
+"""The table of drafts and per-shift patient lists.
+
+`value` is encrypted `layers` times: once for each patient whom it concerns, or once under the institution's key.
+"""
 MENTIONS: Final = SCHEMA.table(
     "mentions",
     sa.Column("item", sa.LargeBinary, primary_key=True),
     patient_column(primary_key=True),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
 )
-"""The patients in the text of an item that is not about one patient, such as the draft of a handover."""
+"""The table that lists the patients mentioned in an item that is not about one patient, such as the draft of a
+handover.
+"""
 HANDOVERS: Final = SCHEMA.table(
     "handovers",
     sa.Column("id", sa.Text, primary_key=True),

@@ -215,9 +215,10 @@ class EventEvaluator:
 
 
 def _disclosure(patient: bytes, focus: str, ledger_id: bytes) -> Disclosure:
-    """Describe an event to the gate.
+    """Return the description of an event's resource that the authorization gate checks before a notification is sent.
 
-    A removal names no patient, because the subscriber must learn of it even after an erasure or a denial.
+    For a removed resource, the description names no patient, because the subscriber must learn of the removal even
+    after an erasure or a denial.
     """
     resource_type = focus.partition("/")[0]
     return (

@@ -45,7 +45,10 @@ class QueuedEvent(NamedTuple):
 
 
 class NumberedEvent(NamedTuple):
-    """A numbered event. `focus` is a reference such as `Observation/…`, and `ledger_id` is its id on the ledger."""
+    """An event that passed the subscriber's access check and has its sequence number in the subscription.
+
+    `focus` is a reference such as `Observation/…`, and `ledger_id` is that resource's id on the ledger.
+    """
 
     number: int
     patient: bytes

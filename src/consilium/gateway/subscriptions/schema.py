@@ -38,7 +38,7 @@ SUBSCRIPTIONS: Final = SCHEMA.table(
     sa.Column("value", sa.LargeBinary, nullable=False),
     journaled=True,
 )
-"""A subscription that concerns exactly one patient belongs to that patient."""
+"""The table of subscriptions. The patient column is set only if a subscription concerns exactly one patient."""
 MENTIONS: Final = SCHEMA.table(
     "mentions",
     sa.Column("subscription", sa.Text, primary_key=True),
@@ -82,7 +82,9 @@ PROGRESS: Final = SCHEMA.table(
     sa.Column("name", sa.Text, primary_key=True),
     sa.Column("value", sa.Text, nullable=False),
 )
-"""How far the ledger's events and the proposed consents have been queued, and the subscriptions' revision."""
+"""The table of named progress values: the positions up to which ledger events and proposed consents have been queued,
+and a counter of changes to subscriptions.
+"""
 QUEUED_PROPOSALS: Final = SCHEMA.table("queued_proposals", sa.Column("id", sa.Text, primary_key=True))
 """The proposed consents that an earlier release had already queued."""
 CONNECTIONS: Final = SCHEMA.table(

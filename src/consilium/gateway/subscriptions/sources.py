@@ -56,7 +56,10 @@ class Source(Protocol):
         ...
 
     async def may_be(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:
-        """Return whether an event may be visible, without a logged access request. Raises the same errors as `news`."""
+        """Return whether the requester might be allowed to see an event, without making a logged access request.
+
+        Raises Refused if access cannot be determined now.
+        """
         ...
 
     async def stands(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:

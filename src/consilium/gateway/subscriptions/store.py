@@ -54,7 +54,7 @@ GENERATION: Final = "generation"
 PROPOSALS: Final = "proposals"
 TASKS: Final = "tasks"
 _NOT_RECORDS: Final = ("AuditEvent/", "Consent/proposed-")
-"""The references of the resources that never change."""
+"""The reference prefixes of the resources that never change: access log entries and proposed consents."""
 
 _IS_UNSENT: Final = EVENTS.c.sent == sa.false()
 _SUBSCRIPTIONS: Final = (
@@ -189,12 +189,18 @@ class Store:
         return stored_cursor
 
     def generation(self) -> int:
-        """Return the generation of the latest recovery for which the cursors have been rewound, or 0."""
+        """Return the generation number of the latest network recovery for which the event cursors have been rewound, or
+        0.
+        """
         with self.database.read() as transaction:
             return int(_progress(transaction, GENERATION) or 0)
 
     def rewind(self, fork: Bookmark) -> None:
-        """Move every cursor that names a discarded block back to the fork, unless another gateway has done so."""
+        """After a network recovery has discarded blocks, move every event cursor that points into them back to the fork
+        point.
+
+        Do nothing if another gateway has already done so.
+        """
         with self.database.write() as transaction:
             if fork.generation <= self.generation():
                 return

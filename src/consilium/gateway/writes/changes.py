@@ -185,7 +185,9 @@ class ResourceWriter:
     async def _assign_patients(
         self, steps: Sequence[Step], changes: Sequence[tuple[Step, Change]], accepted_batch: AcceptedBatch
     ) -> None:
-        """Set the patient of each step that had none, from the chart in which the pipeline stored its resource."""
+        """For each write whose patient was unknown, set the patient in whose chart the ingestion pipeline stored the
+        resource.
+        """
         for (step, change), record_id in zip(changes, accepted_batch.records, strict=True):
             if change.resource is not None and record_id is None:
                 step.record, step.before, step.status, step.warning = b"", None, 204, NOT_STORED
@@ -210,7 +212,9 @@ class ResourceWriter:
 
 
 class _Effects:
-    """Collects the versions and names of one accepted request."""
+    """Collects what one accepted request adds to the write store: resource versions, and the sender's ids and
+    identifiers for them.
+    """
 
     def __init__(self, requester: FhirRequester, batch_key: bytes, now_ms: int) -> None:
         self._requester = requester
@@ -221,7 +225,7 @@ class _Effects:
         self.moves: list[Move] = []
 
     def add(self, step: Step) -> AcceptedVersion | None:
-        """Add a step, and return the version that it has written, if any."""
+        """Add the effects of one planned write, and return the resource version that it has written, if any."""
         previous_version, version = step.before, None
         if previous_version is not None and (
             step.deletes or (step.moves and not previous_version.entry.deleted)
@@ -308,9 +312,11 @@ class _Effects:
 def _changes(
     requester: FhirRequester, step: Step, validated_resource: ValidatedResource | None, *, has_subject: bool
 ) -> Iterator[Change]:
-    """Yield a step's changes. A move marks the record in the original chart as entered in error.
+    """Yield the changes that one planned write submits to the ingestion queue.
 
-    `has_subject` means that the batch contains a patient's record, which determines the chart of the shared resources.
+    If the write moves a resource to another patient, the record in the original chart is marked as entered in error.
+    `has_subject` means that the batch contains a record about a patient, which determines the chart for the resources
+    that have no subject.
     """
     previous_version = step.before
     if previous_version is not None and (step.deletes or (step.moves and not previous_version.entry.deleted)):

@@ -1,4 +1,4 @@
-"""Combine open charts with the accepted writes that have not reached them yet.
+"""Add to cached patient charts the writes that the gateway has accepted but that are not in those charts yet.
 
 A writer reads and finds their own writes immediately, at any gateway and also without a quorum. Version numbers count
 everybody's accepted writes.
@@ -299,17 +299,19 @@ class PendingWrites:
         return missing_versions
 
     async def _recorded_as(self, chart: OpenChart, record_id: bytes) -> Entry | None:
-        """Return the chart entry for an accepted record, or for the original if the record was a duplicate."""
+        """Return the chart entry for a record that the ingestion queue accepted. If the record was a duplicate, return
+        the entry that it duplicates.
+        """
         queued_record = await self.queue.find(record_id)
         return None if queued_record is None else _by_record(chart).get(queued_record.record)
 
     async def status(self, version: AcceptedVersion) -> QueuedBatchStatus:
-        """Return the status of a version's batch."""
+        """Return the status of the ingestion batch that contains a resource version."""
         batch = await self.batch_of(version)
         return QueuedBatchStatus.ANCHORED if batch is None else batch.status
 
     async def batch_of(self, version: AcceptedVersion) -> AcceptedBatch | None:
-        """Return the batch that last carried a version, or None if the queue has pruned it.
+        """Return the latest ingestion batch that contained a resource version, or None if the queue has pruned it.
 
         A version that is held for an automatic retry is still pending.
         """

@@ -69,7 +69,9 @@ class WritePlanner:
         self._references = ReferenceResolver(finder, requester, base, self._steps)
         self._creates_by_condition: dict[tuple[str, str, object], Step] = {}
         self._owners: set[bytes | Step] = set()
-        """The patients that the request writes about. A patient without an account is the step that creates them."""
+        """The patients that the request writes about. A patient who has no account yet is represented by the write that
+        creates their Patient resource.
+        """
         self._is_retry: bool | None = None
 
     async def plan(self) -> list[Step]:
@@ -177,7 +179,10 @@ class WritePlanner:
             step.record = new_id()
 
     async def _place_shared(self, step: Step) -> None:
-        """Give a resource without a subject the request's only patient, or else the only one that it refers to."""
+        """Choose the patient's chart for a resource that has no subject.
+
+        Use the request's patient if there is exactly one, and otherwise the only patient to whose resources it refers.
+        """
         owners = self._owners
         if len(owners) != 1 and not any(link.is_subject for link in step.links):
             await self._references.resolve_others(step)
@@ -263,7 +268,9 @@ class WritePlanner:
             step.status = 201
 
     def _is_own(self, version: CurrentVersion) -> bool:
-        """Return whether the institution may change a resource. Each institution may describe the patient."""
+        """Return whether this institution may change a resource. It may change the resources that it authored, and the
+        account's Patient resource.
+        """
         is_person = (version.entry.type, version.entry.id) == ("Patient", version.patient.hex())
         return is_person or version.entry.author == self._pending_writes.institution
 
@@ -298,7 +305,10 @@ class WritePlanner:
             await self._check_id(step, step.value["id"])
 
     async def _check_id(self, step: Step, resource_id: str) -> None:
-        """Apply the id in the body of a conditional update. A sender may give its id to another source's resource."""
+        """Check the id in the body of a conditional update against the resource that the condition matched.
+
+        A sender may assign its own id to a resource that came from another source.
+        """
         requester, version_by_condition = self._requester, step.before
         self._references.stored_names[Name(step.kind, OWN_ID, resource_id)] = await self._finder.own(
             requester, step.kind, resource_id
@@ -409,14 +419,16 @@ def _names_a_patient(resource: Mapping[str, Any]) -> bool:
 
 
 def _has_owner(step: Step) -> bool:
-    """Return whether a step says which patient it writes about."""
+    """Return whether a planned write identifies the patient whom its resource is about."""
     if step.request.method == "DELETE" or step.is_shared or step.same_as is not None:
         return False
     return step.kind == "Patient" or step.patient is not None or step.subject is not None
 
 
 def _is_late(step: Step, current_version: CurrentVersion) -> bool:
-    """Return whether an update is older than the current version by its sender's time or status."""
+    """Return whether an update arrived out of order: it has an earlier `issued` time than the current version, or would
+    replace a later result with a preliminary one.
+    """
     new_resource, old_resource = step.value, current_version.entry.resource
     new_ms, old_ms = time_ms(new_resource.get("issued")), time_ms(old_resource.get("issued"))
     if current_version.entry.deleted or not (step.own_id or step.request.condition):
@@ -429,9 +441,10 @@ def _is_late(step: Step, current_version: CurrentVersion) -> bool:
 
 
 def _require_evidence(step: Step, matched_version: CurrentVersion, *, is_searchable: bool) -> None:
-    """Reject a conditional request that would reveal an account id from a record number alone, as `$match` does.
+    """Reject a conditional request that would reveal a patient's account id to a caller who knows only the medical
+    record number.
 
-    The pipeline checks the demographics of an update.
+    `$match` applies the same rule. For an update, the ingestion pipeline checks the demographics.
     """
     if step.request.method == "PATCH" and not is_searchable:
         raise Refused("gateway.not_found", "no such Patient exists")

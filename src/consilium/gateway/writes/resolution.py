@@ -37,7 +37,7 @@ class ReferenceResolver:
         self._requester = requester
         self._base = base
         self.stored_names: dict[Name, list[NamedResource]] = {}
-        """The stored resources for each of the sender's names that the request uses."""
+        """The stored resources for each sender-assigned id, identifier or full URL that the request uses."""
         self._searched: dict[tuple[str, bytes | None], Step | Existing] = {}
         self._entries: dict[str | Name, Step] = {}
         writing_steps = [
@@ -63,7 +63,9 @@ class ReferenceResolver:
         }
 
     def names_used(self, steps: Sequence[Step]) -> set[Name]:
-        """Find the steps' references, and return the sender's names that they may refer to. This is CPU-heavy."""
+        """Find the references in the writes, and return the sender-assigned ids, identifiers and full URLs that they
+        may refer to. This is CPU-heavy.
+        """
         for step in steps:
             step.links = links_in(step.value)
         names = {self._name(link.text) for step in steps for link in step.links}
@@ -189,7 +191,9 @@ class ReferenceResolver:
         ]
 
     def stored_form(self, step: Step) -> Mapping[str, Any]:
-        """Return a resource with the references that its record must have."""
+        """Return the resource as it will be stored, with each resolved reference rewritten to its target's stored
+        address.
+        """
         sender_url = sender_base(self._requester.sender)
 
         def stored_reference(reference_text: str) -> str | None:
@@ -209,7 +213,7 @@ class ReferenceResolver:
 
 
 def served_form(step: Step) -> Mapping[str, Any]:
-    """Return a resource with the references that its chart will serve."""
+    """Return the resource as reads will return it, with each resolved reference rewritten to `Type/id` in the chart."""
 
     def served_reference(reference_text: str) -> str | None:
         target = _final(step.targets.get(reference_text))

@@ -1,4 +1,6 @@
-"""The tables of the FHIR endpoint's writes: the senders' names for resources, and the recently accepted versions."""
+"""The tables of the FHIR endpoint's writes: the ids, identifiers and full URLs that senders assign to resources, and
+the recently accepted resource versions.
+"""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ class SenderIds:
         self._database = pending_writes.store.database
 
     async def has_own_ids(self, requester: FhirRequester) -> bool:
-        """Return whether the sender has assigned any id."""
+        """Return whether the sending system has assigned its own id to any resource."""
         return await self._database.query_grouped(self._store.has_names, requester.sender, OWN_ID)
 
     async def chart_id(self, requester: FhirRequester, resource_type: str, identifier: str) -> str:
@@ -169,7 +169,7 @@ def _with_ledger_id(parameter: str, value: str) -> tuple[str, str]:
 
 
 def _names_in(resource_type: str, parameter: str, value: str) -> Iterator[Name]:
-    """Yield the sender's names that a search value may refer to."""
+    """Yield the sender-assigned ids and identifiers that a search value may refer to."""
     if parameter == "identifier" or _OF_PATIENT.fullmatch(parameter):
         yield Name(
             resource_type if parameter == "identifier" else "Patient", IDENTIFIER, remove_escapes(value)

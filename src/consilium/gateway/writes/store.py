@@ -1,4 +1,6 @@
-"""The store of senders' names and recently accepted versions, which all of an institution's gateways share."""
+"""The store of sender-assigned resource ids and identifiers and of recently accepted resource versions. All of an
+institution's gateways share it.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +39,10 @@ _VERSIONS: Final = VERSIONS.select().where(VERSIONS.c.version.in_(_KEYS))
 
 
 class Name(NamedTuple):
-    """A name for a resource of type `kind`. `form` is OWN_ID, IDENTIFIER (a search token) or FULL_URL."""
+    """An id, identifier or full URL by which a sending system refers to a resource of type `kind`.
+
+    `form` is OWN_ID, IDENTIFIER (a search token) or FULL_URL.
+    """
 
     kind: str
     form: str
@@ -45,7 +50,7 @@ class Name(NamedTuple):
 
 
 class NamedResource(msgspec.Struct, frozen=True):
-    """A sender's name and the resource that it stands for.
+    """A sender-assigned id, identifier or full URL, and the resource that it refers to.
 
     `id` is the resource's id in the chart, and `address` is the full URL of its record, if that is known.
     """
@@ -92,9 +97,9 @@ class Move(NamedTuple):
 
 
 class WriteEffects(NamedTuple):
-    """The changes that one request makes to the store.
+    """The changes that one FHIR write request makes to the write store.
 
-    Saving it also removes each identifier of the `versions` that is missing from `names`.
+    Saving them also removes the stored identifiers of the resources in `versions` that `names` no longer lists.
     """
 
     versions: Sequence[AcceptedVersion] = ()
@@ -103,7 +108,8 @@ class WriteEffects(NamedTuple):
 
 
 class WriteStore:
-    """Stores senders' names for resources and recently accepted versions.
+    """Stores the ids, identifiers and full URLs (names) by which senders refer to resources, and the recently accepted
+    resource versions.
 
     The constructor and all methods do blocking I/O, and raise Refused `database.*`.
     """
@@ -143,7 +149,9 @@ class WriteStore:
     # --- names --------------------------------------------------------------------------------------------------------
 
     def has_names(self, sender: bytes, form: str | None = None) -> bool:
-        """Return whether a sender has any name, or any name of one form."""
+        """Return whether any id, identifier or full URL is stored for a sender. `form` restricts the check to one of
+        these kinds.
+        """
         with self.database.read() as transaction:
             query = _ANY_NAME_OF_FORM if form else _ANY_NAME
             return transaction.execute(query, {"of": self._sender(sender), "form": form}).first() is not None
@@ -151,7 +159,9 @@ class WriteStore:
     def resources_by_name(
         self, names: Collection[Name], sender: bytes | None
     ) -> dict[Name, list[NamedResource]]:
-        """Map each known name to its resources, newest first. If `sender` is None, every sender's names count."""
+        """Map each known id, identifier or full URL to its resources, newest first. If `sender` is None, search those
+        of every sender.
+        """
         keys = [self._name(name) for name in names]
         grouped_resources: dict[Name, list[NamedResource]] = {}
         for resource in self._select_names(_BY_NAME if sender is None else _SENDERS_BY_NAME, keys, sender):
@@ -159,7 +169,9 @@ class WriteStore:
         return grouped_resources
 
     def names_of(self, sender: bytes, resources: Collection[tuple[str, str]]) -> list[NamedResource]:
-        """Return a sender's names for the resources with these types and ids, newest first."""
+        """Return the ids, identifiers and full URLs that a sender uses for the resources with these types and ids,
+        newest first.
+        """
         keys = [self._resource(*type_and_id) for type_and_id in resources]
         return self._select_names(_SENDERS_BY_RESOURCE, keys, sender)
 
@@ -178,7 +190,10 @@ class WriteStore:
         return sorted(resources, key=lambda resource: -resource.at_ms)
 
     def _move(self, transaction: DatabaseTransaction, move: Move) -> None:
-        """Point every sender's names to the new resource. If `move.to.sender` has no own id, it keeps the former id."""
+        """Redirect every sender's ids and identifiers for a moved resource to its new patient, id and address.
+
+        If `move.to.sender` has assigned no id to the resource, that sender can keep using the former id.
+        """
         target, is_former = move.to, NAMES.c.resource == self._resource(move.to.name.kind, move.former)
         packed_names = transaction.execute(sa.select(NAMES.c.value).where(is_former)).scalars().all()
         names = [

@@ -107,7 +107,7 @@ class TargetFinder:
         return None if compartment is None else compartment.patient
 
     async def person(self, requester: FhirRequester, patient: bytes) -> CurrentVersion:
-        """Return an account's Patient. It is a placeholder if the requester can read none."""
+        """Return the current Patient resource of an account, or a placeholder if the requester can read none."""
         try:
             version = await self._pending_writes.newest(requester, patient, "Patient", patient.hex())
         except Refused as refusal:
@@ -147,7 +147,7 @@ class TargetFinder:
     async def own(
         self, requester: FhirRequester, resource_type: str, resource_id: str
     ) -> list[NamedResource]:
-        """Return the resources to which the sender has given an id, newest first."""
+        """Return the resources to which the sender has assigned the id `resource_id`, newest first."""
         name = Name(resource_type, OWN_ID, resource_id)
         return (await self._database.query(self._store.resources_by_name, [name], requester.sender)).get(
             name, []

@@ -1,4 +1,6 @@
-"""Check a write's form, scope and resource before anything is looked up."""
+"""Check that a write request is well-formed, is within the token's scope and has a valid resource, before any stored
+data is read.
+"""
 
 from __future__ import annotations
 

@@ -74,7 +74,8 @@ class PhraseKind(Enum):
 
 
 class Phrase(NamedTuple):
-    """A compiled phrase. Several words can fill each of its `slots`.
+    """A compiled keyword phrase. Each of its `slots` is the id of a set of alternative words, any of which may occur at
+    that position.
 
     If `allows_gaps` is set, the words may be apart and in any order.
     """
@@ -87,7 +88,9 @@ class Phrase(NamedTuple):
 
 
 SlotMatches = Mapping[int, str]
-"""Maps each slot that a word of the text can fill to the keyword that it matched."""
+"""The keyword matches of one word in a text. Each key is the id of a set of alternative keywords (a slot), and its
+value is the keyword that matched.
+"""
 NO_MATCHES: Final[SlotMatches] = {}
 
 
@@ -126,18 +129,20 @@ class Lexicon:
         self._prefix_lengths = sorted({len(prefix) for prefix in self._prefixes})
         self._suffix_lengths = sorted({len(suffix) for suffix in self._suffixes})
         self.slots_of = lru_cache(_REMEMBERED_WORDS)(self._slots_of)
-        """Returns the slots that a word can fill, each with the matching keyword."""
+        """Returns the ids of the keyword sets (slots) that a word matches, each with the matching keyword."""
 
     def single(self, slot: int) -> list[Phrase]:
-        """Return the one-word phrases for a slot."""
+        """Return the one-word phrases that consist of this set of alternative keywords (slot)."""
         return self._singles.get(slot, [])
 
     def longer(self, first_slot: int) -> dict[int, list[Phrase]]:
-        """Return the multi-word phrases that start with a slot, keyed by their second slot."""
+        """Return the multi-word phrases that start with this set of alternative keywords (slot), keyed by the slot of
+        their second word.
+        """
         return self._longer.get(first_slot, {})
 
     def _slots_of(self, word: str) -> SlotMatches:
-        """Return the slots that a word can fill."""
+        """Return the ids of the keyword sets (slots) that a word matches, each with the matching keyword."""
         folded_word = _folded(word)
         matches = dict(self._case_sensitive.get(word, NO_MATCHES))
         for singular in _singulars(folded_word):

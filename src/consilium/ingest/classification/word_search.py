@@ -238,9 +238,9 @@ def _is_close_ordinary(phrase: Phrase) -> bool:
 def _locate_phrase(
     phrase: Phrase, first_position: int, second_position: int, words: Mapping[int, SlotMatches]
 ) -> dict[int, str]:
-    """Locate all words of a phrase, given its first two.
+    """Find the positions of all words of a phrase in a text, given the positions of its first two words.
 
-    One compound word can fill two slots of a phrase that allows gaps.
+    If the phrase allows gaps, one compound word can match two of its words.
     """
     if not phrase.allows_gaps and second_position != first_position + 1:
         return {}

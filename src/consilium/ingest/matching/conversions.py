@@ -15,7 +15,7 @@ from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.record_index import Versions
 
 GROUPED_KINDS: Final = ("Observation", "DiagnosticReport")
-"""The resource types that converters group differently."""
+"""The resource types whose content different converter versions may split into resources differently."""
 
 Evidence = Callable[[RecordFingerprint], Iterable[Hashable]]
 Condition = Callable[[RecordFingerprint, RecordFingerprint], bool]
@@ -24,7 +24,11 @@ Condition = Callable[[RecordFingerprint, RecordFingerprint], bool]
 def pair_conversions(
     new_by_position: Mapping[int, RecordFingerprint], resources: Sequence[Versions]
 ) -> dict[int, tuple[Versions, RecordFingerprint]]:
-    """Return, by the position of each paired new fingerprint, the earlier resource and its matching version."""
+    """Match newly converted resources with the chart's records from earlier conversions.
+
+    The result maps the position of each matched new resource to the earlier resource's versions and the version that
+    matched.
+    """
     earlier_conversions = [
         (versions, fingerprint)
         for versions in resources
@@ -115,12 +119,13 @@ def pair_conversions(
 def obsolete_conversions(
     new_fingerprints: Sequence[RecordFingerprint], resources: Sequence[Versions]
 ) -> list[Versions]:
-    """Return the earlier conversions of the original documents that are being converted again. The caller must withdraw
-    those that stay unpaired.
+    """Return the resources that were converted earlier from the source documents that are now converted again. The
+    caller must withdraw those that match no newly converted resource.
 
-    Converters group measurements and text differently, so those are always included. Other records are included only if
-    the new conversion has their type, so that an allergy is never withdrawn because a converter cannot read it. A
-    record is also included if its successor arrives from a document that is not older.
+    Converters group measurements and text differently, so Observations and DiagnosticReports are always included. Other
+    records are included only if the new conversion has their type, so that an allergy is never withdrawn because a
+    converter cannot read it. A record is also included if the resource that replaces it arrives from a document that is
+    not older.
     """
     converted_kinds = {
         (fingerprint.source, fingerprint.kind)

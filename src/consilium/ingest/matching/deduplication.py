@@ -215,7 +215,9 @@ class RecordDeduplicator:
         self._batch_resources: set[int] = set()
         """The resources that this batch contains. Each is identified by the `id()` of its list of versions."""
         self._renamed: dict[str, str] = {}
-        """Maps the reference of each skipped conversion to that of the record in the chart."""
+        """For each converted resource that was skipped as a duplicate, this maps its reference to the reference of the
+        existing record in the chart.
+        """
         self._lost_ids: set[bytes] = set()
         self._false_duplicates: set[bytes] = set()
         self._by_identifier: dict[bytes, dict[int, Versions]] = {}
@@ -343,8 +345,10 @@ class RecordDeduplicator:
         ]
 
     def _pair_conversions(self, arrivals: Sequence[_Incoming]) -> dict[int, _Pair]:
-        """Pair converted resources that match no record by key or name with existing records that nothing else in this
-        batch matches.
+        """Match resources converted from another format with the chart's records from earlier conversions.
+
+        Only incoming resources that match no record by key or name are considered, and only records that no other
+        resource of the batch matches.
         """
         if not any(arrival.new.source for arrival in arrivals):
             return {}
@@ -445,7 +449,9 @@ class RecordDeduplicator:
         return self._add(arrival, versions)
 
     def _note_alias(self, fingerprint: RecordFingerprint, versions: Versions) -> None:
-        """Store a resource's alternative key, even if the version that carries it is skipped."""
+        """Store the key that a resource has under its other order number (placer or filler), even if the incoming
+        version that states this key is skipped.
+        """
         newest_version = versions[-1]._replace(alias=fingerprint.alias, alias_group=fingerprint.alias_group)
         if newest_version.record not in self._added_ids:
             self._observe(newest_version, versions)
@@ -630,7 +636,9 @@ class RecordDeduplicator:
     # --- status changes -----------------------------------------------------------------------------------------------
 
     def _note_statuses(self, source_versions: Sequence[SourceVersion]) -> dict[bytes, str]:
-        """Note each order's latest status change. Return the numbers of the orders that have a new one, by group."""
+        """Store each order's latest status change from the batch. Return the order numbers whose status has changed,
+        keyed by the hash that identifies each order.
+        """
         changed_orders = {}
         for version, change in [
             (source_version, change)
@@ -655,7 +663,9 @@ class RecordDeduplicator:
         )
 
     def _change_statuses(self, changed_orders: Mapping[bytes, str]) -> None:
-        """Give the orders on the ledger their new status, and report each change whose order is unknown."""
+        """Write a new version of each recorded order whose status has changed, and report each status change whose
+        order is unknown.
+        """
         unknown_orders = dict(changed_orders)
         for versions in filter(None, self._index.resources if changed_orders else ()):
             order = versions[-1]
@@ -703,8 +713,8 @@ class RecordDeduplicator:
                     self._observe(note, versions)
 
     def _restore_serial_results(self, arrivals: Sequence[_Incoming]) -> None:
-        """Restore a result that a correction replaced by mistake, once the version that it really corrects has
-        arrived.
+        """Restore a result that was withdrawn because a correction was matched to it by mistake. The mistake becomes
+        evident when the result that the correction really refers to arrives late.
         """
         matched_keys = set()
         for key, sent_at in retimed_corrections.original_times([arrival.new for arrival in arrivals]).items():
@@ -725,8 +735,8 @@ class RecordDeduplicator:
     # --- withdrawals --------------------------------------------------------------------------------------------------
 
     def _replace_groups(self, source_versions: Sequence[SourceVersion]) -> dict[bytes, tuple[int, int]]:
-        """Record which groups the batch replaces completely, and return each group's replacement time and sequence
-        number.
+        """Record which reports or lists the batch replaces completely, and return the time and sequence number of each
+        replacement.
         """
         replaced_groups: dict[bytes, tuple[int, int]] = {}
         for version in source_versions:
@@ -742,7 +752,9 @@ class RecordDeduplicator:
     def _withdraw_omitted(
         self, replaced_groups: Mapping[bytes, tuple[int, int]], resource_type: str | None = None
     ) -> None:
-        """Withdraw the members of replaced groups that the batch lacks, or only those of one resource type."""
+        """Withdraw the resources that belonged to a replaced report or list but are missing from its new version. If
+        `resource_type` is given, withdraw only resources of that type.
+        """
         for versions in filter(None, self._index.resources if replaced_groups else ()):
             newest_version = versions[-1]
             if (
@@ -872,8 +884,8 @@ def _empty_fingerprint(**fields: Any) -> RecordFingerprint:
 
 
 def _restated(known_version: RecordFingerprint, repeated_version: RecordFingerprint) -> RecordFingerprint:
-    """Return a known version updated to the time at which its sender repeated it. A delayed version must be newer than
-    that time to replace it.
+    """Return a stored version's fingerprint with the timestamps of a message that resent the same content. A version
+    that arrives late must then be newer than that message to replace the stored one.
     """
     return known_version._replace(
         updated_ms=known_version.updated_ms if repeated_version.key else repeated_version.updated_ms,
@@ -895,7 +907,9 @@ def _is_retracted(fingerprint: RecordFingerprint) -> bool:
 def _precedes(
     position: int, member: _Incoming, replacing_position_and_version: tuple[int, SourceVersion]
 ) -> bool:
-    """Return whether a member's group is replaced by a later message in the same file that has the same timestamps."""
+    """Return whether the report or list that a resource belongs to is replaced by a later message in the same file,
+    where both messages have the same timestamps.
+    """
     own_version, (replacing_position, replacing_version) = member.version, replacing_position_and_version
     is_tie = (own_version.sent_ms, own_version.message_ms) == (
         replacing_version.sent_ms,
@@ -905,8 +919,9 @@ def _precedes(
 
 
 def _names_its_patient(arrival: _Incoming) -> bool:
-    """Return whether a resource comes from a source server and has a subject. Resources from the FHIR endpoint are
-    excluded, because it moves them itself.
+    """Return whether a resource has a URL on a source server and names its patient, so that a change of patient can be
+    detected. Resources from the gateway's own FHIR endpoint are excluded, because the endpoint moves them between
+    charts itself.
     """
     url = arrival.new.reference
     return (

@@ -43,7 +43,9 @@ class Stage(IntEnum):
 
 
 class Withdrawal(IntEnum):
-    """Whether a version only withdraws its resource. After `ERASED`, a later version starts a new record."""
+    """Whether a version marks its resource as withdrawn or erased instead of giving it new content. After `ERASED`, a
+    later version starts a new record.
+    """
 
     NONE = 0
     WITHDRAWN = 1
@@ -117,7 +119,7 @@ class RecordFingerprint(NamedTuple):
 
     @property
     def sent_at(self) -> tuple[int, int]:
-        """The version's position in its sender's order."""
+        """The sort key that orders the versions from one sender: the time of issue, and then a sequence number."""
         return self.sent_ms, self.sequence
 
     @property
@@ -127,12 +129,12 @@ class RecordFingerprint(NamedTuple):
 
     @property
     def codes(self) -> set[bytes]:
-        """The hashes in `concept`."""
+        """The hashes of a converted resource's main code and its translations, which `concept` stores concatenated."""
         return set(_split(self.concept))
 
     @property
     def is_original(self) -> bool:
-        """Whether the record holds the original of converted resources."""
+        """Whether the record holds the source message or document from which other resources were converted."""
         return bool(self.source) and self.source == self.essence
 
 
@@ -211,7 +213,9 @@ class Fingerprinter:
     def converted(
         self, fingerprint: RecordFingerprint, resource: Mapping[str, Any], source_hash: bytes
     ) -> RecordFingerprint:
-        """Return a fingerprint with the fields by which other conversions of the same resource are recognised."""
+        """Return a converted resource's fingerprint with the hashes of its source document, content and codes added.
+        They identify the same resource in another conversion, where its id differs.
+        """
         if fingerprint.is_original:
             return fingerprint
         return fingerprint._replace(
@@ -245,7 +249,9 @@ def canonical_content(resource: Mapping[str, Any]) -> str:
 
 
 def derived_references(original: Mapping[str, Any]) -> list[str]:
-    """Return the references of the resources that were converted from an original, including its patient."""
+    """Given the DocumentReference that holds a source message or document, return the references of the resources that
+    were converted from it, including its patient.
+    """
     contexts = values.parts(original.get("context"))
     related = [
         related_resource for context in contexts for related_resource in values.parts(context.get("related"))
@@ -255,7 +261,9 @@ def derived_references(original: Mapping[str, Any]) -> list[str]:
 
 
 def holds_original(resource: Mapping[str, Any]) -> bool:
-    """Return whether a resource holds the original of converted resources."""
+    """Return whether a resource is a DocumentReference that holds the source message or document from which other
+    resources were converted.
+    """
     return bool(_original_text(resource))
 
 
@@ -312,7 +320,9 @@ def _without_names(value: Any) -> Any:
 
 
 def _original_text(resource: Mapping[str, Any]) -> str:
-    """Return the original that a resource holds, without its line ends and framing, or an empty text."""
+    """Return the source message or document that a DocumentReference holds, without its line ends and framing. Return
+    an empty string for any other resource.
+    """
     if resource.get("resourceType") != "DocumentReference":
         return ""
     contents = resource.get("content")

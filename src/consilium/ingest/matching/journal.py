@@ -234,14 +234,16 @@ class IntakeJournal:
     # --- records ------------------------------------------------------------------------------------------------------
 
     def marks(self, identity: bytes) -> frozenset[bytes]:
-        """Return the category hashes of an account's records (`ingest/matching/earlier_records.py`)."""
+        """Return the keyed hashes that record the sensitivity categories of an account's imported records
+        (`ingest/matching/earlier_records.py`).
+        """
         with self.database.read() as transaction:
             return frozenset(
                 transaction.execute(_MARKS, {"of": self.database.patient_ref(identity)}).scalars()
             )
 
     def mark(self, identity: bytes, category_hashes: Iterable[bytes]) -> None:
-        """Durably add category hashes for an account."""
+        """Durably add keyed hashes that record the sensitivity categories of an account's imported records."""
         patient_ref = self.database.patient_ref(identity)
         if rows := [{"patient": patient_ref, "mark": category_hash} for category_hash in category_hashes]:
             with self.database.write() as transaction:
@@ -340,9 +342,9 @@ class IntakeJournal:
             )
 
     def place(self, identity: bytes, updated_ms_by_url: Mapping[str, int]) -> list[Placement]:
-        """Durably note that the resources at these URLs belonged to an account at these times.
+        """Durably record that the resources at these source URLs belonged to this patient's account at these times.
 
-        Return the placements of the same URLs in other accounts.
+        Return the entries that assign the same URLs to other accounts.
         """
         patient_ref = self.database.patient_ref(identity)
         urls_by_hash = {self.database.lookup("intake.url", url): url for url in updated_ms_by_url}

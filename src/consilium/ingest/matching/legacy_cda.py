@@ -45,7 +45,9 @@ _FINDINGS: Final = ("value", "component", "conclusion", "presentedForm", "note",
 
 
 class _Entry(NamedTuple):
-    """A resource in the form in which both conversions are compared. `ids` do not depend on the resource's type."""
+    """A resource in a normalised form, in which the output of the legacy and the current C-CDA converter can be
+    compared. `ids` do not depend on the resource's type.
+    """
 
     fingerprint: RecordFingerprint
     ids: frozenset[bytes]
@@ -53,7 +55,9 @@ class _Entry(NamedTuple):
 
 
 class LegacyDocuments:
-    """Collects a chart's records one at a time, and keeps only their hashes. The methods are CPU-heavy."""
+    """Matches a chart's records from the legacy C-CDA converter with the current converter's output. It receives the
+    records one at a time, and keeps only their hashes. The methods are CPU-heavy.
+    """
 
     def __init__(self, fingerprinter: Fingerprinter) -> None:
         self._fingerprinter = fingerprinter
@@ -61,7 +65,9 @@ class LegacyDocuments:
         self._recorded: dict[bytes, _Entry] = {}
 
     def note(self, fingerprint: RecordFingerprint, resource: Mapping[str, Any]) -> None:
-        """Remember what `link` needs to know about a record."""
+        """Store a record's hashes for `link`. If the record holds an original C-CDA document, convert that document
+        again and store the hashes of the resulting resources.
+        """
         if fingerprint.is_original:
             if fingerprint.source not in self._reconverted and (document := _document(resource)) is not None:
                 self._reconverted[fingerprint.source] = list(self._convert(document))
@@ -69,7 +75,9 @@ class LegacyDocuments:
             self._recorded[fingerprint.record] = self._entry(fingerprint, _comparable(resource))
 
     def link(self, fingerprints: Iterable[RecordFingerprint]) -> dict[bytes, RecordFingerprint]:
-        """Return the fingerprints that have a successor, by record."""
+        """Return, by record id, the fingerprints of the legacy records for which the current converter produces a
+        replacement. Each names that replacement in `successor`.
+        """
         fingerprints_by_source: dict[bytes, list[RecordFingerprint]] = {}
         for fingerprint in fingerprints:
             if fingerprint.source in self._reconverted and fingerprint.record in self._recorded:
@@ -156,7 +164,9 @@ def _same_entry(old_entry: _Entry, entries: Sequence[_Entry]) -> RecordFingerpri
 
 
 def _document(original: Mapping[str, Any]) -> bytes | None:
-    """Return the C-CDA document inside an original's resource, or None if release ef180154 did not store it."""
+    """Return the C-CDA document that a DocumentReference holds, or None if that resource was not written by release
+    ef180154.
+    """
     for part in values.parts(original.get("content")):
         for attachment in values.parts(part.get("attachment")):
             if attachment.get("contentType") == MEDIA_TYPE and isinstance(attachment.get("data"), str):
@@ -190,7 +200,9 @@ def _identifier(identifier: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _is_empty(resource: Mapping[str, Any]) -> bool:
-    """Return whether a resource only groups others, or stands for an entry that names nothing."""
+    """Return whether a resource has no clinical content: it only groups other resources, or it was converted from a
+    C-CDA entry without a name.
+    """
     if any(name.startswith(_FINDINGS) for name in resource):
         return False
     concepts = (*values.parts(resource.get("code")), *values.parts(resource.get("medicationCodeableConcept")))

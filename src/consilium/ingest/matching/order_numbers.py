@@ -14,7 +14,10 @@ from consilium.ingest.matching.record_index import RecordIndex, Versions
 
 
 def outdated_duplicates(index: RecordIndex) -> Iterator[tuple[tuple[int, int], Versions]]:
-    """Yield each resource that has a newer version under its other order number, with the later of the two times."""
+    """Yield each order, report or result that has a newer version under its other order number (placer's or filler's).
+
+    Each item is the later of the two sending times, and the outdated resource's versions.
+    """
     resources_by_alias: dict[bytes, list[Versions]] = {}
     for versions in index.resources:
         if versions and versions[-1].alias:

@@ -51,7 +51,9 @@ def is_deleted_by(deletion: RecordFingerprint, newest: RecordFingerprint) -> boo
 
 
 def _is_new_value(incoming: RecordFingerprint, versions: Sequence[RecordFingerprint]) -> bool:
-    """Return whether a version has the same timestamps as a retraction, but differs from the retracted content."""
+    """Return whether `incoming` has the same timestamps as the resource's retraction, but has new content and is not
+    preliminary.
+    """
     newest, retracted_essences = versions[-1], {version.essence for version in versions} - {b""}
     is_tie = bool(newest.withdrawal) and (incoming.sent_ms, incoming.sequence) == (
         newest.sent_ms,

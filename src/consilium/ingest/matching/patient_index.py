@@ -18,7 +18,9 @@ _HAS_TERM: Final = sa.select(TERMS.c.term).where(
 
 
 def add_terms(transaction: DatabaseTransaction, patient: PatientRef, resource: bytes) -> None:
-    """Index a valid Patient resource. An extra row marks the whole resource, so that a repeat costs one lookup."""
+    """Add a valid Patient resource's search terms to the index. A hash of the resource is stored too, so that indexing
+    it again costs only one lookup.
+    """
     database = transaction.database
     marker = database.lookup("intake.indexed", resource)
     if transaction.execute(_HAS_TERM, {"term": marker, "of": patient}).first() is None:
@@ -48,7 +50,9 @@ def indexed_records(database: Database, account: bytes) -> set[bytes]:
 
 
 def unindexed_query(after: bytes, limit: int) -> sa.Executable:
-    """Return the query for the account rows without terms, in the order of the patient column from `after`."""
+    """Return the query for accounts that have no search terms yet, sorted by the patient column and starting after
+    `after`.
+    """
     has_terms = sa.exists().where(TERMS.c.patient == ACCOUNTS.c.patient)
     rows = ACCOUNTS.select().where(ACCOUNTS.c.patient > after, ~has_terms)
     return rows.order_by(ACCOUNTS.c.patient).limit(limit)

@@ -131,9 +131,9 @@ class PatientMatcher:
         self._choice = choice or OperatorChoice()
         self._accounts_by_key: dict[PatientKey, bytes | None] = {}
         self._patients_by_key: dict[PatientKey, KnownPerson] = {}
-        """The patients seen in this run, by main key."""
+        """The patients seen in this import run, by the primary patient key of their account."""
         self._main_keys_by_key: dict[PatientKey, dict[PatientKey, None]] = {}
-        """Maps each key to the main keys of the patients that have it."""
+        """Maps each patient key (a hashed record number) to the primary keys of the patients who have it."""
         self._matches_by_file: dict[bytes, MatchedPatient] = {}
 
     @property

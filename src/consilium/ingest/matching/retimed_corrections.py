@@ -25,7 +25,9 @@ class Replacement(NamedTuple):
 
 
 def flag_corrections(batch: Sequence[RecordFingerprint]) -> list[RecordFingerprint]:
-    """Set `lacks_original` on each correction, unless the batch also has the version that it corrects."""
+    """Set `lacks_original` on each corrected result or report, unless the batch also contains the earlier version that
+    it corrects.
+    """
     corrected_groups = {
         (fingerprint.source, fingerprint.group)
         for fingerprint in batch

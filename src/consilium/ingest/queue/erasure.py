@@ -33,7 +33,8 @@ ERASED: Final = "erasure.erased"
 
 
 class ErasureReport(NamedTuple):
-    """What an erasure removed: the journal's person, the number of imports, and a managed wallet.
+    """What an erasure removed: whether the import journal knew the patient, the number of imports, and whether there
+    was a managed wallet.
 
     If the wallet is a file outside the database, `file_mark` identifies its name (`wallet_file_mark`).
     """
@@ -105,7 +106,7 @@ def identifier_hashes(transaction: DatabaseTransaction, identity: bytes) -> list
 
 
 def report_of(database: Database, identity: bytes) -> ErasureReport:
-    """Return what an account's erasure removed, unless `forget_report` was called."""
+    """Return the report of what an account's erasure removed. The report is empty after `forget_report` was called."""
     query = sa.select(ERASED_ACCOUNTS.c.report).where(
         ERASED_ACCOUNTS.c.account == inbox.account_key(database, identity)
     )

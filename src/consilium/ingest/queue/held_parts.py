@@ -56,7 +56,7 @@ class HeldParts:
             self._review.decide(review_item.number, decision, state=State.OPEN, finding=finding)
 
     def resolve(self, identity: bytes, part: Share) -> None:
-        """Close the review item for a patient's share of a batch, now that those changes are on the ledger."""
+        """Close the review item for one patient's changes from a batch, now that those changes are on the ledger."""
         review_item = self._review.find(_part_key(identity, part))
         if review_item is not None and review_item.state is State.OPEN:
             decision = Decision("retry", ACTOR, "it was submitted again", wall_ms(), "recorded")

@@ -130,7 +130,8 @@ class BatchIds(NamedTuple):
 
 
 class Group(NamedTuple):
-    """A patient's next pending parts, with their numbers. `id` is set if an earlier attempt has started them.
+    """A patient's next queued batch parts, which are recorded together, with their sequence numbers. `id` is set if an
+    earlier attempt has started to record them.
 
     `follows_another` means that another process recorded the patient's previous group.
     """
@@ -143,10 +144,10 @@ class Group(NamedTuple):
 
 
 class Run(NamedTuple):
-    """The progress of one import within a group.
+    """The progress of recording one set of a patient's queued changes on the ledger.
 
-    `same` maps assigned ids to actual ledger ids. `is_done` means that all records were duplicates, so none was
-    sent.
+    `same` maps the record ids that the queue assigned to the actual ledger ids. `is_done` means that all records were
+    duplicates, so none was sent.
     """
 
     same: Mapping[bytes, bytes]
@@ -340,7 +341,8 @@ class Inbox:
     # --- recording ----------------------------------------------------------------------------------------------------
 
     def next_group(self, patient: PatientRef, bytes_max: int | None = None) -> Group | None:
-        """Take a patient's lease, and return the group that was already started, or else as many parts as fit.
+        """Take a patient's lease, and return the next group of queued batch parts to record: an interrupted group, or
+        else as many pending parts as fit the size limit.
 
         Return None if another process has the lease, or if nothing is pending. If the group is larger than `bytes_max`,
         its `parts` are left empty.
@@ -547,7 +549,9 @@ def upsert_people(transaction: DatabaseTransaction, patients: Iterable[QueuedPat
 
 
 def add_to_totals(transaction: DatabaseTransaction, size: int, part_count: int = 0) -> tuple[int, int]:
-    """Add to the pending bytes and reserve numbers for new parts. Return the new total and the first number."""
+    """Add `size` to the queue's pending bytes, and reserve sequence numbers for new batch parts. Return the new byte
+    total and the first reserved number.
+    """
     totals = transaction.execute(_TOTALS).first()
     pending_bytes, last_number = (0, 0) if totals is None else (totals.pending_bytes, totals.last_number)
     values = {"one": 1, "pending_bytes": pending_bytes + size, "last_number": last_number + part_count}

@@ -59,7 +59,9 @@ class Leases:
         """The numbers of the leases under which this process is recording."""
 
     def first_lease(self, patient: PatientRef, part_number: int) -> dict[str, object]:
-        """Return the initial lease row for a patient whose only pending part has this number."""
+        """Return the initial lease row for a patient who has only one queued batch part, with sequence number
+        `part_number`.
+        """
         lease = (
             RECORDERS.columns(self.holder) if self.is_recording else {"holder": self.holder, "until_ms": 0}
         )
@@ -103,8 +105,8 @@ class Leases:
             raise Refused("receiving.taken_over", "a file import is changing the patient's chart")
 
     def finish(self, transaction: DatabaseTransaction, patient: PatientRef, next_number: int | None) -> None:
-        """End the work under a claimed lease. `next_number` is the number of the patient's next part, if there is
-        one.
+        """Finish recording under a patient's lease. `next_number` is the sequence number of the patient's next queued
+        batch part, or None to delete the lease.
         """
         if next_number is None:
             transaction.execute(_DELETE, {"of": patient})

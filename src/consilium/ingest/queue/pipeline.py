@@ -43,8 +43,8 @@ CONCURRENT_PATIENTS_MAX: Final = 64
 """The number of patients whose records are submitted concurrently, unless the caller of `run` chooses another."""
 PAUSE_PER_PART_S: Final = 0.02
 PAUSE_MAX_S: Final = 1.0
-"""The longest pause between rounds. The pause grows after a round with many parts, because each round costs the network
-two blocks.
+"""The longest pause between rounds of the recording loop. The pause grows after a round with many batch parts, because
+each round costs the network two blocks.
 """
 LARGE_AT_ONCE_MAX: Final = 8
 """The number of large or retried groups that are recorded concurrently, which bounds the memory."""
@@ -166,7 +166,7 @@ class IngestionPipeline:
         self._busy_patients: set[PatientRef] = set()
         """The patients whose records are in flight."""
         self._started_parts = 0
-        """The number of parts that were started in the current round."""
+        """The number of per-patient batch parts whose recording started in the loop's current round."""
         self._last_delay: tuple[float, str] | None = None
         """The monotonic time and error of the last delay."""
 
@@ -181,7 +181,9 @@ class IngestionPipeline:
         return accepted_batch
 
     async def _outcome(self, key: bytes) -> tracing.Attributes:
-        """Wait until a batch is recorded or rejected, and return the attributes of its span."""
+        """Wait until a batch is recorded or rejected, and return its block height or error code as
+        tracing attributes.
+        """
         accepted_batch = await self.settled(key)
         if accepted_batch is not None and accepted_batch.code:
             return {"error.type": accepted_batch.code}
@@ -316,7 +318,9 @@ class IngestionPipeline:
             await _wait_or_poll(self.work_available)
 
     async def _pause(self, interval_s: float, *, is_full: bool) -> None:
-        """Pause so that the next round can accumulate. After a full round, more work is already waiting."""
+        """Pause the recording loop so that more batches can accumulate. If `is_full` is set, work is already waiting,
+        so pause only for `interval_s`.
+        """
         await asyncio.sleep(interval_s)
         if interval_s and not is_full:
             await asyncio.sleep(min(self._started_parts * PAUSE_PER_PART_S, PAUSE_MAX_S) - interval_s)
@@ -419,7 +423,9 @@ class IngestionPipeline:
         return len(group.numbers)
 
     def _start_group(self, patient: PatientRef, bytes_max: int | None) -> tuple[Group, bytes] | None:
-        """Return a patient's next group with its id, which is stored unless the group exceeds `bytes_max`."""
+        """Return a patient's next group of queued changes and the group's id. A new id is saved in the database unless
+        the group exceeds `bytes_max`.
+        """
         if (group := self._inbox.next_group(patient, bytes_max)) is None:
             return None
         group_id = group.id or secrets.token_bytes(BATCH_BYTES)
@@ -462,8 +468,8 @@ class IngestionPipeline:
         progress: RecordingProgress,
         refusal: Refused,
     ) -> None:
-        """Handle a rejection: hold a single part for review, or split the group so that the remaining parts are retried
-        separately.
+        """Handle the ledger's rejection of a group of batch parts. Move a single part to the review queue, or split a
+        larger group so that the remaining parts are retried separately.
         """
         if len(parts) == 1:
             _log.error("receiving.refused", code=refusal.code, detail=refusal.detail, source=parts[0].source)

@@ -43,12 +43,12 @@ from consilium.runtime.clock import monotonic_s
 
 RUN_ITEMS_MAX: Final = 1_000
 JOINED_ITEMS_MAX: Final = 100
-"""The maximum number of items in a run that joins several parts. One transaction can hold that many records and their
-links.
+"""The maximum number of changes from several batches that are imported together. One transaction can hold that many
+records and their links.
 """
 RUN_BYTES_MAX: Final = 32 * 1024 * 1024
 SMALL_BYTES: Final = 32 * 1024
-"""Up to this size, a batch, group or run counts as small, and is processed together with others."""
+"""Queued changes up to this total size count as small, and are processed together with other small work."""
 SETUP_CACHE_S: Final = 300.0
 """How long an account's completed set-up is cached."""
 SETUP_CACHE_MAX: Final = 20_000
@@ -56,7 +56,9 @@ ENROLMENTS_AT_ONCE_MAX: Final = 16
 """The number of patients without records whose accounts are set up concurrently."""
 _IMPORTED_BEFORE: Final = "records.imported_before"
 _FIRST, _RESUME, _AFRESH = range(3)
-"""The first attempt at a run ignores the ledger, the second resumes a partial bundle, and the third starts over."""
+"""The three attempts to record a set of changes. The first does not check the ledger for earlier attempts, the second
+resumes a partly recorded bundle, and the third starts over.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +72,9 @@ class QueuedBundle:
 
 @dataclass(slots=True)
 class RecordingProgress:
-    """A group's progress: the last block height, the number of items done, and the ledger ids of assigned ids."""
+    """The progress of recording a patient's queued changes: the last block height, the number of changes done, and the
+    ledger id for each id that the queue assigned.
+    """
 
     height: int = 0
     items: int = 0
@@ -277,7 +281,9 @@ class QueueRecorder:
     async def _queue_deletions(
         self, source: str, digest: bytes, identity: bytes, deletions: Sequence[Deletion]
     ) -> None:
-        """Queue deletions for another patient, whose chart only the holder of their lease may change."""
+        """Queue deletions in another patient's chart as a separate batch, because only the holder of that patient's
+        lease may change the chart.
+        """
         person = minimal_patient(identity).person
         items = [
             Item(
@@ -304,7 +310,7 @@ class QueueRecorder:
         digest: bytes,
         progress: RecordingProgress,
     ) -> bool:
-        """Return whether an interrupted run reached the ledger, and finish it if so.
+        """Return whether an interrupted import of these changes reached the ledger, and finish the import if so.
 
         Raises Refused if that is unknown.
         """

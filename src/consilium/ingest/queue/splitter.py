@@ -226,7 +226,7 @@ class BatchSplitter:
         subjectless_resources: Mapping[int, ValidatedResource],
         parts: _PatientParts,
     ) -> None:
-        """Add each resource without a subject to the patient whom its change names."""
+        """Add each resource without a subject, such as a Practitioner, to the chart given in its `Change.patient`."""
         patients = (
             await self._resolver.resolve(
                 batch.source, {batch.changes[change_index].patient for change_index in subjectless_resources}

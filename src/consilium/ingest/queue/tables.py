@@ -83,7 +83,7 @@ RECORDS: Final = SCHEMA.table(
     sa.Column("ledger_id", sa.LargeBinary, nullable=False),
     sa.Column("earlier", sa.LargeBinary),
 )
-"""The ledger id of each assigned record id, and the version that it replaced."""
+"""Maps each record id that the queue assigned to its actual ledger id, and to the version that the record replaced."""
 SCHEDULED_ERASURES: Final = SCHEMA.table(
     "scheduled_erasures",
     sa.Column("mark", sa.LargeBinary, primary_key=True),

@@ -231,7 +231,9 @@ class Assembly:
         return self.grouping
 
     def _owner(self, patient_references: PatientReferences, directory: Directory) -> Owner | None:
-        """Return the records' patient index or unresolved reference, or None if they are skipped or have none."""
+        """Resolve the patient references that some records share to a patient index or an unresolved reference. Return
+        None if the records are skipped or have no patient.
+        """
         patient_indexes = {
             directory.find(name)
             for name in patient_references

@@ -102,7 +102,7 @@ class InputFiles:
     _by_path: dict[Path, Outcome] = field(default_factory=dict, repr=False, compare=False)
 
     def outcome_of(self, path: Path) -> Outcome:
-        """Return the first outcome for a part's path."""
+        """Return the result of reading the file or export at `path`, or the first result if there are several."""
         if path not in self._by_path:
             self._by_path = {outcome.path: outcome for outcome in reversed(self.outcomes)}
         return self._by_path[path]

@@ -90,7 +90,9 @@ def read_export(folder: Path, files: PackageFiles, index: Index, spool: Spool) -
 
 
 def _batches(entries: Sequence[Entry]) -> list[Sequence[Entry]]:
-    """Split an author's records wherever a later bundle reused a URN, so that each order keeps its own drug."""
+    """Split an author's records into batches wherever a later bundle reused a URN, so that a reference such as an
+    order's medication still resolves to its original target.
+    """
     batches: list[list[Entry]] = [[]]
     used_urns: set[str] = set()
     sorted_entries = sorted(entries, key=lambda entry: entry.recorded_ms)

@@ -41,10 +41,10 @@ def assign_shared(
     links_by_owner: Mapping[_Owner, set[str]],
     referenced_owners: Sequence[frozenset[_Owner]],
 ) -> dict[_Owner, set[int]]:
-    """Return the indexes of the shared resources that each owner needs.
+    """Return the indexes of the shared resources that belong in each patient's chart.
 
-    `links_by_owner` holds each owner's references, and `referenced_owners` holds the owners that each resource itself
-    references.
+    `links_by_owner` holds the references in each patient's records, and `referenced_owners` holds the patients whom
+    each shared resource references.
     """
     indexes_by_name: dict[str, list[int]] = {}
     for index, resource in enumerate(resources):

@@ -34,7 +34,9 @@ class _Bundle(msgspec.Struct, rename="camel"):
 
 
 def encode_changes(changes: Iterable[tuple[str, bytes | None]]) -> bytes:
-    """Return the original in the format `CHANGES` for pairs of a reference and a resource. It keeps their bytes."""
+    """Encode (reference, resource) pairs as a transaction Bundle for a review item, preserving each resource's bytes. A
+    resource of None is a deletion.
+    """
     entries = [
         _Entry(_Request("DELETE", reference))
         if resource is None
@@ -45,7 +47,7 @@ def encode_changes(changes: Iterable[tuple[str, bytes | None]]) -> bytes:
 
 
 def decode_changes(original: bytes) -> list[HeldChange]:
-    """Return the changes in an original. Raises Refused `review.bad_original`."""
+    """Decode the changes in a review item's stored Bundle. Raises Refused `review.bad_original`."""
     try:
         entries = msgspec.json.decode(original, type=_Bundle).entry
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

@@ -44,7 +44,9 @@ def problems_of(base_finding: Finding, outcome: Outcome) -> list[Finding]:
 
 
 def merges_of(base_finding: Finding, outcome: Outcome) -> list[Finding]:
-    """Return a finding for each of a file's merge assertions. They omit the file, which covers other patients too."""
+    """Return a review finding for each patient merge that a file asserts. The findings have no copy of the file,
+    because it covers other patients too.
+    """
     merge_findings = []
     for assertion in outcome.claims:
         key = json.dumps([assertion.says, assertion.patient, assertion.other], sort_keys=True).encode()
@@ -125,7 +127,7 @@ class ImportFindings:
                 self._hold(part.path, findings.rejected(self._part_finding(part), refusal))
 
     def imported(self, path: Path, account: bytes) -> None:
-        """Link a file's item to an account that has received records from it."""
+        """Link a file's review item to a patient account that has received records from that file."""
         if (item_number := self._whole_files.get(path)) is not None:
             self._queue.link(
                 item_number, account, {ACCOUNT: account.hex()} if self._charts[path] == 1 else {}

@@ -260,7 +260,9 @@ class ReviewQueue:
         return self.database.lookup("review.source", _short(source))
 
     def _patients(self, finding: Finding) -> tuple[list[bytes], set[bytes], bool]:
-        """Return a finding's accounts, the hashes that link it to patients, and whether it has one certain patient."""
+        """Return the accounts that a finding concerns, the keyed hashes of those accounts and its record numbers, and
+        whether it certainly concerns exactly one patient.
+        """
         accounts, link_hashes, unmatched_count = dict.fromkeys(finding.accounts), set[bytes](), 0
         for identifiers in finding.identifiers:
             keys = record_number_keys(identifiers, self.systems)

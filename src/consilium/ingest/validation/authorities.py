@@ -12,7 +12,9 @@ _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
 
 
 def named_authority(name: str) -> str | None:
-    """Return the URI for a name, in which characters outside ASCII are percent-encoded, or None if it is empty."""
+    """Return the URI for an assigning authority's local name, or None if the name is empty. Characters outside ASCII
+    are percent-encoded.
+    """
     return _PREFIX + quote(_PUNCTUATION.sub("-", name)) if name else None
 
 

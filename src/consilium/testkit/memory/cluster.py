@@ -15,7 +15,10 @@ from consilium.testkit.memory.network import EVERY_ROLE, empty_network
 
 
 class MemoryCluster:
-    """Three institutions, of which the second has the lagging node. Only `begins_ms` affects the network."""
+    """An in-memory network of three institutions, of which the second uses the node that lags behind.
+
+    Of the `LocalCluster` arguments, only `begins_ms` affects the network.
+    """
 
     def __init__(
         self,

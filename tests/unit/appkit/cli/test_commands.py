@@ -58,7 +58,7 @@ def test_a_deferred_group_is_loaded_on_first_use() -> None:
     assert set(loaded) == {"small"}
 
 
-def test_a_default_that_is_not_text_is_not_parsed() -> None:
+def test_an_option_parser_is_not_applied_to_a_non_string_default() -> None:
     app = group()
 
     @app.command("wait")

@@ -146,7 +146,7 @@ async def test_a_command_started_before_the_result_was_reported_is_a_retry(stora
         assert not (await clerk.type()).is_again
 
 
-async def test_repeating_an_old_unreported_command_fails_once_and_then_runs_again(storage) -> None:
+async def test_retrying_a_command_that_committed_long_ago_fails_once_and_then_runs_as_new(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
         care.rpc.fail["wait"] = [lost()]

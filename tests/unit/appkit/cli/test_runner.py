@@ -51,16 +51,16 @@ def test_complete_propagates_the_exception_of_its_coroutine() -> None:
 
 
 @pytest.mark.parametrize(("text", "shown"), [("one", "1 word\n"), ("one\x1btwo", "2 words\n")])
-def test_a_reported_command_prints_its_answer_and_its_notes(text, shown):
+def test_the_reported_decorator_prints_the_result_to_stdout_and_notes_to_stderr(text, shown):
     result = CliRunner().invoke(app, ["count", text])
     assert (result.exit_code, result.stdout, result.stderr) == (0, shown, "counting\n")
 
 
-def test_a_reported_command_prints_only_json_with_the_json_option():
+def test_the_reported_decorator_prints_only_json_with_the_json_option():
     result = CliRunner().invoke(app, ["count", "one two", "--json"])
     assert (json.loads(result.stdout), result.stderr) == ({"words": ["one", "two"]}, "")
 
 
-def test_a_reported_command_turns_an_error_into_its_exit_status():
+def test_the_reported_decorator_turns_an_error_into_its_exit_status():
     result = CliRunner().invoke(app, ["count", " ", "--json"])
     assert (result.exit_code, json.loads(result.stdout)["error"]["code"]) == (2, "cli.bad_value")

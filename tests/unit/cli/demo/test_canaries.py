@@ -47,7 +47,7 @@ def test_a_canary_is_found_in_every_encoding_and_alignment(tmp_path: Path, encod
 
 
 @pytest.mark.parametrize("algorithm", canaries.DIGESTS)
-def test_digests_of_a_field_are_found(tmp_path: Path, algorithm: str) -> None:
+def test_the_leak_search_finds_hashes_of_a_planted_field(tmp_path: Path, algorithm: str) -> None:
     texts = ("Ada " + CANARY_PREFIX + "1", "Bob " + CANARY_PREFIX + "2")
     digest = hashlib.new(algorithm, texts[1].encode()).digest()
     assert sightings(tmp_path, NOISE + digest, texts)

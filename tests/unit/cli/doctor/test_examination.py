@@ -52,7 +52,7 @@ def test_duplicate_findings_are_merged_and_dependent_checks_are_skipped(
     assert [one.code for one in examine(sick)] == ["config.missing", "disk.slow"]
 
 
-def test_a_suggested_command_is_not_wrapped() -> None:
+def test_a_suggested_command_is_printed_without_line_wrapping() -> None:
     command = "consilium node set /var/lib/consilium/node rpc.port=7201"
     console = Console(width=40, force_terminal=True, soft_wrap=True, highlight=False)
     with console.capture() as shown:

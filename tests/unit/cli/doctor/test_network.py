@@ -130,7 +130,7 @@ def test_doctor_reports_a_peer_with_other_contract_versions(two: Two) -> None:
     assert "node-1 has shared 1, this node has " in finding.detail
 
 
-def test_different_digests_are_explained_as_part_of_a_rolling_upgrade(two: Two) -> None:
+def test_doctor_explains_that_different_contract_code_is_expected_in_a_rolling_upgrade(two: Two) -> None:
     peer_contracts = re.sub(r":\w+", ":00", contract_digests.about())
     with two.answers(about=peer_contracts):
         (finding,) = two.sick.findings()

@@ -31,7 +31,7 @@ def test_the_status_line_reports_missing_key_shares() -> None:
     assert summary(status | {"repair": {"warning": warning}}).endswith(f"healthy; {warning}")
 
 
-def test_the_doctor_explains_a_waiting_repair_although_a_peer_is_unreachable(monkeypatch) -> None:
+def test_doctor_reports_both_a_pending_key_share_repair_and_an_unreachable_peer(monkeypatch) -> None:
     def peer_is_away(_):
         yield Finding("peer.away", "south")
 

@@ -40,7 +40,7 @@ def source_of(folder: Path, section: str, url: str, opted_out=None, environment=
     )[0]
 
 
-def test_the_follow_section_applies_to_any_server_if_it_has_no_url(tmp_path: Path) -> None:
+def test_connector_settings_without_a_url_apply_to_any_fhir_server(tmp_path: Path) -> None:
     source = source_of(tmp_path, 'opted_out = ["Group/out"]\ngroup = "Group/in"\ntypes = ["Condition"]', URL)
     assert (source.url, source.opted_out, source.group) == (URL, ("Group/out",), "Group/in")
     assert source.types == ("Condition",)
@@ -62,6 +62,6 @@ def test_another_server_url_does_not_silently_drop_a_configured_patient_list(
     assert (source.url, source.opted_out, source.group) == (OTHER_URL, (), "")
 
 
-def test_another_server_has_its_own_opt_out_list(tmp_path: Path) -> None:
+def test_a_fhir_server_other_than_the_configured_one_uses_only_the_given_opt_out_list(tmp_path: Path) -> None:
     source = source_of(tmp_path, f'url = "{URL}"\nopted_out = ["Group/out"]', OTHER_URL, ["List/own"])
     assert (source.url, source.opted_out) == (OTHER_URL, ("List/own",))

@@ -18,7 +18,9 @@ SHARED = '[database]\nurl = "postgresql://consilium@127.0.0.1/consilium"\n'
         ('[gateway]\nnode = "https://node.example"\n', "is a gateway's folder"),
     ],
 )
-def test_a_node_that_gateways_cannot_share_is_rejected(tmp_path, configuration, message):
+def test_gateway_init_rejects_a_node_configuration_unsuitable_for_remote_gateways(
+    tmp_path, configuration, message
+):
     (tmp_path / CONFIG_FILE).write_text(configuration)
     words = ["init", str(tmp_path / "new"), "--node", str(tmp_path), "--node-url", "https://node.example"]
     done = CliRunner().invoke(app, ["gateway", *words, "--json"])

@@ -73,7 +73,7 @@ def test_a_node_folder_provides_the_names_of_the_node_and_its_peers(tmp_path: Pa
     assert {len(one.id) for one in known} == {16}
 
 
-def test_a_node_does_not_vouch_for_itself() -> None:
+def test_a_nodes_own_name_is_listed_as_self_declared() -> None:
     validators = [
         {"name": "St. Anna", "institution": WHO},
         {"name": "Bert", "institution": "aa" * 16},

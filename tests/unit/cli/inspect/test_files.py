@@ -58,7 +58,7 @@ WALLET = bytes.fromhex(golden("client/wallet.json")["file"])
         ("piece of a snapshot", bytes.fromhex(golden("node/peer_messages.json")["part_with_rows"][1])),
     ],
 )
-def test_each_file_kind_is_recognised_with_its_version(kind: str, raw: bytes) -> None:
+def test_inspect_recognises_each_file_format_with_its_version(kind: str, raw: bytes) -> None:
     said = shown(raw)
     assert said["kind"] == kind
     assert said["version"] in (None, 1, 3)

@@ -32,7 +32,9 @@ def cards(tmp_path: Path) -> list[str]:
     return [str(tmp_path / name / CARD_FILE) for name in NAMES]
 
 
-def test_founders_name_issuers_authorities_and_settings(cards: list[str], tmp_path: Path) -> None:
+def test_network_found_assigns_issuer_and_authority_roles_and_applies_settings(
+    cards: list[str], tmp_path: Path
+) -> None:
     settings, out = tmp_path / "settings.toml", str(tmp_path / "genesis.json")
     settings.write_text("emergency_summaries = true\nreview_ms = 1000\n")
     court = ceremony.read_card(Path(cards[2])).institution.hex()
@@ -47,7 +49,9 @@ def test_founders_name_issuers_authorities_and_settings(cards: list[str], tmp_pa
     assert shown["settings"]["second_person"] is True
 
 
-def test_found_warns_if_the_network_has_no_credential_issuer(cards: list[str], tmp_path: Path) -> None:
+def test_network_found_warns_if_the_network_has_no_credential_issuer(
+    cards: list[str], tmp_path: Path
+) -> None:
     done = CliRunner().invoke(app, ["network", "found", *cards, "--out", str(tmp_path / "g.json")])
     assert done.exit_code == 0
     assert "has no credential issuer" in done.output
@@ -60,7 +64,7 @@ def test_found_warns_if_the_network_has_no_credential_issuer(cards: list[str], t
         (("--authority", "00" * 16), "founding.bad_terms"),
     ],
 )
-def test_found_rejects_a_role_for_an_institution_that_is_not_a_founder(
+def test_network_found_rejects_a_role_for_an_institution_that_is_not_a_founder(
     cards: list[str], tmp_path: Path, arguments: tuple[str, ...], code: str
 ) -> None:
     out = tmp_path / "g.json"

@@ -31,7 +31,7 @@ def test_all_settings_are_listed_if_the_current_ones_are_unknown() -> None:
     assert all(f"{name} = " in words for name in DEFAULTS.__struct_fields__)
 
 
-async def test_a_proposal_keeps_quotas_and_settings_decided_in_the_newest_block(
+async def test_a_proposal_takes_unspecified_quotas_and_settings_from_the_newest_block(
     tmp_path: Path,
 ) -> None:
     """It says all quotas, or all settings: those that are not named are as they stand, certified or not."""

@@ -88,7 +88,7 @@ def test_doctor_reports_an_empty_identity_table_and_a_missing_key_table(node):
             checking.probe(database.config, [])
 
 
-def test_doctor_reports_a_suspension_a_lock_and_a_newer_version(node, monkeypatch):
+def test_doctor_reports_suspended_clients_a_locked_database_and_a_newer_schema(node, monkeypatch):
     assert diagnosed(node) == []
     with opened(node) as database:
         with database.write() as transaction:
@@ -166,7 +166,7 @@ def test_copy_moves_everything_to_postgresql_and_back(tmp_path, postgresql, monk
 
 
 @pytest.mark.integration
-def test_copy_keeps_a_foreign_table_and_accepts_a_database_without_an_encoding(tmp_path, postgresql):
+def test_copy_refuses_to_overwrite_an_existing_table_and_accepts_an_sql_ascii_database(tmp_path, postgresql):
     postgresql.execute("CREATE DATABASE without_encoding ENCODING 'SQL_ASCII' TEMPLATE template0")
     node, url = new_node(tmp_path / "node"), postgresql.url("without_encoding")
     other = backends.PostgresqlBackend(url)

@@ -55,7 +55,7 @@ def test_blocks_are_counted_over_the_last_minute() -> None:
     assert str(pace) == "1 a minute"
 
 
-def test_a_narrow_terminal_still_shows_why_the_chain_waits() -> None:
+def test_top_shows_why_consensus_is_stalled_even_in_a_narrow_terminal() -> None:
     console = Console(width=50, soft_wrap=True, force_terminal=True, no_color=True)  # as commands have it
     with console.capture() as shown, Live(console=console, auto_refresh=False, screen=True) as live:
         live.update(render_status(SAID, BlockRate()), refresh=True)

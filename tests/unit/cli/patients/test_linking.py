@@ -23,7 +23,7 @@ def happened() -> list[Meanwhile]:
     return [Meanwhile(ACCOUNT, (), tuple(lines))]
 
 
-def test_an_unlink_answer_for_a_bundle_applies_to_its_records() -> None:
+def test_the_choice_to_move_a_bundle_on_unlinking_is_the_default_for_its_records() -> None:
     answers = {FIRST: True, RECORDS[1]: False, RECORDS[2]: True}
     assert linking._moves_by_record(happened(), answers) == {
         RECORDS[0]: True,

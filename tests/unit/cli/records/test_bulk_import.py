@@ -167,7 +167,7 @@ async def test_only_an_error_that_affects_all_patients_stops_later_groups(
         await hospital.load(*files)
 
 
-async def test_results_that_move_between_two_patients_of_a_group_end_in_the_right_charts(hospital):
+async def test_observations_swapped_between_two_patients_of_an_import_end_in_the_right_charts(hospital):
     def charts(day, ours, theirs):
         return (
             export(person("100"), observation(ours, 1, day, subject="p100")),
@@ -210,7 +210,7 @@ def test_progress_goes_to_standard_error_and_leaves_the_json_intact(monkeypatch,
     assert told.out == json.dumps(items, indent=2) + "\n"
 
 
-async def test_a_group_submits_its_transactions_together(hospital, monkeypatch):
+async def test_a_group_of_imported_patients_submits_its_transactions_together(hospital, monkeypatch):
     commit, sizes = hospital.care.rpc.commit, []
 
     async def counted(transactions, timeout_s):
@@ -308,7 +308,7 @@ def test_a_failed_command_streams_its_partial_result(capsys, items):
     assert told == json.dumps({"imported": items, "error": json.loads(told)["error"]}, indent=2) + "\n"
 
 
-async def test_a_group_gets_no_wallets_while_enrolment_is_suspended(hospital):
+async def test_an_import_creates_no_wallets_while_enrolment_is_suspended(hospital):
     with hospital.journal.database.write() as transaction:
         suspend(transaction, ENROLMENT)
     with pytest.raises(Refused) as refused:

@@ -90,7 +90,9 @@ def test_files_without_patient_data_in_a_folder_are_skipped(
     assert refused.value.code == "bundle.not_fhir"
 
 
-def test_results_without_a_patient_require_the_patient_option(tmp_path: Path, accept: Accept) -> None:
+def test_importing_observations_without_a_patient_resource_requires_the_patient_option(
+    tmp_path: Path, accept: Accept
+) -> None:
     result = {
         "resourceType": "Observation",
         "status": "final",

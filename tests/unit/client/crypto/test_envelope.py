@@ -82,7 +82,7 @@ def test_parsing_garbage_is_refused(raw: bytes) -> None:
         envelope.parse(raw)
 
 
-def test_parsing_reports_the_specific_error(single, monkeypatch) -> None:
+def test_parsing_distinguishes_newer_damaged_and_oversized_envelopes(single, monkeypatch) -> None:
     raw = single.record.envelope
     head = envelope.parse(raw).head
     newer = codec.encode(msgspec.structs.replace(head, version=2))
@@ -156,7 +156,7 @@ def test_two_envelopes_do_not_reveal_a_common_custodian(single) -> None:
     assert first.hint != second.hint
 
 
-def test_a_header_in_another_context_does_not_open(single) -> None:
+def test_a_custodian_cannot_decrypt_a_header_under_another_record_id(single) -> None:
     other = msgspec.structs.replace(single.context, record=bytes(16))
     assert (
         code_of(envelope.open_header_as_custodian, single.head, other, single.boxes[0]) == "sealing.wrong_key"

@@ -53,7 +53,9 @@ def test_the_extension_accepts_the_same_points_as_libsodium(outsiders: tuple[byt
 
 
 @pytest.mark.parametrize("is_public", [False, True])
-def test_products_and_errors_match_libsodium(outsiders: tuple[bytes, ...], is_public: bool) -> None:
+def test_compiled_point_multiplication_matches_libsodium_in_results_and_errors(
+    outsiders: tuple[bytes, ...], is_public: bool
+) -> None:
     for point in POINTS[-3:]:
         for scalar in SCALARS:
             both(group.multiply, scalar, point, is_public=is_public)
@@ -62,7 +64,7 @@ def test_products_and_errors_match_libsodium(outsiders: tuple[bytes, ...], is_pu
 
 
 @pytest.mark.parametrize("base", [None, POINTS[-1]])
-def test_commitments_match_libsodium(base: bytes | None) -> None:
+def test_compiled_proof_commitments_match_libsodium(base: bytes | None) -> None:
     for challenge in SCALARS:
         for response in SCALARS[::3]:
             both(group._commitment, challenge, response, POINTS[-2], base)
@@ -87,7 +89,9 @@ def test_products_are_unchanged_after_a_point_gets_a_precomputed_table() -> None
         assert point.times(scalar) == bindings.crypto_scalarmult_ed25519_noclamp(scalar, POINTS[-1])
 
 
-def test_products_are_unchanged_after_expect_multiplications(outsiders: tuple[bytes, ...]) -> None:
+def test_announcing_many_multiplications_of_a_point_does_not_change_their_results(
+    outsiders: tuple[bytes, ...],
+) -> None:
     for point in (POINTS[-4], *outsiders):
         group.expect_multiplications(point, 100)
         both(group.multiply, SCALARS[-1], point, is_public=True)

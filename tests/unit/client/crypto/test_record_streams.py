@@ -79,7 +79,7 @@ def test_streaming_and_in_memory_encryption_are_compatible(size: int, seal_step:
     assert b"".join(read.pieces) == payload
 
 
-def test_every_kind_of_damage_is_refused_before_the_end() -> None:
+def test_streamed_decryption_rejects_a_corrupted_or_truncated_envelope() -> None:
     envelope, seals = sealed(LARGE)
     end = head_length(envelope)
     assert end is not None

@@ -52,7 +52,9 @@ def test_faulty_custodians_are_identified_and_the_honest_ones_suffice(shared) ->
     assert "2, 5" in refused.value.detail
 
 
-def test_proofs_of_partial_decryptions_are_skipped_if_the_key_matches(shared, monkeypatch) -> None:
+def test_partial_decryption_proofs_are_skipped_if_the_data_key_matches_its_commitment(
+    shared, monkeypatch
+) -> None:
     monkeypatch.delattr(group, "verify_equality")
     assert shared.open(shared.partials).payload == shared.payload
 
@@ -155,7 +157,7 @@ def test_encryption_accepts_no_nonce_or_key_argument() -> None:
     assert names == {"payload", "context", "compartment_point", "author", "custodians", "header"}
 
 
-def test_a_record_may_have_no_custodians_for_its_header(single) -> None:
+def test_an_author_can_decrypt_a_record_whose_header_is_encrypted_to_no_custodian(single) -> None:
     record = records.seal(b"x", single.context, single.key.point, single.author, (), single.fields)
     assert records.open_as_author(record.envelope, single.context, single.author_secret).payload == b"x"
 

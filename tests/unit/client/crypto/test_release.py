@@ -25,7 +25,7 @@ def test_a_partial_decryption_is_the_share_times_the_point_with_a_valid_proof(sh
 
 
 @pytest.mark.parametrize("field", ["chain_id", "compartment", "epoch"])
-def test_a_share_makes_partials_only_for_its_own_compartment(single, field: str) -> None:
+def test_a_key_share_makes_partial_decryptions_only_for_its_own_compartment(single, field: str) -> None:
     value = single.context.epoch + 1 if field == "epoch" else bytes(len(getattr(single.context, field)))
     context = msgspec.structs.replace(single.context, **{field: value})
     make = (single.parcels[0], single.head, context)
@@ -35,12 +35,14 @@ def test_a_share_makes_partials_only_for_its_own_compartment(single, field: str)
 
 
 @pytest.mark.parametrize("field", ["record", "author"])
-def test_a_key_wrap_from_another_record_gets_no_partial(single, field: str) -> None:
+def test_a_custodian_refuses_to_partially_decrypt_a_wrapped_key_from_another_record(
+    single, field: str
+) -> None:
     context = msgspec.structs.replace(single.context, **{field: b"\x77" * 16})
     assert code_of(release.make_partial, single.parcels[0], single.head, context) == "sealing.bad_proof"
 
 
-def test_an_ephemeral_point_copied_from_another_record_gets_no_partial(single) -> None:
+def test_a_custodian_refuses_to_partially_decrypt_an_ephemeral_point_from_another_record(single) -> None:
     """The attack that the proof is there for: a stranger's E in one's own record of the same compartment."""
     context, own = single.seal(b"mine", b"\x55" * 16)
     head = envelope.parse(own.envelope).head
@@ -57,7 +59,9 @@ def test_an_ephemeral_point_copied_from_another_record_gets_no_partial(single) -
         assert code_of(release.make_partial, single.parcels[0], stolen, context) == "sealing.bad_proof"
 
 
-def test_points_outside_the_group_get_no_partial(single, outsiders: tuple[bytes, ...]) -> None:
+def test_a_custodian_refuses_to_partially_decrypt_a_point_outside_the_group(
+    single, outsiders: tuple[bytes, ...]
+) -> None:
     for point in outsiders:
         wrap = msgspec.structs.replace(single.head.wrap, point=point)
         head = msgspec.structs.replace(single.head, wrap=wrap)
@@ -96,7 +100,7 @@ def test_partials_of_another_record_are_invalid(single) -> None:
     assert release.check_partials([foreign], single.head, single.context, single.key).liars == (1,)
 
 
-def test_a_release_opens_for_its_reader_and_request_only(shared) -> None:
+def test_a_custodians_response_decrypts_only_for_its_reader_and_access_request(shared) -> None:
     reader = boxes.new_box_key()
     answer = Release(1, b"\x01" * 32, (RecordPartial(shared.context.record, shared.partials[0]),))
     sealed = release.seal_release(answer, reader.public)
@@ -110,7 +114,7 @@ def test_a_release_opens_for_its_reader_and_request_only(shared) -> None:
     assert code_of(release.open_release, too_long, reader, b"\x01" * 32) == "codec.oversized"
 
 
-def test_the_largest_release_fits_its_limit(single) -> None:
+def test_the_largest_page_of_partial_decryptions_fits_its_size_limit(single) -> None:
     entry = RecordPartial(b"\xff" * 16, Partial(16, b"\xff" * 32, b"\xff" * 64))
     full = Release(1, b"\xff" * 32, (entry,) * release.RELEASE_PARTIALS_MAX)
     reader = boxes.new_box_key()

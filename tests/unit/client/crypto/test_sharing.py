@@ -132,7 +132,7 @@ def test_impossible_thresholds_are_refused(threshold: int, custodians: int) -> N
         sharing.make_compartment(threshold, custodians)
 
 
-def test_indexes_must_be_distinct_and_in_range() -> None:
+def test_key_share_indexes_must_be_distinct_and_in_range() -> None:
     with pytest.raises(ValueError, match="distinct"):
         sharing.lagrange_at_zero((1, 2, 1))
     for index in (0, -1, 17):

@@ -90,7 +90,7 @@ def test_impossible_key_generation_plans_are_rejected() -> None:
         assert code_of(tag_keys.plan, CHAIN, members, threshold) == "patients.bad_plan"
 
 
-def test_a_new_key_needs_exactly_one_deal_from_every_member() -> None:
+def test_generating_a_new_key_needs_exactly_one_contribution_from_every_member() -> None:
     plan = tag_keys.plan(CHAIN, NAMES[:3], 2)
     deals = deals_of(plan)
     assert code_of(tag_keys.combine, deals[:2], speaks_for) == "patients.too_few_deals"

@@ -27,7 +27,7 @@ def opens(secret, *shares: wallet_shares.WalletShare) -> bool:
 
 
 @pytest.mark.parametrize("threshold", [2, 3, sharing.CUSTODIANS_MAX])
-def test_shares_combine_across_calls_but_not_across_generations(threshold: int) -> None:
+def test_wallet_key_shares_from_separate_calls_combine_only_for_the_same_resharing(threshold: int) -> None:
     secret = sharing.make_compartment(1, 1)
     key = reshared(secret, threshold)
     first, again = delivered(secret, key, threshold), delivered(secret, key, threshold)

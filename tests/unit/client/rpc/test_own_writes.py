@@ -213,7 +213,9 @@ async def test_calls_over_a_websocket_wait_for_the_last_write_too(impatient) -> 
         assert await rpc.states([b"k"]) == [b"new"]
 
 
-async def test_a_certified_height_is_kept_after_a_failover(impatient) -> None:
+async def test_reads_after_a_failover_wait_for_the_certified_height_that_the_client_has_seen(
+    impatient,
+) -> None:
     first, second = Follower(), Follower()
     first.tip, second.tip = 8, 7
     async with served(first) as running, served(second) as other, RpcClient([running.url, other.url]) as rpc:

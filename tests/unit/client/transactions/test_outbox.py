@@ -140,7 +140,7 @@ async def test_a_rejection_by_the_ledger_settles_the_entry(program, is_response_
     assert program.outcomes == ["rejected"] * (1 + is_response_lost)
 
 
-async def test_an_unknown_key_is_rejected_if_there_is_only_one_node(program):
+async def test_an_entry_signed_by_an_unknown_key_is_settled_as_rejected_if_there_is_only_one_node(program):
     program.care.rpc.urls = ("only",)
     program.session = program.care.session(Wallet.create("stranger"))
     assert (await code_of(program.run())).startswith("identity.")

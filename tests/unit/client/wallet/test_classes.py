@@ -67,7 +67,7 @@ def test_another_wallet_or_network_cannot_recover_the_class_map(
         class_map_of(b"\x02" * 32, wallet, state)
 
 
-def test_recommitted_categories_are_recovered_from_the_new_wallets_root(
+def test_a_new_wallet_recovers_the_sensitivity_categories_after_they_are_recommitted(
     wallet: Wallet, state: dict[bytes, Compartment]
 ) -> None:
     """As after a take-over: `of_root` is all that recovery words give."""

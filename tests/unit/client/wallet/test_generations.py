@@ -40,7 +40,7 @@ def openers(author):
     ]
 
 
-def test_the_newest_wallet_opens_the_data_of_every_generation():
+def test_a_wallet_decrypts_data_for_all_its_earlier_keys_after_key_rotations():
     assert all(opens(THIRD) for author in (FIRST, SECOND, THIRD) for opens in openers(author))
 
 
@@ -51,7 +51,7 @@ def test_an_earlier_wallet_cannot_decrypt_data_of_a_later_generation(copy, autho
             opens(copy)
 
 
-def test_a_pending_generation_decrypts_but_does_not_encrypt():
+def test_the_keys_of_a_pending_rotation_decrypt_but_are_not_used_to_encrypt():
     assert (PENDING.encryption_public, PENDING.point) == (FIRST.encryption_public, FIRST.point)
     assert all(opens(PENDING) for opens in openers(SECOND))
 
@@ -77,7 +77,7 @@ def test_files_and_recovery_phrases_keep_all_generations():
         assert copy.identity == FIRST.identity
 
 
-def test_a_held_wallet_adopts_new_keys_and_two_replacements_do_not_merge():
+def test_a_running_wallet_adopts_rotated_keys_and_two_concurrent_rotations_conflict():
     held = HeldWallet(FIRST)
     held.adopt_keys(FIRST.with_change(FIRST, SECOND))
     assert (held.encryption_public, held.point) == (SECOND.encryption_public, SECOND.point)

@@ -33,7 +33,7 @@ def test_each_receipt_verification_case_gives_its_expected_result(name):
     assert outcome(CASES[name]) == CASES[name].expected
 
 
-def test_the_genesis_file_alone_accepts_a_forked_history():
+def test_verification_without_witnesses_accepts_a_receipt_from_a_forked_history():
     forged, genesis = CASES["second history with the true proof"].receipt, receipts_world.quiet().genesis
     assert (
         verify_receipt(forged, genesis).time_ms
@@ -41,7 +41,7 @@ def test_the_genesis_file_alone_accepts_a_forked_history():
     )
 
 
-def test_a_fork_in_an_unused_log_fails_if_two_logs_are_required():
+def test_a_forged_history_in_one_witnessed_log_is_rejected_if_two_logs_are_required():
     """A witness cosigns any first checkpoint of a log that it knows."""
     case, key = CASES["second history without cosignatures"], key_of("idle log")
     proof = WitnessProof.parse(case.proof.encode())

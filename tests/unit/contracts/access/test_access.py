@@ -92,7 +92,7 @@ def test_a_request_for_compartments_gets_one_verdict_for_each(world: ContractHar
     ]
 
 
-def test_records_of_an_unfinished_bundle_are_unknown(world: ContractHarness) -> None:
+def test_access_to_a_record_is_denied_until_its_whole_bundle_is_on_the_ledger(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     world.ok(NORTH, w.anchoring("early", PETRA, bundle="b2", position=0, count=2))
     assert world.ask(SOUTH, records_=[w.record_id("early")]).verdicts[0].basis == "unknown"
@@ -284,7 +284,7 @@ def allowed(world: ContractHarness) -> tuple[ContractHarness, access.Decision, a
 Allowed = tuple[ContractHarness, access.Decision, access.Verdict]
 
 
-def test_an_allow_is_valid_within_its_release_window(allowed: Allowed) -> None:
+def test_an_access_verdict_is_valid_only_within_its_release_window(allowed: Allowed) -> None:
     world, decision, verdict = allowed
 
     def at(time_ms: int) -> str | None:

@@ -162,7 +162,7 @@ def test_the_deceased_stops_reading_and_acting_for_others(world: ContractHarness
     assert basis(world, DORA, "TREAT") == "consent"
 
 
-def test_a_veto_cancels_both_attestations(world: ContractHarness) -> None:
+def test_a_veto_cancels_both_institutions_attestations_of_a_death(world: ContractHarness) -> None:
     before, effective_ms = bases(world), attest_twice(world)
     for who in (SISTER, HELPER, EXECUTOR, NORTH):
         assert world.refused(who, VETO) == "death.not_yours"
@@ -183,7 +183,7 @@ def test_a_guardian_vetoes_once_and_only_during_the_delay(world: ContractHarness
     assert world.refused(PAUL, VETO) == "death.not_yours"
 
 
-def test_institutions_that_did_not_attest_reverse_only_together(world: ContractHarness) -> None:
+def test_reversing_a_death_takes_two_institutions_if_neither_attested_it(world: ContractHarness) -> None:
     east = w.actor("east")
     w.settle(world, east)
     assert world.refused(NORTH, REVERSE) == "death.not_attested"
@@ -210,7 +210,7 @@ def test_the_executor_reads_what_the_patient_chose_and_only_for_that_time(world:
     assert basis(world, EXECUTOR) == "deceased"
 
 
-def test_a_reversal_stops_the_executors_open_decision(world: ContractHarness) -> None:
+def test_reversing_a_death_invalidates_access_already_granted_to_the_executor(world: ContractHarness) -> None:
     die(world)
     decision = world.ask(EXECUTOR, compartments=[GENERAL], purpose="PATRQT")
     world.ok(NORTH, REVERSE)

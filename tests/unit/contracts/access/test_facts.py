@@ -47,7 +47,9 @@ def test_consents_are_gathered_once_each_and_only_while_in_force(world: Contract
     assert [identifier for identifier, _ in facts(world).consents] == [names[0], names[3]]
 
 
-def test_facts_include_mandates_emergencies_relationships_and_preferences(world: ContractHarness) -> None:
+def test_decision_inputs_include_mandates_emergencies_relationships_and_preferences(
+    world: ContractHarness,
+) -> None:
     world.ok(SOUTH, care.attesting(world))
     world.ok(WEST, care.mandating(world))
     world.ok(DORA, care.declaring(world))
@@ -68,7 +70,9 @@ def test_an_unknown_or_suspended_party_is_not_in_good_standing(world: ContractHa
     assert not facts(world).is_in_good_standing
 
 
-def test_facts_identify_the_patient_and_a_current_guardian(world: ContractHarness) -> None:
+def test_decision_inputs_show_whether_the_reader_is_the_patient_or_a_current_guardian(
+    world: ContractHarness,
+) -> None:
     assert facts(world, PETRA).is_patient
     assert facts(world, PAUL).lease_ms is None
     care.with_guardians(world, PAUL)

@@ -30,7 +30,9 @@ def told(world: ContractHarness) -> summaries.SummaryOpened:
     return codec.decode(event.data, summaries.SummaryOpened, 512)
 
 
-def test_a_reported_opening_emits_an_event_and_requires_a_review(world: ContractHarness) -> None:
+def test_reporting_offline_emergency_access_emits_an_event_and_requires_a_review(
+    world: ContractHarness,
+) -> None:
     body = s.reporting(world)
     world.ok(SOUTH, body)
     opened = told(world)
@@ -64,7 +66,9 @@ def test_offline_access_log_entries_must_be_reported_in_order_without_gaps(world
     assert kept == summaries.Openings(3, third.hash, 0)
 
 
-def test_an_irregular_opening_is_still_recorded_and_marked_as_unsound(world: ContractHarness) -> None:
+def test_offline_emergency_access_with_a_bad_signer_or_key_is_recorded_and_flagged(
+    world: ContractHarness,
+) -> None:
     entries = [s.opening(world, second=DORA)]
     entries.append(s.opening(world, sequence=2, previous=entries[-1].hash, second=DAN))
     forged = s.opening(world, sequence=3, previous=entries[-1].hash)
@@ -92,14 +96,18 @@ def test_a_late_report_of_offline_emergency_access_is_counted(world: ContractHar
     assert not told(world).is_late
 
 
-def test_the_times_of_a_report_must_be_in_order(world: ContractHarness) -> None:
+def test_an_offline_emergency_access_report_with_out_of_order_times_is_rejected(
+    world: ContractHarness,
+) -> None:
     entry = s.opening(world)
     for returned_ms in (entry.opened_ms - 1, world.time_ms + 60_000):
         body = s.reporting(world, entry=entry, returned_ms=returned_ms)
         assert world.refused(SOUTH, body) == "summary.bad_times"
 
 
-def test_only_the_institution_and_the_two_openers_can_report_an_opening(world: ContractHarness) -> None:
+def test_only_the_institution_and_the_two_clinicians_can_report_offline_emergency_access(
+    world: ContractHarness,
+) -> None:
     for who in (PETRA, NORTH, DAN):
         assert world.refused(who, s.reporting(world)) == "summary.not_yours"
     assert world.refused(SOUTH, s.reporting(world, institution=NORTH)) == "summary.bad_entry"

@@ -96,7 +96,9 @@ def test_a_relationship_that_lists_practitioners_allows_only_them(world: Contrac
 
 
 @pytest.mark.parametrize("witness", [PETRA, NORTH, DAN])
-def test_a_witness_must_not_work_for_the_institution(world: ContractHarness, witness: w.Actor) -> None:
+def test_a_witness_from_outside_the_institution_can_co_sign_a_treatment_relationship(
+    world: ContractHarness, witness: w.Actor
+) -> None:
     world.ok(SOUTH, care.attesting(world, witness=witness))
 
 

@@ -55,7 +55,9 @@ def placed(threshold: int, *custodians: w.Actor) -> Placement:
     return Placement(tuple(one.id for one in custodians), threshold)
 
 
-def test_an_epoch_keeps_its_custodians_and_grows_to_the_replication_factor(world: ContractHarness) -> None:
+def test_resharing_keeps_the_custodians_and_adds_more_up_to_the_replication_factor(
+    world: ContractHarness,
+) -> None:
     assert target(world, 1, NORTH) == placed(2, NORTH, SECOND, THIRD)
     assert target(world, 2, NORTH, FOURTH) == placed(2, NORTH, FOURTH, SECOND)
     assert target(world, 2, FOURTH, THIRD, NORTH) == placed(2, FOURTH, THIRD, NORTH)
@@ -67,7 +69,9 @@ def test_an_epoch_keeps_its_custodians_and_grows_to_the_replication_factor(world
     assert target(world, 1, NORTH) == placed(1, NORTH)
 
 
-def test_an_epoch_moves_off_a_leaving_member_without_lowering_its_threshold(world: ContractHarness) -> None:
+def test_resharing_replaces_a_leaving_custodian_without_lowering_the_threshold(
+    world: ContractHarness,
+) -> None:
     world.ok(NORTH, Leave(True))
     assert target(world, 1, NORTH) == placed(2, SECOND, THIRD, FOURTH)
     assert target(world, 1, NORTH, factor=1) == placed(1, SECOND)
@@ -118,7 +122,7 @@ def test_one_member_cannot_choose_the_custodians_or_the_threshold(world: Contrac
     assert world.refused(NORTH, body) == "custody.not_due"
 
 
-def test_one_member_can_block_neither_a_move_nor_another_custodians_repair(world: ContractHarness) -> None:
+def test_resharing_can_skip_a_member_and_is_rate_limited_per_custodian(world: ContractHarness) -> None:
     custodians = [NORTH, THIRD, FOURTH]
     world.ok(NORTH, resharing_of(world, GENERAL, custodians, passed_over=SECOND))
     assert world.refused(NORTH, resharing_of(world, GENERAL, custodians)) == "custody.not_due"
@@ -129,7 +133,9 @@ def test_one_member_can_block_neither_a_move_nor_another_custodians_repair(world
     assert sharings.generation(world.state, GENERAL, 0) == 3
 
 
-def test_erasure_lists_former_and_added_custodians_and_ends_repair(world: ContractHarness) -> None:
+def test_erasure_lists_former_and_added_custodians_and_prevents_further_resharing(
+    world: ContractHarness,
+) -> None:
     world.ok(SOUTH, w.anchoring("a", PETRA, bundle="a"), w.anchoring("b", PETRA, classes=(0, 1)))
     world.ok(NORTH, Leave(True))
     world.ok(NORTH, resharing_of(world, GENERAL, [SECOND, THIRD, FOURTH]))

@@ -151,7 +151,7 @@ def test_a_multi_category_record_is_erased_with_any_of_its_categories(world: Con
     assert records.visible_record(world.state, after.record) is not None
 
 
-def test_erasing_an_additional_categorys_old_epoch_spares_later_records(
+def test_erasing_a_compartments_old_epoch_spares_later_multi_category_records(
     world: ContractHarness,
 ) -> None:
     place = w.compartment_of(PETRA, VIOLENCE)

@@ -38,7 +38,7 @@ def test_an_empty_condition_is_always_met() -> None:
 
 
 @pytest.mark.parametrize("field", ["resource_types", "instances", "institutions"])
-def test_fields_that_are_never_truncated_give_a_definite_result(field: str) -> None:
+def test_a_condition_on_header_fields_that_are_never_truncated_gives_yes_or_no(field: str) -> None:
     same: object = ["Observation"] if field == "resource_types" else [THERE, HERE]
     other: object = ["Patient"] if field == "resource_types" else [THERE]
     for is_cut in (False, True):
@@ -47,7 +47,7 @@ def test_fields_that_are_never_truncated_give_a_definite_result(field: str) -> N
 
 
 @pytest.mark.parametrize(("demand", "field"), [("authors", "authors"), ("related", "related")])
-def test_a_missing_value_in_a_truncated_header_gives_maybe(demand: str, field: str) -> None:
+def test_a_condition_is_undetermined_if_a_truncated_header_lacks_the_value(demand: str, field: str) -> None:
     assert ask(record(**{field: (THERE,)}), **{demand: [THERE]}) == YES
     assert ask(record(), **{demand: [THERE]}) == NO
     assert ask(record(is_cut=True), **{demand: [THERE]}) == MAYBE

@@ -26,7 +26,7 @@ transactions = st.lists(
 
 
 @given(transactions)
-def test_facts_are_single_use_and_rejected_transactions_leave_them_unchanged(
+def test_attestations_are_single_use_and_rejected_transactions_leave_them_unchanged(
     todo: list[tuple[list[tuple[bool, FactKind, bytes, bytes, int]], bytes, int]],
 ) -> None:
     state = Overlay(MemoryState())
@@ -67,7 +67,7 @@ def test_facts_are_single_use_and_rejected_transactions_leave_them_unchanged(
     assert len(state.changes()) <= len(KINDS) * len(WHO) ** 2
 
 
-def test_an_expired_fact_can_be_replaced() -> None:
+def test_an_expired_single_use_attestation_can_be_replaced() -> None:
     state = Overlay(MemoryState())
     for time in range(0, 50, 5):
         context = OperationContext(state, 1, time, bytes(32), WHO[0], bytes(32), bytes(32))

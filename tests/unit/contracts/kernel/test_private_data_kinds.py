@@ -79,7 +79,7 @@ def test_an_expired_or_deleted_object_or_one_without_private_data_has_no_readers
         LETTER.may_read(MemoryState(), PLACE[1:], CLINIC, 0)
 
 
-def test_guarded_readers_lose_access_at_expiry_and_others_after_the_grace_period() -> None:
+def test_passcode_readers_lose_access_at_expiry_and_other_readers_after_the_grace_period() -> None:
     kind = LetterKind(SLIPS, "sealed", ("clinic",), "until_ms", guarded=("key",), kept_ms=500)
     state = state_of(ISSUED)
     found = {

@@ -242,7 +242,7 @@ def test_the_last_validator_cannot_be_removed() -> None:
     )
 
 
-def test_two_changes_in_one_block_build_on_each_other() -> None:
+def test_two_validator_set_changes_in_one_block_both_take_effect() -> None:
     council = Council((7, 0, 0, 0))
     removals = [
         council.sign(A, w.proposing(f"p{place}", RemoveValidator(council.node(A, place).key.public)))
@@ -360,7 +360,7 @@ def test_evidence_outside_the_accepted_height_range_is_rejected() -> None:
     council.ok(A, ReportEvidence(evidence(council, height=council.height)))
 
 
-def test_the_faults_of_one_validator_are_bounded() -> None:
+def test_the_number_of_recorded_equivocations_per_validator_is_limited() -> None:
     council = Council()
     council.height = 100
     for height in range(ballot.FAULTS_MAX):

@@ -63,13 +63,13 @@ def test_a_renewal_vote_allows_one_new_epoch_per_exposed_secret(world):
     assert world.refused(NORTH, k.beginning(k.next_epoch(SENSITIVE))) == "keys.not_authorised"
 
 
-def test_holding_one_share_of_a_patient_generated_key_does_not_expose_it(world):
+def test_one_share_of_a_patient_generated_key_does_not_allow_renewing_that_key(world):
     world.ok(PETRA, k.next_epoch(SENSITIVE).epoch)
     k.authorise(world, NORTH)
     assert world.refused(NORTH, k.beginning(k.next_epoch(SENSITIVE, 2))) == "keys.not_exposed"
 
 
-def test_resharing_does_not_end_the_exposure_to_the_only_custodian(world):
+def test_a_key_still_counts_as_exposed_to_its_former_sole_custodian_after_resharing(world):
     world.ok(PETRA, k.next_epoch(GENERAL, custodians=[NORTH], threshold=1).epoch)
     state, place = Overlay(world.state), (GENERAL, records.epoch_bytes(1))
     reshared = k.next_epoch(GENERAL, custodians=[SOUTH, w.WEST]).epoch
@@ -81,7 +81,7 @@ def test_resharing_does_not_end_the_exposure_to_the_only_custodian(world):
     ]
 
 
-def test_a_new_epoch_never_reopens_an_erased_patient(world):
+def test_key_renewal_is_rejected_for_an_erased_patient(world):
     k.authorise(world, NORTH)
     world.ok(PETRA, erasing())
     assert world.refused(NORTH, k.beginning()) == "keys.not_exposed"
@@ -104,7 +104,7 @@ def test_the_manager_replaces_a_patients_keys_only_with_the_patients_current_key
     )
 
 
-def test_the_successor_becomes_the_manager_and_the_leaver_cannot_be_a_custodian(world):
+def test_a_successor_takes_over_a_patient_and_cannot_keep_the_old_manager_as_custodian(world):
     world.ok(PETRA, representation.Appoint(PETRA.id, NORTH.id, "delegate", world.time_ms + w.DAY_MS, 0, None))
     at_south = k.next_epoch(GENERAL, custodians=[SOUTH], threshold=1)
     assert world.refused(SOUTH, k.replacing_patient(world, SOUTH, at_south)) == "keys.not_authorised"

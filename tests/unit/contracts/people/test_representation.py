@@ -43,7 +43,9 @@ def test_in_protocol_version_1_a_manager_can_consent_without_an_appointment() ->
     world.ok(NORTH, managed())
 
 
-def test_an_appointed_manager_can_grant_consent_for_care_within_bounds(world: ContractHarness) -> None:
+def test_an_appointed_managing_organisation_can_grant_a_limited_consent_for_care(
+    world: ContractHarness,
+) -> None:
     care.with_delegated_manager(world)
     world.ok(NORTH, managed())
     kept = consent.CONSENTS.get(world.state, w.some("consent/m"))
@@ -67,7 +69,7 @@ BEYOND = [
 
 
 @pytest.mark.parametrize("changes", BEYOND)
-def test_a_consent_beyond_the_bounds_needs_another_institutions_countersignature(
+def test_a_consent_beyond_a_representatives_limits_needs_an_independent_countersignature(
     world: ContractHarness, changes: dict[str, object]
 ) -> None:
     care.with_delegated_manager(world)
@@ -108,7 +110,7 @@ def test_an_unrelated_manager_or_institution_cannot_act_for_the_patient(world: C
         assert world.refused(who, managed()) == "consent.not_the_patient"
 
 
-def test_a_delegate_can_consent_within_a_managers_bounds_until_its_term_ends(world: ContractHarness) -> None:
+def test_a_delegate_can_grant_limited_consents_until_its_term_ends(world: ContractHarness) -> None:
     end = world.time_ms + 10 * w.STEP_MS
     world.ok(PETRA, care.appointing(DAN, capacity="delegate", not_after=end))
     assert world.refused(DAN, managed(not_after=end + 1)) == "consent.beyond_lease"
@@ -118,7 +120,7 @@ def test_a_delegate_can_consent_within_a_managers_bounds_until_its_term_ends(wor
     assert world.refused(DAN, managed(not_after=end + w.DAY_MS)) == "consent.not_the_patient"
 
 
-def test_a_guardian_has_wider_bounds_but_cannot_consent_to_sensitive_categories(
+def test_a_guardian_can_grant_wider_consents_but_not_for_sensitive_categories(
     world: ContractHarness,
 ) -> None:
     care.with_guardians(world, PAUL)
@@ -134,7 +136,9 @@ def test_a_guardian_has_wider_bounds_but_cannot_consent_to_sensitive_categories(
     world.ok(PAUL, w.revoking("p"))
 
 
-def test_guardianship_ends_on_a_quarter_day_and_is_renewed(world: ContractHarness) -> None:
+def test_guardianship_must_end_at_the_start_of_a_calendar_quarter_and_can_be_renewed(
+    world: ContractHarness,
+) -> None:
     for wrong in (care.QUARTER_DAY + 1, care.QUARTER_DAY - w.DAY_MS, care.QUARTER_DAY + 31 * w.DAY_MS):
         body = care.appointing(PAUL, not_after=wrong)
         assert world.refused(PETRA, body) == "representation.not_a_quarter_day"
@@ -214,7 +218,9 @@ def test_the_number_of_representatives_is_limited(world: ContractHarness) -> Non
     assert world.refused(PETRA, body) == "representation.too_many"
 
 
-def test_a_manager_or_guardian_begins_epochs_and_a_delegate_does_not(world: ContractHarness) -> None:
+def test_a_manager_or_guardian_can_rotate_compartment_keys_but_a_delegate_cannot(
+    world: ContractHarness,
+) -> None:
     world.ok(PETRA, care.appointing(PAUL), care.appointing(DAN, capacity="delegate", changes=1))
     world.ok(NORTH, beginning(PETRA))
     world.ok(PAUL, beginning(PETRA, "another"))

@@ -302,7 +302,7 @@ def test_two_authors_may_use_one_bundle_id(world: ContractHarness) -> None:
     assert records.visible_record(world.state, w.record_id("r0")) is None
 
 
-def test_the_largest_bundle_fits_its_slot(world: ContractHarness) -> None:
+def test_the_largest_bundle_fits_the_size_limit_of_its_state_entry(world: ContractHarness) -> None:
     count = records.BUNDLE_RECORDS_MAX
     world.ok(NORTH, w.anchoring("last", PETRA, position=count - 1, count=count))
     bundle = records.BUNDLES.get(world.state, NORTH.id, w.some("bundle/b"))

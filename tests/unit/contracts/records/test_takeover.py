@@ -116,7 +116,9 @@ def test_an_account_claim_needs_a_new_key_for_every_compartment(world: ContractH
     assert world.refused(PETRA, msgspec.structs.replace(body, epochs=alone)) == "records.too_few_custodians"
 
 
-def test_a_claim_replaces_category_commitments_but_keeps_the_general_flag(world: ContractHarness) -> None:
+def test_an_account_claim_replaces_category_commitments_but_keeps_the_general_flag(
+    world: ContractHarness,
+) -> None:
     before = {one: records.COMPARTMENTS.get(world.state, one) for one in places()}
     world.ok(PETRA, care.taking_over(world))
     after = [records.COMPARTMENTS.get(world.state, one) for one in places()]
@@ -126,7 +128,7 @@ def test_a_claim_replaces_category_commitments_but_keeps_the_general_flag(world:
         assert before[one] != records.COMPARTMENTS.get(world.state, one)
 
 
-def test_a_claim_without_category_commitments_keeps_the_old_ones(world: ContractHarness) -> None:
+def test_an_account_claim_without_category_commitments_keeps_the_old_ones(world: ContractHarness) -> None:
     before = [records.COMPARTMENTS.get(world.state, one) for one in places()]
     world.ok(PETRA, msgspec.structs.replace(care.taking_over(world), class_commitments=[]))
     after = [records.COMPARTMENTS.get(world.state, one) for one in places()]
@@ -147,7 +149,9 @@ def places() -> list[bytes]:
     return sorted(w.compartment_of(PETRA, code) for code in CLASSES)
 
 
-def test_a_second_account_claim_continues_from_the_state_of_the_first(world: ContractHarness) -> None:
+def test_a_patient_can_claim_the_account_again_with_the_key_from_the_first_claim(
+    world: ContractHarness,
+) -> None:
     world.ok(PETRA, care.taking_over(world))
     third = w.actor("petra's third")
     body = takeover.TakeOver(

@@ -56,7 +56,9 @@ def test_a_slip_is_issued_claimed_and_filled(world: ContractHarness) -> None:
     assert world.refused(NORTH, slips.Cancel(SLIP)) == "slips.not_possible"
 
 
-def test_the_patient_signs_for_one_pharmacy_and_one_slip(world: ContractHarness) -> None:
+def test_a_patients_signature_is_valid_for_only_one_pharmacy_and_one_prescription(
+    world: ContractHarness,
+) -> None:
     world.ok(NORTH, issuing(), issuing(some("another")))
     claim = claiming(world, SOUTH)
     assert world.refused(WEST, claim) == "carried.other_carrier"

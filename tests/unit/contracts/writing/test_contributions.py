@@ -19,7 +19,7 @@ def written(world, body):
 
 
 @pytest.mark.parametrize("sender", [PETRA, PAUL], ids=["patient", "representative"])
-def test_the_patient_is_the_author_regardless_of_the_sender(sender):
+def test_the_author_of_a_patient_supplied_record_is_the_patient_whoever_sends_it(sender):
     world, body = _SHARED.copy(), contributing()
     world.ok(PETRA, care.appointing(PAUL))
     world.ok(sender, body)
@@ -35,7 +35,7 @@ def test_other_senders_cannot_add_a_patient_supplied_record(sender):
     assert _SHARED.copy().refused(sender, contributing()) == "records.cannot_contribute"
 
 
-def test_a_record_that_the_patient_ordered_is_not_patient_supplied():
+def test_a_record_that_an_institution_wrote_at_the_patients_request_is_not_patient_supplied():
     world, body = _SHARED.copy(), w.anchoring("ordered", PETRA)
     world.ok(PETRA, ordering())
     world.ok(SOUTH, body)

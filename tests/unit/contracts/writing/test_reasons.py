@@ -119,7 +119,7 @@ def test_enrolling_a_patient_is_a_basis_for_writing_for_one_year() -> None:
     assert reasons.reason_of(world.state, NORTH.id, PETRA.id, world.time_ms + YEAR_MS) == reasons.NO_REASON
 
 
-def test_a_past_emergency_remains_a_basis_for_its_institution() -> None:
+def test_a_past_emergency_still_entitles_its_institution_to_write_to_the_chart() -> None:
     world = care.with_licence(_SHARED.copy())
     world.ok(DORA, care.declaring(world), emergency.Close(care.glass()))
     world.time_ms += 300 * DAY_MS
@@ -142,7 +142,7 @@ def test_another_patient_cannot_authorise_writing_to_a_chart() -> None:
 
 
 @pytest.mark.parametrize("count", [2, 3])
-def test_a_bundles_basis_is_determined_when_the_bundle_is_complete(count: int) -> None:
+def test_the_authors_right_to_write_is_determined_when_the_bundle_is_complete(count: int) -> None:
     world = _SHARED.copy()
     world.ok(SOUTH, *(w.anchoring(f"r{n}", PETRA, position=n, count=count) for n in range(count - 1)))
     assert writing.WRITTEN.get(world.state, SOUTH.id, w.some("bundle/b")) is None

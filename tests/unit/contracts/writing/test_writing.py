@@ -40,7 +40,7 @@ def test_the_author_is_notified_when_its_unconfirmed_bundle_is_hidden() -> None:
     assert (told.kind, told.subjects) == ("writing.hidden", [PETRA.id, SOUTH.id, NORTH.id])
 
 
-def test_bundles_from_an_earlier_period_do_not_affect_the_current_counts() -> None:
+def test_bundles_from_an_earlier_period_do_not_affect_the_unconfirmed_write_counts() -> None:
     world = _SHARED.copy()
     world.ok(SOUTH, STRANGE)
     world.time_ms += writing.COUNTED_MS
@@ -50,7 +50,7 @@ def test_bundles_from_an_earlier_period_do_not_affect_the_current_counts() -> No
     assert counted(world) == (1, 0, 0)
 
 
-def test_a_quorum_can_temporarily_ban_only_writes_without_a_basis() -> None:
+def test_a_quorum_can_temporarily_ban_an_institutions_unjustified_writes_only() -> None:
     world = _SHARED.copy()
     world.validators = ValidatorSet(
         sorted((Validator(one.key.public, one.id) for one in (NORTH, SOUTH, WEST)), key=lambda one: one.key)

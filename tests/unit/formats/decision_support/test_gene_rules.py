@@ -37,7 +37,7 @@ GENOTYPE = observation("loinc|84413-4", id="g", valueCodeableConcept={"text": "*
         [POOR, phenotype("CYP2C19", None), phenotype("CYP2C9", "Normal Metabolizer")],
     ],
 )
-def test_different_laboratory_formats_match_the_same_row(records):
+def test_different_laboratory_result_formats_match_the_same_drug_gene_rule(records):
     (card,) = check(records, ["Plavix 75 mg"], DRUG_GENES)
     assert (card.kind, card.indicator, card.rule.row) == ("gene", "warning", "3")
     assert card.paragraphs == ("Use prasugrel or ticagrelor.",)
@@ -77,7 +77,7 @@ def test_an_uncertain_card_lists_each_possible_recommendation():
         ("Likely Poor Metabolizer", "warning", "does not list this result"),
     ],
 )
-def test_other_phenotypes_get_the_expected_indicator_and_text(stated, indicator, text):
+def test_each_phenotype_gets_a_card_with_the_expected_urgency_and_text(stated, indicator, text):
     (card,) = check([phenotype("CYP2C19", stated)], ["Clopidogrel"], DRUG_GENES)
     assert card.indicator == indicator
     assert text in card.text()
@@ -103,7 +103,7 @@ def test_a_known_drug_gene_pair_gets_a_card_without_a_table():
     assert (card.kind, card.rule.name) == ("gene", "drug-gene pairs")
 
 
-def test_the_sample_genomes_match_their_expected_rows(test_data):
+def test_the_sample_genomes_get_the_expected_drug_gene_recommendations(test_data):
     folder = test_data / "genomics"
     table, answers = (folder / "advice.csv").read_text(), json.loads((folder / "answers.json").read_text())
     compared = 0

@@ -137,7 +137,7 @@ def test_references_to_medications_are_followed():
         {"clinicalStatus": status("clinical", "inactive")},
     ],
 )
-def test_a_record_that_does_not_apply_raises_no_alert(elements):
+def test_a_refuted_erroneous_resolved_or_inactive_allergy_raises_no_alert(elements):
     assert kinds(check([allergy(**elements)], ["Amoxicillin"])) == NO_ALERTS
 
 

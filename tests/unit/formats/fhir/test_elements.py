@@ -64,7 +64,7 @@ def test_a_time_gives_the_day_in_its_own_zone_or_in_the_requested_one() -> None:
     assert resource({"a": "9999-12-31"})["a"].day(years=range(1, 10_000)) == date(9999, 12, 31)
 
 
-def test_names_come_from_identifiers_and_codings_and_are_never_truncated() -> None:
+def test_identifiers_and_codings_become_tokens_and_overlong_ones_are_dropped() -> None:
     coded = {"coding": [{"system": "s", "code": "c"}, {"code": "d"}, {"system": "s", "code": "x" * 200}]}
     assert resource({"a": coded})["a"].names() == ("s|c", "|d")
     assert resource({"a": {"system": "s", "value": "v\x1b[2J"}})["a"].names() == ("s|v[2J",)

@@ -116,7 +116,9 @@ def condition(**elements):
         (condition(verificationStatus="differential"), UNKNOWN, UNKNOWN),
     ],
 )
-def test_a_status_decides_whether_a_fact_applies_now_or_ever_did(resource, now, ever):
+def test_a_resource_status_decides_whether_a_diagnosis_or_drug_is_current_or_ever_applied(
+    resource, now, ever
+):
     term = "J45" if resource["resourceType"] == "Condition" else "855332"
     assert (has([resource], term), has([resource], term, day=None)) == (now, ever)
 

@@ -52,7 +52,7 @@ def test_a_composed_value_set_is_read(code, expected):
     assert tables.value_set("asthma").contains(codes(code)) is expected
 
 
-def test_an_expansion_replaces_rules_that_need_a_server():
+def test_a_value_set_expansion_is_used_instead_of_filters_that_need_a_terminology_server():
     children = [{"system": SCT, "code": "233678006"}]
     contains = [{"system": SCT, "code": "195967001", "abstract": True, "contains": children}]
     compose = {"include": [{**SUBTREE, "system": SCT}]}

@@ -245,7 +245,7 @@ async def test_repeatedly_postponed_records_are_reported_and_recorded_later(
         assert statuses(database_in(tmp_path, care))[0]["trouble"] is None
 
 
-async def test_a_stall_without_errors_mentions_other_processes(
+async def test_the_error_for_an_unexplained_stall_suggests_another_process_as_the_cause(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(submission, "UNDECIDED_MAX_S", 0.1)

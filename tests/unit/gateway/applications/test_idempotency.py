@@ -34,7 +34,7 @@ def later(by_ms):
         yield
 
 
-async def test_another_gateway_replays_the_response_and_refuses_another_body(database):
+async def test_another_gateway_replays_the_response_and_rejects_the_key_with_a_different_body(database):
     handle = returning()
     assert await IdempotentRequests(database).run(b"k", b"body", handle) == (DONE, False)
     assert await IdempotentRequests(database).run(b"k", b"body", handle) == (DONE, True)

@@ -99,7 +99,7 @@ def test_each_interaction_follows_its_ihe_audit_pattern(pattern):
     assert [one["role"]["code"] for one in event["entity"]] == roles.split()
 
 
-def test_only_the_log_stores_the_query_and_only_that_event_claims_the_profile():
+def test_removing_the_query_from_an_audit_event_also_removes_its_ihe_profile():
     (logged,) = events_of("GET /fhir/Flag")
     assert [
         (base64.b64decode(one["entity"][1]["query"]), "meta" in one)
@@ -119,7 +119,7 @@ def test_a_multi_patient_search_logs_one_event_per_patient_without_the_query():
     assert not [one for one in (*events, *events_of("GET /fhir/Observation", patients=[])) if "meta" in one]
 
 
-def test_a_failure_or_an_event_without_its_data_claims_no_profile():
+def test_a_failed_or_incomplete_audit_event_claims_no_ihe_profile():
     (denied,), (unnamed,) = events_of("GET /fhir/Observation", 403), events_of("GET /fhir/Observation/{id}")
     assert (denied["outcome"], "meta" in denied, "meta" in unnamed) == ("4", False, False)
 
@@ -179,7 +179,7 @@ READ, SEARCH, DENIED = "GET /fhir/Patient/{id} 200", "GET /fhir/Observation 200"
 
 
 @pytest.mark.integration
-async def test_the_officer_searches_by_every_parameter(database, monkeypatch):
+async def test_a_privacy_officer_can_search_the_audit_log_by_every_parameter(database, monkeypatch):
     async with hospital(database, monkeypatch) as north:
         for criteria, expected in {
             "": [DENIED, SEARCH, READ],

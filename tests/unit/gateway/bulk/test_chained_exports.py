@@ -88,7 +88,7 @@ async def test_an_old_record_that_an_export_could_not_read_is_in_the_next_one(ex
     assert await changes(made, await since(made, second)) == ({}, [])
 
 
-async def test_a_change_found_only_by_an_overtaken_export_is_in_the_next_export(exports_of):  # noqa: F811
+async def test_a_change_seen_only_by_a_slower_concurrent_export_is_in_the_next_export(exports_of):  # noqa: F811
     charts = FakeCharts(a_chart(a_result(1)))
     open_many, stalled, resume = charts.open_many, asyncio.Event(), asyncio.Event()
 
@@ -113,7 +113,7 @@ async def test_a_change_found_only_by_an_overtaken_export_is_in_the_next_export(
     assert await changes(made, following) == ({"o2": 140.5}, ["o1"])
 
 
-async def test_a_returning_member_gets_the_changes_that_only_a_lost_export_found(exports_of):  # noqa: F811
+async def test_changes_from_a_lost_export_are_resent_when_the_patient_rejoins_the_list(exports_of):  # noqa: F811
     def list_only(patient):
         members = [{"entity": {"reference": f"Patient/{patient.hex()}"}}]
         PatientListStore(made.database).write("Group", "ward-3", {"resourceType": "Group", "member": members})
@@ -157,7 +157,7 @@ async def test_a_since_that_is_not_a_transaction_time_selects_by_recording_time(
     ) == ["o1"]
 
 
-async def test_a_new_consent_exports_its_records_again(exports_of, monkeypatch):  # noqa: F811
+async def test_records_are_exported_again_after_a_new_consent_is_granted(exports_of, monkeypatch):  # noqa: F811
     made = await exports_of(FakeCharts(a_chart(OTHERS)))
     unchanged = await since(made, await since(made))
     monkeypatch.setattr(exporting_fixtures, "GRANTED_MS", NOW_MS - 1)

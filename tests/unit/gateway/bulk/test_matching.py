@@ -182,6 +182,6 @@ def test_an_identifier_system_is_inferred_from_the_format_of_its_value(typed, sy
     assert [one["system"] for one in found] == [system]
 
 
-def test_a_one_time_key_is_tried_as_both_a_record_number_and_a_key():
+def test_input_shaped_like_a_one_time_key_is_also_tried_as_a_record_number():
     found = with_systems({"identifier": [{"value": cards.new_one_time_key()}, {"system": "urn:x"}]}, [MRN])
     assert [one["system"] for one in found["identifier"]] == [MRN, KEY_SYSTEM, "urn:x"]

@@ -18,7 +18,7 @@ from tests.unit.gateway.gate.every_route_fixtures import complete_gateway
 pytestmark = pytest.mark.integration
 
 
-async def test_each_failure_returns_a_card_instead_of_an_error(database, tmp_path):
+async def test_each_decision_support_failure_returns_a_warning_card_instead_of_an_error(database, tmp_path):
     tokens, lee, ada = {}, wallet_of("lee"), wallet_of("ada")
     async with complete_gateway(database, tmp_path, tokens) as (_, http, care):
         await records.enrol(care.north, "practitioner", lee)

@@ -170,7 +170,7 @@ def test_two_senders_with_the_same_ids_refer_to_their_own_resources() -> None:
     ]
 
 
-def test_a_deleted_resource_is_only_in_the_history_and_a_moved_one_continues_its_versions() -> None:
+def test_a_deleted_resource_is_only_in_history_and_a_moved_one_keeps_version_numbering() -> None:
     result = {"resourceType": "Observation", "id": "1"}
     moved = {**result, "meta": {"extension": [{"url": FIRST_VERSION, "valuePositiveInt": 3}]}}
     chart = chart_of(

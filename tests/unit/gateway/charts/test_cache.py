@@ -146,7 +146,7 @@ async def test_the_least_recently_used_chart_is_evicted_first(care: MemoryNetwor
     assert charts.memory_bytes <= 2 * CHART_BYTES_MIN
 
 
-async def test_a_requester_who_opens_many_charts_evicts_only_their_own(care: MemoryNetwork) -> None:
+async def test_a_requester_who_fills_the_cache_evicts_only_their_own_charts(care: MemoryNetwork) -> None:
     patients = [await another(care, f"patient {number}") for number in range(4)]
     for one in patients:
         await permit(care, one)

@@ -20,7 +20,7 @@ def version(name, number, code=None):
     return Entry("Observation", name, str(number), resource, b"", b"", b"", 0, deleted=code is None)
 
 
-def test_the_newest_content_decides_whether_a_resource_is_visible():
+def test_granular_scopes_show_or_hide_a_resource_based_on_its_newest_version():
     current = [version("left", 2, "survey"), version("joined", 2, "laboratory")]
     older = {
         "left": [version("left", 1, "laboratory")],
@@ -37,7 +37,7 @@ def test_the_newest_content_decides_whether_a_resource_is_visible():
 
 
 @pytest.mark.integration
-async def test_a_writer_and_a_subscriber_see_only_their_category(tmp_path):
+async def test_granular_scopes_limit_write_responses_and_notifications_to_their_category(tmp_path):
     async with open_desk(tmp_path) as desk:
         desk.log_in("app", f"user/Observation.cud user/Patient.rs {LABORATORY}")
         for code in ("laboratory", "survey"):

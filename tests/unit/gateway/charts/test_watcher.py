@@ -105,7 +105,7 @@ async def test_each_event_evicts_or_outdates_the_affected_charts(watched: tuple[
         assert await heard(charts) == told
 
 
-async def test_new_records_outdate_a_chart_again_once_they_are_certified(
+async def test_a_cached_chart_is_marked_stale_again_once_its_new_records_are_certified(
     watched: tuple[Node, Charts],
 ) -> None:
     node, charts = watched

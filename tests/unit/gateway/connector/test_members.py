@@ -51,7 +51,9 @@ def put_list(hospital, *members, kind="Group", **more) -> str:
 
 @pytest.mark.parametrize(("kind", "can_export"), [("Group", False), ("List", True)])
 @pytest.mark.parametrize("member", [*MEMBERS.values(), WITHOUT_SYSTEM], ids=[*MEMBERS, "no system"])
-async def test_an_opt_out_holds_until_it_is_withdrawn(hospital, road, follow, member, kind, can_export):
+async def test_an_opted_out_patient_is_not_imported_until_the_opt_out_is_withdrawn(
+    hospital, road, follow, member, kind, can_export
+):
     hospital.can_export = can_export
     async with follow(opted_out=(put_list(hospital, member, kind=kind),)) as rounds:
         await rounds.run_cycle()
@@ -84,7 +86,7 @@ async def test_an_opt_out_holds_until_it_is_withdrawn(hospital, road, follow, me
     ],
     ids=str,
 )
-async def test_a_member_that_cannot_be_interpreted_stops_the_cycle(hospital, road, follow, member):
+async def test_an_unparsable_opt_out_list_member_stops_the_sync_cycle(hospital, road, follow, member):
     async with follow(opted_out=(put_list(hospital, MEMBERS["relative"], member),)) as rounds:
         with pytest.raises(Refused, match=r"following\.bad_list.*Group/list: member\[1\]") as refused:
             await rounds.run_cycle()
@@ -109,7 +111,7 @@ async def test_a_member_that_cannot_be_interpreted_stops_the_cycle(hospital, roa
     ],
     ids=str,
 )
-async def test_an_incomplete_list_stops_the_cycle(hospital, road, follow, fields):
+async def test_an_incomplete_opt_out_list_stops_the_sync_cycle(hospital, road, follow, fields):
     hospital.faults.append(lambda request: web.json_response(fields) if "/list" in request.path else None)
     async with follow(opted_out=(f"{fields['resourceType']}/list",)) as rounds:
         with pytest.raises(Refused, match=r"following\.bad_list"):
@@ -118,7 +120,7 @@ async def test_an_incomplete_list_stops_the_cycle(hospital, road, follow, fields
 
 
 @pytest.mark.parametrize("paging", [{"status": 206}, {"headers": {"Link": '<list?page=2>; rel="next"'}}])
-async def test_a_list_with_further_pages_stops_the_cycle(hospital, road, follow, paging):
+async def test_an_opt_out_list_with_further_pages_stops_the_sync_cycle(hospital, road, follow, paging):
     first = {"resourceType": "Group", "member": [{"entity": MEMBERS["relative"]}]}
     hospital.faults.append(
         lambda request: web.json_response(first, **paging) if "/list" in request.path else None
@@ -129,7 +131,7 @@ async def test_a_list_with_further_pages_stops_the_cycle(hospital, road, follow,
     assert road.came == []
 
 
-async def test_the_same_value_in_another_system_is_another_patient(hospital, road, follow):
+async def test_an_opt_out_does_not_match_the_same_identifier_value_in_another_system(hospital, road, follow):
     member = {"identifier": {"system": "urn:other", "value": "a-1"}}
     async with follow(opted_out=(put_list(hospital, member),)) as rounds:
         await rounds.run_cycle()
@@ -143,7 +145,9 @@ async def test_an_opt_out_survives_a_merge(hospital, road, follow):
     assert sorted(road.came) == SECOND
 
 
-async def test_a_record_that_cannot_be_checked_is_not_imported(hospital, road, follow):
+async def test_a_record_that_cannot_be_checked_against_the_opt_out_list_is_not_imported(
+    hospital, road, follow
+):
     hospital.put(allergy("by-number", subject={"identifier": NUMBER}))
     hospital.put(allergy("of-hidden", "hidden"))
     road.stands["Patient/hidden"] = {}

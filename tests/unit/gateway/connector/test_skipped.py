@@ -75,7 +75,9 @@ async def test_a_resource_that_a_reviewer_has_closed_is_not_retried(hospital, ro
     assert bool(road.taken_out) == (state is State.RESOLVED)
 
 
-async def test_a_full_queue_stops_the_cycle_and_loses_nothing(road, follow, queue, monkeypatch):
+async def test_a_full_review_queue_stops_the_sync_cycle_and_loses_no_resource(
+    road, follow, queue, monkeypatch
+):
     road.refuses = reject_conditions
     async with follow() as rounds:
         with monkeypatch.context() as patched:
@@ -86,7 +88,7 @@ async def test_a_full_queue_stops_the_cycle_and_loses_nothing(road, follow, queu
     assert [one.description.label for one in queue.page()] == ["Condition/a"]
 
 
-async def test_an_entry_without_an_id_is_held(hospital, follow, queue):
+async def test_an_entry_without_an_id_is_held_in_the_review_queue(hospital, follow, queue):
     page = {"resourceType": "Bundle", "entry": [{"resource": {"resourceType": "Condition"}}]}
     hospital.faults.append(
         lambda request: web.json_response(page) if request.path == "/fhir/Condition" else None

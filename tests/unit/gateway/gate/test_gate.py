@@ -123,7 +123,7 @@ async def test_denials_and_erasures_withhold_records_that_are_still_cached(care)
     assert await gate.withheld(colleague, [record, queued, log]) == {record, queued}
 
 
-async def test_concurrent_requests_share_the_lookup_of_their_requester(care):
+async def test_concurrent_requests_by_one_requester_share_one_ledger_lookup(care):
     lee, counts = FhirRequester(care.session(wallet_of("lee"))), []
     await care.tick()
     for requests in (1, 20):
@@ -143,7 +143,7 @@ async def test_a_denial_with_a_later_start_takes_effect_without_an_event(care):
     assert await gate.hidden_patients(lee, [patient]) == {patient}
 
 
-async def test_without_the_node_the_last_result_applies_and_writes_continue(care, monkeypatch):
+async def test_the_gate_uses_cached_restrictions_and_allows_writes_while_the_node_is_down(care, monkeypatch):
     patient, lee = care.petra.identity, FhirRequester(care.session(wallet_of("lee")))
     await deny(care, lee.session.identity)
     gate = Gate(LedgerLimits(care.north))
@@ -184,7 +184,7 @@ async def test_assigning_a_role_ends_chart_access_for_a_person_without_a_licence
 
 
 @pytest.mark.parametrize("ending", ["expired", "revoked"])
-async def test_a_role_needs_a_licence_that_is_still_valid(care, database, ending):
+async def test_staff_with_a_role_need_a_valid_licence_to_use_charts(care, database, ending):
     gate, roles, limits, lee = gate_with_roles(care, database)
     roles.assign(lee.session.identity, ["prescription.prescriber"])
     until_ms = care.node.clock.now_ms() + 60_000

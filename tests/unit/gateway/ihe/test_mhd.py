@@ -153,7 +153,7 @@ async def test_a_consumer_finds_and_retrieves_a_provided_document(desk, fhir_val
         await fhir_validator.check(resource)
 
 
-async def test_a_document_has_the_categories_of_its_metadata(desk):
+async def test_a_document_gets_the_sensitivity_categories_of_its_document_reference(desk):
     hiv = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}
     cases = [
         {},
@@ -238,7 +238,7 @@ async def test_a_faulty_submission_gets_its_xds_error_and_stores_nothing(desk, f
 
 
 @pytest.mark.parametrize("form", ["urn", "urn and id", "absolute"])
-async def test_submissions_from_one_template_keep_their_own_documents(desk, form):
+async def test_submissions_that_reuse_the_same_entry_urls_keep_their_own_documents(desk, form):
     await desk.put(person("p1", "81221"))
     for number in (1, 2):
         entries = submission(attachment={"size": 1}, masterIdentifier={"value": str(number)})

@@ -122,7 +122,7 @@ async def test_every_pdqm_and_us_core_parameter_finds_a_patient(desk, people, fh
         await fhir_validator.check(resource)
 
 
-async def test_the_cross_reference_query_answers_each_case(desk, people, fhir_validator):
+async def test_the_pixm_query_returns_other_identifiers_or_the_prescribed_error(desk, people, fhir_validator):
     nora, _ = people
     assert await pix(desk, f"{RED}|R-94") == {"81221", nora}
     assert await pix(desk, f"{MRN}|81221&targetSystem={RED}") == {"R-94"}
@@ -206,7 +206,7 @@ async def test_match_returns_the_demographics_of_the_institutions_own_patient(de
     await desk.send("POST", "Patient/$match", {**asked, "implicitRules": "urn:oid:2.999"}, 400)
 
 
-async def test_a_patient_who_denies_the_caller_changes_no_response(desk, monkeypatch):
+async def test_search_responses_do_not_reveal_a_patient_who_denies_the_caller_access(desk, monkeypatch):
     monkeypatch.setattr(directory, "CANDIDATES_MAX", 1)
     care, lee = desk.care, wallet_of("lee")
     await records.enrol(care.north, "practitioner", lee)
@@ -298,7 +298,7 @@ async def test_the_ledger_id_from_a_cross_reference_finds_the_records(desk, peop
     assert await desk.search(f"Observation?subject:Patient.identifier={IDENTITY_SYSTEM}|{people[1]}") == []
 
 
-async def test_a_correction_that_the_journal_does_not_know_keeps_a_patient_findable(desk, people):
+async def test_a_patient_stays_findable_after_a_correction_missing_from_the_import_journal(desk, people):
     known = IntakeJournal(desk.writes.store.database).recorded(bytes.fromhex(people[0]))
     desk.log_in("source")
     await feed(desk, {**NORA, "active": False}, 200)

@@ -24,7 +24,9 @@ def codes(desk):
     return sorted(one["code"]["coding"][0]["code"] for one in desk.road.all("AllergyIntolerance"))
 
 
-async def test_the_first_application_to_repeat_an_entry_owns_an_earlier_releases_list(desk, monkeypatch):
+async def test_a_legacy_list_is_assigned_to_the_first_sender_that_repeats_one_of_its_entries(
+    desk, monkeypatch
+):
     await send_as_released(desk, monkeypatch, allergies(8, "PHARMACY", "7980", "1191"))
     released = {one["code"]["coding"][0]["code"]: one["id"] for one in desk.road.all("AllergyIntolerance")}
     kept, omitted = (f"AllergyIntolerance/{released[code]}" for code in ("7980", "1191"))

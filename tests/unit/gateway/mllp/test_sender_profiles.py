@@ -9,7 +9,7 @@ from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from tests.unit.ingest.readers.hl7v2.messages import PERSON, admission, result
 
 
-async def test_two_senders_share_a_patient_and_the_institutions_zone(desk):
+async def test_two_senders_share_a_patient_and_use_the_institutions_time_zone(desk):
     profiles = SenderProfiles([Hl7Sender(facility="KHLAB", assigning_authority="KH")], "Europe/London")
     desk.taking = MessageHandler(
         desk.road,

@@ -61,7 +61,7 @@ async def prune(care):
     assert care.node.executor.store.prune(2)
 
 
-async def test_pruned_blocks_are_explained(database):
+async def test_the_explorer_reports_pruned_blocks_and_transactions_as_pruned(database):
     async with network() as care:
         context = context_of(care, database)
         (event, *_) = await care.rpc.events(subject=care.petra.identity)

@@ -186,7 +186,7 @@ async def test_another_gateway_honours_a_token_and_its_revocation(gateway, datab
 
 
 @sqlite_only
-async def test_an_erasure_deletes_the_key_of_an_unused_app(gateway, database):
+async def test_erasing_a_patient_deletes_the_grant_of_an_app_that_was_never_used(gateway, database):
     tokens = await gateway.tokens()
     database.erase(gateway.care.petra.identity, [SCHEMA])
     with database.read() as transaction:

@@ -25,7 +25,7 @@ async def long_chart(gateway):
 
 
 @pytest.mark.usefixtures("long_chart")
-async def test_a_long_chart_costs_one_small_request(gateway):
+async def test_reading_a_chart_with_many_records_uses_under_300_bytes_of_ledger_quota(gateway):
     tokens = await gateway.tokens(classes=(GENERAL,))
     before = await used_bytes(gateway.care)
     assert set(await gateway.found(tokens, "Procedure")) == {*PROCEDURES, "suture"}
@@ -33,7 +33,9 @@ async def test_a_long_chart_costs_one_small_request(gateway):
 
 
 @pytest.mark.usefixtures("long_chart")
-async def test_a_compartment_that_exceeds_one_response_is_read_by_id(gateway, monkeypatch):
+async def test_records_are_requested_by_id_if_their_compartment_is_too_large_for_one_response(
+    gateway, monkeypatch
+):
     collect = access.collect
 
     async def limited(session, asked, *custodians, **options):

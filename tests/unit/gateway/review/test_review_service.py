@@ -116,7 +116,7 @@ async def test_a_confirmed_merge_closes_once_the_accounts_are_linked(office):
     assert (await office.service.confirm(2, "Linked", office.session)).state is State.RESOLVED
 
 
-async def test_a_confirmed_change_of_number_keeps_the_account(office):
+async def test_a_confirmed_change_of_medical_record_number_keeps_the_patients_account(office):
     nora = await office.admit(NORA)
     renumbered = NORA | {3: "60417^^^ELM^MR"}
     await office.send(message("ADT^A47", f"MRG|{NORA[3]}", person=renumbered))
@@ -158,7 +158,9 @@ def test_a_redirection_changes_only_the_references_to_the_patient():
         redirected([Change("a", pulse(61)), Change("b", pulse(62, "8", "Patient/2"))], bytes(16))
 
 
-async def test_a_file_with_an_invalid_entry_is_held_and_completed(office, tmp_path):
+async def test_a_file_with_an_invalid_entry_is_held_for_review_and_fully_imported_after_an_edit(
+    office, tmp_path
+):
     def bundle(status: object) -> bytes:
         resources = (patient(), pulse(61), pulse(62, "8", status=status))
         entries = [{"resource": json.loads(one)} for one in resources]

@@ -24,7 +24,7 @@ async def test_another_process_signs_with_the_stored_key_until_the_ledger_reject
     assert recorders.find(session.identity) is None
 
 
-async def test_a_gateway_stops_using_a_key_that_another_has_revoked(north):
+async def test_a_gateway_stops_using_a_session_key_that_another_gateway_has_revoked(north):
     async with north.again() as other:
         first = (await north.login())["access_token"]
         old = (await other.askers.asker(first)).session.wallet.signing.public

@@ -22,7 +22,7 @@ def log_in(store, token, patient=None, until_ms=UNTIL_MS, **fields):
     store.add_tokens(grant, {ACCESS: (token, grant.scope, until_ms)}, None)
 
 
-def test_a_command_revokes_only_the_tokens_of_the_person_whom_it_changes(database):
+def test_replacing_a_staff_member_revokes_only_that_persons_tokens(database):
     gateway, command = Store(database, lambda: 0), Store(database, lambda: 0)
     log_in(gateway, "token")
     command.put_person(Person("kim", b"kim", "Kim"))

@@ -289,7 +289,7 @@ async def test_a_narrower_refresh_keeps_the_purpose_and_the_refresh_token(north)
     assert (await refresh(north, second))[1]["scope"] == first["scope"]
 
 
-async def test_keys_are_not_cached_against_their_cache_control(north) -> None:
+async def test_a_jwks_served_with_cache_control_no_store_is_not_cached(north) -> None:
     published = [EC]
 
     async def keys(request):
@@ -305,7 +305,9 @@ async def test_keys_are_not_cached_against_their_cache_control(north) -> None:
         assert (await ask(north, **north.assertion("robot")))[1]["error"] == "invalid_client"
 
 
-async def test_the_requests_of_a_client_of_release_ef180154_have_the_same_results(north, service) -> None:
+async def test_oauth_requests_from_clients_of_release_ef180154_get_the_same_responses_as_before(
+    north, service
+) -> None:
     placeholder = "Basic " + base64.b64encode(b"app:unused").decode()
     found = await north.authorize(scope="online_access user/*.read")
     status, tokens = await north.exchange(found, authorization=placeholder)

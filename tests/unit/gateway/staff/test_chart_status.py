@@ -164,7 +164,9 @@ async def test_an_outage_is_not_reported_as_a_missing_consent(care: MemoryNetwor
         assert (opened["mark"], opened["incomplete"], opened["scope"]["general"]) == ("", True, "all")
 
 
-async def test_a_large_record_is_listed(care: MemoryNetwork, monkeypatch) -> None:
+async def test_a_record_too_large_for_the_chart_is_listed_in_the_chart_status(
+    care: MemoryNetwork, monkeypatch
+) -> None:
     large = await record(care, care.petra)
     await permit(care, care.petra)
     monkeypatch.setattr("consilium.client.operations.charts.charts.WHOLE_BYTES_MAX", 16)

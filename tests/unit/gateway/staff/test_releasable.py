@@ -23,7 +23,7 @@ def letter(text: str, **more) -> dict:
     }
 
 
-def test_only_an_ordinary_letter_of_the_institution_is_releasable() -> None:
+def test_only_the_institutions_own_non_sensitive_documents_can_be_relabelled_as_normal() -> None:
     resources = [
         (OWN, letter("Broken wrist.")),
         (OTHER, letter("Broken wrist.")),

@@ -132,7 +132,9 @@ async def test_a_subscription_that_is_created_as_off_stays_off(database, monkeyp
         assert (await one.endpoint.get(f"Subscription/{made['id']}"))["status"] == "off"
 
 
-async def test_a_chain_matches_only_while_the_subscriber_has_its_scope(database, monkeypatch):
+async def test_chained_criteria_match_only_while_the_subscriber_may_read_the_chained_type(
+    database, monkeypatch
+):
     checked, matching = asyncio.Queue(), EventEvaluator._matching
 
     async def recorded(*arguments):

@@ -118,7 +118,7 @@ async def test_a_subject_without_a_type_opens_the_patients_chart(client):
     assert await client.search("Specimen", {"subject": device}) == []
 
 
-async def test_the_format_applies_in_a_form_and_on_later_pages(client):
+async def test_the_format_parameter_applies_to_post_searches_and_later_pages(client):
     client.log_in("patient/*.rs")
     form = {"Content-Type": "application/x-www-form-urlencoded"}
     response, raw = await client.endpoint.ask("POST", "Goal/_search", form, "_format=xml&_count=1")
@@ -189,7 +189,7 @@ async def test_an_unknown_search_parameter_is_reported(client):
         assert (issue["code"], named in issue["details"]["text"]) == ("not-supported", True), query
 
 
-async def test_the_capability_statement_declares_the_guides(client):
+async def test_the_capability_statement_declares_the_implementation_guides(client):
     statement = await client.endpoint.get("metadata")
     assert f"{US_CORE}/CapabilityStatement/us-core-server" in statement["instantiates"]
     assert f"{US_CORE}/ImplementationGuide/hl7.fhir.us.core|6.1.0" in statement["implementationGuide"]

@@ -74,7 +74,7 @@ async def hold(desk, monkeypatch):
     return f"Observation/{made['id']}"
 
 
-async def test_a_held_write_stays_readable_and_is_recorded_before_its_update(desk, monkeypatch):
+async def test_a_write_awaiting_retry_stays_readable_and_is_recorded_before_a_later_update(desk, monkeypatch):
     place = await hold(desk, monkeypatch)
     assert (await desk.endpoint.get(place))["valueInteger"] == 61
     assert len(await desk.search(f"Observation?patient={desk.who}")) == 1

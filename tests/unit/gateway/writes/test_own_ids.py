@@ -144,7 +144,7 @@ async def test_conditional_writes_find_one_resource(desk):
         await desk.send("POST", "Observation", pulse(unknown), 422)
 
 
-async def test_a_duplicate_keeps_the_id_that_it_was_given(desk):
+async def test_a_deduplicated_resource_stays_readable_under_the_id_returned_to_its_sender(desk):
     await desk.put(person("p1", "81221"))
     result = entry("POST", "Observation", pulse("Patient/p1", id="1"), f"{URN}1")
     await desk.bundle("transaction", result)
@@ -159,7 +159,7 @@ async def test_a_duplicate_keeps_the_id_that_it_was_given(desk):
     await desk.put({name: part for name, part in found.items() if name != "subject"}, 422)
 
 
-async def test_a_late_version_does_not_replace_a_newer_one(desk):
+async def test_an_out_of_order_update_does_not_replace_a_newer_version(desk):
     await desk.put(person("p1", "81221"))
     await desk.put(pulse("Patient/p1", 68, id="o1", issued="2026-03-10T09:00:00Z"))
     for late in ({"status": "preliminary"}, {"issued": "2026-03-10T08:00:00Z"}):

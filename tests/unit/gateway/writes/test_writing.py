@@ -104,7 +104,7 @@ async def test_a_patch_is_a_new_version(desk: Desk) -> None:
     await desk.send("PATCH", place, {"resourceType": "Parameters", "parameter": []}, 400)
 
 
-async def test_a_label_on_an_imported_resource_is_a_new_version(desk: Desk) -> None:
+async def test_adding_a_security_label_to_an_imported_resource_creates_a_new_version(desk: Desk) -> None:
     _, made = await desk.send("POST", "Observation", desk.pulse(), 201)
     origin = next(one for one in made["meta"]["extension"] if one["url"] == ORIGIN)
     institution = bytes.fromhex(origin["extension"][0]["valueIdentifier"]["value"])

@@ -69,7 +69,7 @@ def test_labelled_patients_are_deterministic_and_differ_by_seed() -> None:
     assert len({generate_labelled(seed).raw for seed in range(8)}) == 8
 
 
-def test_every_rule_matches_and_is_counted() -> None:
+def test_classification_counts_the_matches_of_each_rule_in_generated_patients() -> None:
     counted: Counter[str] = Counter()
     for seed in range(2):
         counted.update(count_rules(prepare(parse_bundle(generate_labelled(seed, minor=True).raw)).classified))
@@ -124,7 +124,7 @@ def test_labels_determine_categories_and_confidentiality(
     assert (set(found.names), found.confidentiality) == (classes, confidentiality)
 
 
-def test_every_label_of_the_hierarchy_has_a_class() -> None:
+def test_every_hl7_sensitivity_label_maps_to_a_category() -> None:
     table = network_table()
     raw = json.loads(
         (Path(prepare.__code__.co_filename).parent / "classification/classification_table.json").read_text()
@@ -349,7 +349,7 @@ def test_only_notes_reports_and_bills_inherit_a_visits_category() -> None:
     assert [each.names for each in found[len(ordinary) + 1 :]] == [("psychiatry",)] * len(telling)
 
 
-def test_keywords_can_restrict_a_document_but_never_clear_it() -> None:
+def test_keywords_can_make_a_document_sensitive_but_never_make_it_general() -> None:
     def letter(text: str, code: str = "34108-1") -> dict:
         data = base64.b64encode(text.encode()).decode()
         return {
@@ -535,7 +535,9 @@ def test_a_text_that_only_begins_with_a_timestamp_is_searched() -> None:
         ("18842-5", ("Confidentiality", "N"), "restricted", "R"),
     ],
 )
-def test_a_security_label_restricts_a_document_but_does_not_clear_it(document_type, label, category, level):
+def test_a_security_label_can_make_a_document_sensitive_but_never_makes_it_general(
+    document_type, label, category, level
+):
     document = {
         "resourceType": "DocumentReference",
         "type": {"coding": [{"system": "http://loinc.org", "code": document_type}]},

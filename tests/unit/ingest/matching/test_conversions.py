@@ -56,7 +56,7 @@ async def convert_as_before(sources, message, *resources):
 
 
 @pytest.mark.parametrize("route", ["file", "mllp"])
-async def test_a_better_conversion_of_the_same_original_replaces_the_old_one(sources, route):
+async def test_reconverting_a_source_message_replaces_the_records_of_its_earlier_conversion(sources, route):
     results, listed = report(8, "F", {POTASSIUM: 1, SODIUM: 2}), allergies(8, "PHARMACY", "7980")
     panel = observation("panel", 99, code="51990-0")
     await convert_as_before(sources, results, observation("k", 10, code=POTASSIUM), panel)
@@ -68,7 +68,7 @@ async def test_a_better_conversion_of_the_same_original_replaces_the_old_one(sou
         assert len(await sources.chart("DocumentReference")) == 2
 
 
-async def test_a_version_that_an_earlier_release_kept_beside_its_correction_is_withdrawn(sources):
+async def test_reimport_withdraws_an_outdated_result_that_an_earlier_release_left_in_the_chart(sources):
     first, correction = report(8, "F", {POTASSIUM: 1}), report(9, "C", {POTASSIUM: 2})
     await convert_as_before(sources, first, observation("first", 1, code=POTASSIUM))
     await convert_as_before(sources, correction, observation("second", 2, code=POTASSIUM))

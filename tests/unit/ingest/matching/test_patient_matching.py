@@ -187,7 +187,7 @@ def test_an_operator_can_confirm_a_patient_and_the_reason_is_stored(hospital: Ho
         OperatorChoice(reason="x" * (REASON_CHARS_MAX + 1))
 
 
-def test_a_reassigned_record_number_finds_each_of_its_patients(hospital: Hospital) -> None:
+def test_two_patients_with_the_same_record_number_are_told_apart_by_demographics(hospital: Hospital) -> None:
     ada = hospital.account(chart(ADA, number("A-1001")))
     hospital.refused("bundle.person_differs", chart(BOB, number("A-1001")))
     bob = hospital.account(chart(BOB, number("A-1001")), OperatorChoice(new=True))
@@ -297,7 +297,7 @@ def _released(hospital: Hospital, file: BundleFile) -> bytes:
     return identity
 
 
-def test_an_account_under_a_record_number_is_found(hospital: Hospital) -> None:
+def test_a_legacy_account_keyed_by_a_medical_record_number_is_matched(hospital: Hospital) -> None:
     typed = {"type": {"coding": [{"code": "MR"}]}, "system": MRN, "value": "a-1001"}
     ada = _released(hospital, chart(ADA, typed))
     assert hospital.account(chart(ADA, typed, note=1)) == ada

@@ -98,7 +98,7 @@ def test_a_correction_without_a_time_applies_to_the_only_result(status, expected
         ([("P1|F1", "4.0", "F", "0600"), ("P1|F2", "6.8", "F", "0700")], [4.0, 6.8]),
     ],
 )
-def test_messages_may_carry_either_order_number(events, expected):
+def test_hl7_messages_match_an_order_by_either_its_placer_or_its_filler_number(events, expected):
     files = [
         glucose(value, status, "", sent).replace("||F1|", f"|{numbers}|")
         for numbers, value, status, sent in events

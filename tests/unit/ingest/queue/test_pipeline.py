@@ -163,7 +163,9 @@ async def test_many_small_batches_need_few_transactions(opened: Opened) -> None:
         assert len(lines) == 61
 
 
-async def test_a_full_group_is_followed_by_the_next_without_a_pause(opened: Opened, monkeypatch) -> None:
+async def test_queued_batches_beyond_one_groups_size_limit_are_recorded_without_a_pause(
+    opened: Opened, monkeypatch
+) -> None:
     monkeypatch.setattr("consilium.ingest.queue.pipeline.GROUP_PARTS_MAX", 2)
     monkeypatch.setattr("consilium.ingest.queue.inbox._NEXT_PARTS", _NEXT_PARTS.limit(2))
     async with opened(records=False) as hospital:

@@ -155,7 +155,9 @@ async def test_a_replayed_duplicate_does_not_undo_later_changes(
 
 
 @pytest.mark.parametrize("leaves", [None, 1, 2, 3])
-async def test_a_rejected_part_neither_duplicates_nor_loses_the_other_parts(opened, monkeypatch, leaves):
+async def test_rejecting_one_queued_batch_neither_duplicates_nor_loses_the_patients_other_batches(
+    opened, monkeypatch, leaves
+):
     """The process ends after so many shares were told with whom they leave."""
     async with opened() as hospital:
         first = await hospital.bring(ADA)
@@ -208,7 +210,9 @@ async def test_recording_waits_until_the_records_of_another_process_are_certifie
         assert await chart(hospital, last, first) == (3, 2)
 
 
-async def test_the_categories_from_an_interrupted_run_are_available_to_later_runs(opened, monkeypatch):
+async def test_sensitivity_categories_from_an_interrupted_import_are_available_to_later_imports(
+    opened, monkeypatch
+):
     label = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}
     async with opened() as hospital:
         first = await hospital.bring(ADA)
@@ -222,7 +226,7 @@ async def test_the_categories_from_an_interrupted_run_are_available_to_later_run
         assert earlier.by_reference(patient, ["Observation/7"]) == {"Observation/7": (HIV,)}
 
 
-def test_progress_cannot_be_saved_for_a_patient_without_pending_parts(database):
+def test_progress_cannot_be_saved_for_a_patient_without_queued_changes(database):
     """They were erased while it was prepared."""
     inbox = Inbox(database, 1_000)
     with pytest.raises(Refused, match=r"receiving\.taken_over"):

@@ -125,7 +125,7 @@ def test_everything_but_the_vote_log_and_tokens_is_restored(institution):
     assert institution.verify()["problems"] == []
 
 
-def test_a_backup_writes_only_changes_and_keeps_its_own_state(institution):
+def test_a_backup_writes_only_changes_and_each_backup_restores_its_own_point_in_time(institution):
     for number in range(8):
         institution.admit(ADA, f"note {number}")
     put(institution, LARGE)
@@ -285,7 +285,7 @@ def test_a_restore_with_an_incomplete_journal_suspends_clients(institution, faul
     assert suspended(institution) == ["clients"]
 
 
-def test_a_restore_that_skips_the_journal_keeps_the_rows_that_it_would_delete(institution):
+def test_a_restore_that_skips_the_journal_keeps_rows_deleted_after_the_backup(institution):
     institution.insert("clients", name="ehr", edition=1)
     institution.back_up()
     institution.execute(institution.table("clients").delete())

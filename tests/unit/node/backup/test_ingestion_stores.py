@@ -75,7 +75,7 @@ def test_an_erasure_after_the_backup_removes_rows_linked_only_by_record_number(h
     hospital.back_up()
 
 
-def test_a_restore_reports_that_a_deleted_list_has_come_back(hospital):
+def test_a_restore_reports_the_deletion_of_a_fhir_list_as_a_lost_change(hospital):
     lists_of(hospital.database).write("List", "ward", {"id": "ward"})
     hospital.back_up()
     lists_of(hospital.database).remove("List", "ward")

@@ -105,7 +105,7 @@ async def test_an_overweight_proposal_is_abandoned_immediately(
     assert machine.of(BatchesHeld) == []
 
 
-async def test_a_later_proposal_replaces_an_earlier_one(
+async def test_a_later_proposal_cancels_fetching_the_batches_of_an_earlier_one(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(batch_fetcher, "BATCH_RETRY_S", 0.01)

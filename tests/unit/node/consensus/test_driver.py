@@ -114,7 +114,7 @@ async def test_an_idle_chain_makes_no_block_until_the_heartbeat_is_due(solo: Cha
     assert node.commits[1].block.batches == []
 
 
-async def test_many_transactions_are_batched_a_few_batches_per_turn(
+async def test_all_transactions_are_batched_despite_the_batch_limit_per_loop_iteration(
     solo: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(drivers, "SEALS_AT_ONCE_MAX", 1)

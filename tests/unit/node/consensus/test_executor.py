@@ -125,7 +125,7 @@ def test_a_restart_at_any_height_does_not_change_the_results(plan: list[tuple[in
 # --- the window of ids ----------------------------------------------------------------------------------------------
 
 
-def test_the_seen_window_drops_ids_exactly_at_its_boundary() -> None:
+def test_the_deduplication_window_drops_transaction_ids_exactly_at_its_boundary() -> None:
     window = SeenWindow()
     window.add(START_MS, [b"a"])
     window.add(START_MS + VALIDITY_MAX_MS - 1, [b"b"])
@@ -150,7 +150,9 @@ def test_a_transaction_is_never_executed_twice_within_its_validity_window(solo: 
     assert after.outcome.transactions == ()
 
 
-def test_the_seen_window_survives_a_restart_at_its_boundary(solo: ChainHarness) -> None:
+def test_a_duplicate_transaction_at_the_window_boundary_is_skipped_after_a_restart(
+    solo: ChainHarness,
+) -> None:
     executor = solo.executor()
     kv = kv_of(executor)
     first_ms = START_MS + BLOCK_MS

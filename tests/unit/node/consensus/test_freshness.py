@@ -166,7 +166,7 @@ async def test_a_node_that_lacks_a_block_is_stale_until_it_gets_it() -> None:
     await asked
 
 
-async def test_a_block_signed_by_a_quorum_counts_before_most_have_committed_it(
+async def test_a_node_is_stale_if_it_lacks_a_block_that_a_quorum_signed_but_has_not_committed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The patient may have been told by the one node that has it."""
@@ -181,7 +181,7 @@ async def test_a_block_signed_by_a_quorum_counts_before_most_have_committed_it(
     assert "a quorum of validators has reached 4" in await refusal(table.asking[0])
 
 
-async def test_a_partitioned_node_is_stale_at_once_despite_old_blocks() -> None:
+async def test_a_partitioned_node_is_stale_at_once_even_if_it_still_receives_blocks() -> None:
     table = Table()
     await table.asking[0].confirm()
     table.dead = {2, 3}

@@ -70,7 +70,7 @@ async def test_a_candidate_joins_once_it_has_caught_up() -> None:
         await task
 
 
-async def test_a_node_ignores_a_candidacy_under_another_institution() -> None:
+async def test_a_node_does_not_join_if_its_validator_key_was_approved_for_another_institution() -> None:
     harness = ChainHarness(1, non_validators=1)
     executor = harness.executor()
     submitter = ActingSubmitter(harness, executor)

@@ -198,7 +198,7 @@ async def test_two_validators_that_lost_their_vote_logs_do_not_vouch_for_each_ot
 
 
 @pytest.mark.usefixtures("impatient")
-async def test_a_peer_behind_its_own_vote_log_counts_only_after_catching_up() -> None:
+async def test_a_restart_quorum_excludes_a_peer_until_its_chain_catches_up_with_its_vote_log() -> None:
     network = Network(height=2)
     network.grow(4, 0, 2)
     network.promises = [no_promise(7), no_promise(7), no_promise(7), None]
@@ -293,7 +293,7 @@ async def test_a_validator_that_never_voted_is_not_treated_as_having_lost_its_di
     assert again.remembered == {}
 
 
-async def test_blocks_decided_during_a_founders_start_do_not_imply_a_lost_disk() -> None:
+async def test_blocks_committed_while_a_genesis_validator_starts_do_not_imply_a_lost_vote_log() -> None:
     network = Network(height=0)
     network.promises = [None] * 4
     network.dead = {0}  # the others seal
@@ -308,7 +308,7 @@ async def test_blocks_decided_during_a_founders_start_do_not_imply_a_lost_disk()
         assert (restart.verdict.memory, network.released[3]) == (VoteLogState.FOUNDING, 1)
 
 
-async def test_a_founder_detects_a_lost_vote_log_if_a_peer_reports_its_earlier_vote() -> None:
+async def test_a_genesis_validator_detects_a_lost_vote_log_if_a_peer_reports_its_earlier_vote() -> None:
     network = Network(height=0)
     network.promises = [None, no_promise(1), no_promise(1), no_promise(1)]
     network.dead = {3}

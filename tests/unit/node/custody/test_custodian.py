@@ -120,7 +120,7 @@ async def test_a_compartment_decision_releases_its_visible_records_and_no_others
     assert named(obey(care, asked), asked) == [*imported.records, *later.records]
 
 
-async def test_a_verdict_releases_only_its_own_records(care: MemoryNetwork) -> None:
+async def test_only_the_allowed_records_of_a_partly_denied_request_are_released(care: MemoryNetwork) -> None:
     """Two patients asked for at once; one of them denies: only the other's records come out."""
     imported = await care.import_notes(2)
     paul = wallet_of("paul")
@@ -863,7 +863,7 @@ async def test_the_disk_holds_no_share_in_the_clear(care: MemoryNetwork) -> None
             assert codec.encode(share)[-32:] not in stored
 
 
-def test_the_cache_recognises_only_the_deposited_bytes_and_key() -> None:
+def test_the_share_cache_matches_a_deposit_only_by_its_exact_ciphertext_and_public_key() -> None:
     cache, place, parcel = ShareCache(), (bytes(16), 0), object()
     cache.remember(*place, parcel, (b"sealed", b"key"))
     assert cache.deposited(place, b"sealed", b"key") is parcel

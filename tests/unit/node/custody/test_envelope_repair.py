@@ -146,7 +146,9 @@ async def test_a_node_that_starts_from_a_snapshot_fetches_its_envelopes(
     assert custodian.vault.totals().envelopes == 5
 
 
-async def test_a_new_custodian_fetches_from_a_former_one(chain: Chain, nodes: list[Node]) -> None:
+async def test_a_new_custodian_fetches_envelopes_from_a_former_custodian(
+    chain: Chain, nodes: list[Node]
+) -> None:
     former, author, _, newcomer = nodes
     digests = write(chain, author, list(map(envelope, range(3))))
     await rounds(former, newcomer)
@@ -269,7 +271,7 @@ async def test_a_record_is_durable_only_while_three_custodians_hold_envelope_and
     assert await found() == ("erased", 0)
 
 
-async def test_an_envelope_that_waits_for_repair_is_not_confirmed_however_large(
+async def test_a_damaged_envelope_is_not_reported_as_held_even_if_too_large_to_verify(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(envelope_transfer, "VERIFIED_BYTES_MAX", 0)

@@ -212,7 +212,7 @@ async def test_a_node_catches_up_although_the_chain_keeps_growing(chain: Chain) 
     assert busy.replicator.current
 
 
-async def test_a_starting_node_is_current_as_soon_as_peers_announce_their_heights(
+async def test_a_starting_node_counts_as_caught_up_once_peers_announce_their_heights(
     chain: Chain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(replication, "PAUSE_S", 3_600.0)
@@ -233,7 +233,7 @@ async def test_a_starting_node_is_current_as_soon_as_peers_announce_their_height
         await asyncio.gather(running, return_exceptions=True)
 
 
-async def test_an_observer_with_only_observer_peers_is_current_after_a_new_block(
+async def test_an_observer_with_only_observer_peers_counts_as_caught_up_after_a_new_block(
     chain: Chain, nodes: list[Node]
 ) -> None:
     alone = Node({}, 1, chain)
@@ -400,7 +400,9 @@ async def test_the_sweep_deletes_an_erased_envelope_whose_event_was_missed(
     assert author.vault.erased(digest)
 
 
-async def test_only_erased_data_is_scrubbed_immediately(chain: Chain, nodes: list[Node]) -> None:
+async def test_erased_data_is_scrubbed_from_disk_at_once_and_other_deleted_data_later(
+    chain: Chain, nodes: list[Node]
+) -> None:
     """What was collected or replaced leaves the disk by and by: a busy vault is not written anew all the time."""
     author = nodes[1]
     author.put(sealed(1))

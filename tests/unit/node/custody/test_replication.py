@@ -40,7 +40,9 @@ def nodes(chain: Chain) -> list[Node]:
     return [Node(net, place, chain) for place in range(4)]
 
 
-async def test_the_custodian_fetches_what_the_author_anchored(chain: Chain, nodes: list[Node]) -> None:
+async def test_a_custodian_fetches_the_envelopes_of_newly_anchored_records_from_their_author(
+    chain: Chain, nodes: list[Node]
+) -> None:
     custodian, author, stranger = nodes[:3]
     small, large = sealed(1), sealed(2, 2_500_000)
     for number, envelope in ((1, small), (2, large)):
@@ -68,7 +70,9 @@ async def test_a_node_that_has_not_caught_up_serves_no_envelopes(chain: Chain, n
     assert custodian.vault.has(digest)
 
 
-async def test_damage_is_found_by_the_sweep_and_repaired(chain: Chain, nodes: list[Node]) -> None:
+async def test_a_damaged_envelope_is_found_by_verification_and_fetched_again(
+    chain: Chain, nodes: list[Node]
+) -> None:
     custodian, author = nodes[:2]
     digest = author.put(sealed(1))
     chain.anchor(1, sealed(1))
@@ -212,7 +216,7 @@ async def test_malformed_peer_messages_are_refused_without_a_crash(chain: Chain,
     await nodes[1].replicator.handle(KEYS[0], Kind.ENVELOPE_PIECE, codec.encode(unasked))
 
 
-def test_block_time_does_not_make_a_node_current_if_a_freshness_check_is_possible() -> None:
+def test_block_time_alone_does_not_prove_catch_up_if_a_freshness_check_is_possible() -> None:
     node = Node({}, 0, Chain())
     node.replicator._tips.clear()
     much_later_ms = NOW_MS + 28_800_000

@@ -260,7 +260,7 @@ async def test_resharing_with_an_offline_custodian_succeeds_only_if_enough_other
     assert net.all_subsets_open()
 
 
-async def test_a_member_that_refuses_is_passed_over_only_after_the_custodians_have_waited() -> None:
+async def test_an_unresponsive_member_is_skipped_as_custodian_only_after_a_waiting_period() -> None:
     net = Network(1, 1)
     net.tamper = lambda member, request, reply: None if member == 1 else reply
     assert (await net.reshare()).blockers == (net.ids[1],)
@@ -270,7 +270,7 @@ async def test_a_member_that_refuses_is_passed_over_only_after_the_custodians_ha
     assert net.epoch.custodians == [net.ids[0], net.ids[2], net.ids[3]]
 
 
-async def test_a_disconnected_custodian_does_not_block_a_move_permanently() -> None:
+async def test_a_disconnected_custodian_does_not_block_a_change_of_custodians_permanently() -> None:
     net = Network(2, 3)
     net.is_patient, net.down = True, {2}
     await net.reshare(1, passed_over=2)
@@ -317,7 +317,7 @@ async def test_a_damaged_share_is_not_confirmed_and_is_repaired() -> None:
     assert net.holder(1).holds_current(PLACE)
 
 
-async def test_custodians_deal_only_for_the_placement_that_the_ledger_prescribes() -> None:
+async def test_custodians_send_sub_shares_only_to_the_custodians_that_the_ledger_prescribes() -> None:
     net = Network(2, 3)
     net.is_patient = True
     expires_ms, step = net.world.time_ms + VALIDITY_MS, Step(*PLACE, 1)
@@ -347,7 +347,7 @@ async def test_a_bad_deal_is_never_confirmed_and_other_dealers_replace_it(
     assert net.all_subsets_open()
 
 
-async def test_one_custodian_cannot_fill_the_others_disks_or_displace_their_attempts() -> None:
+async def test_staged_shares_are_limited_per_sender_and_do_not_block_other_coordinators() -> None:
     net = Network(2, 3)
     net.commits = False
     for _ in range(STAGED_PER_SENDER_MAX + 2):
@@ -452,7 +452,7 @@ def test_missing_shares_are_reported_although_repair_is_turned_off() -> None:
     assert warning.endswith("repair is turned off (`custodian.repair`)")
 
 
-async def test_a_member_is_needed_until_its_compartment_has_been_reshared() -> None:
+async def test_a_compartment_depends_on_its_only_custodian_until_it_is_reshared() -> None:
     net = Network(1, 1)
     net.world.ok(w.NORTH, w.anchoring("a", w.PETRA))
     state = net.world.state

@@ -281,7 +281,9 @@ def test_a_commit_removes_the_blocks_batches_and_transactions(four: ChainHarness
     assert not pool.knows(twice.id)
 
 
-def test_spent_batches_are_dropped_and_unspent_ones_stay(four: ChainHarness) -> None:
+def test_a_batch_is_dropped_only_once_all_its_transactions_are_included_or_expired(
+    four: ChainHarness,
+) -> None:
     pool = pool_of(four)
     included, expiring, fresh = (
         four.transaction(four.wallets[0], valid_until=START_MS + at) for at in (50, 5, 50)
@@ -533,7 +535,7 @@ def test_skipping_one_batch_of_an_author_is_detected(four: ChainHarness) -> None
     assert pool.waiting_since(33, 32) == unwelcome.digest
 
 
-def test_a_spent_batch_does_not_count_as_skipped(four: ChainHarness) -> None:
+def test_a_batch_of_already_included_transactions_does_not_count_as_censored(four: ChainHarness) -> None:
     pool = pool_of(four)
     shared = four.transaction(four.wallets[0])
     pool.add_batch(four.batch([shared], author=1), 1)

@@ -48,7 +48,7 @@ def test_a_recovery_certificate_alone_does_not_start_a_vote_log(tmp_path, consen
     assert (store.load().pending is not None) == (consent is not None and consent.plan.generation == 8)
 
 
-def test_votes_for_discarded_blocks_count_as_a_lost_log_but_a_voting_floor_stays(tmp_path):
+def test_recovery_drops_a_vote_log_for_discarded_blocks_but_keeps_a_minimum_voting_height(tmp_path):
     store, floor = store_with(tmp_path), no_promise(PLAN.height + 50)
     assert resume_vote_log(store, floor, Keeper()) == floor
     assert resume_vote_log(store, promise_prepare(floor, 0, BLOCK), Keeper()) is None

@@ -65,7 +65,7 @@ async def test_a_denial_of_one_purpose_does_not_block_a_guardian(care):
     assert await erase(care, guardian) == "carried-out"
 
 
-async def test_an_erasure_that_an_earlier_release_admitted_is_executed(care):
+async def test_a_blocked_guardians_erasure_executes_if_a_node_without_the_check_admits_it(care):
     guardian = await guardian_of(care)
     await block(care, care.patient, guardian)
     with mock.patch.object(submissions, "refuse_blocked_erasure"):

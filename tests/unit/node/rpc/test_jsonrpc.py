@@ -115,7 +115,7 @@ def test_error_messages_say_what_to_change() -> None:
     assert "at most 50" in message(json.dumps([1] * 51).encode())
 
 
-def test_a_pair_of_surrogates_is_a_character_and_half_of_one_is_not() -> None:
+def test_a_surrogate_pair_is_accepted_and_a_lone_surrogate_is_a_parse_error() -> None:
     assert isinstance(only(b'{"jsonrpc":"2.0","method":"\\ud83d\\ude00"}'), Call)
     assert code(b'{"jsonrpc":"2.0","method":"m","params":["\\ud83d"]}') == PARSE_ERROR
 
@@ -134,7 +134,7 @@ json_values = st.recursive(
 
 
 @given(st.binary(max_size=200) | json_values.map(lambda value: json.dumps(value).encode()))
-def test_any_input_gets_calls_or_well_formed_errors(raw: bytes) -> None:
+def test_any_input_parses_to_calls_or_well_formed_errors(raw: bytes) -> None:
     message = parse(raw, 5)
     answers: list[Any] = [item for item in message.items if isinstance(item, ErrorResponse)]
     encoded = encode_answer(answers, message.batch)

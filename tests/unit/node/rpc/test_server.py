@@ -261,7 +261,9 @@ async def test_a_client_beyond_the_limit_is_rejected_but_probes_are_answered(
                         return
 
 
-async def test_clients_that_follow_events_leave_room_for_calls(http: aiohttp.ClientSession) -> None:
+async def test_event_subscribers_at_the_connection_limit_do_not_block_http_calls(
+    http: aiohttp.ClientSession,
+) -> None:
     subscribe = {"jsonrpc": "2.0", "method": "events.subscribe", "params": {"after": "now"}, "id": 1}
     async with served(connections_max=1) as running, http.ws_connect(running.url) as socket:
         await socket.send_json(subscribe)

@@ -49,7 +49,7 @@ async def test_looking_up_unknown_data_is_refused_with_the_matching_error_code(f
         assert code_of(refused) == code
 
 
-async def test_an_item_that_may_precede_the_snapshot_is_not_reported_as_unknown(four: ChainHarness) -> None:
+async def test_lookups_that_may_precede_the_snapshot_fail_with_before_snapshot(four: ChainHarness) -> None:
     node = HostedNode(four)
     service = service_of(node)
     node.executor.store._base = 1

@@ -103,7 +103,9 @@ def test_the_migrate_command_upgrades_each_store_to_the_next_format(
     assert not any(json.loads(CliRunner().invoke(app, command).stdout)["stores"].values())
 
 
-def test_a_backup_records_the_stores_formats_and_not_the_programs(config: Config, next_format: Raise) -> None:
+def test_a_backup_records_the_on_disk_format_versions_even_if_the_program_is_newer(
+    config: Config, next_format: Raise
+) -> None:
     """Whoever installed the new program first can still make the backup that leads back."""
     before = [migration.KINDS[kind].format for kind in CONSTANTS]
     next_format("vault")

@@ -61,7 +61,7 @@ def test_a_receipt_can_be_extended_to_every_later_height() -> None:
         assert (proved.value, proved.height, proved.top_height) == (b"granted", 1, height)
 
 
-def test_every_form_of_a_receipt_extends_to_the_same_bytes() -> None:
+def test_receipts_for_one_value_from_different_trusted_headers_extend_to_equal_bytes() -> None:
     """A receipt from a trusted start, one under a trusted top and a plain one extend to the same bytes."""
     world = restless()
     build = builder(world)
@@ -148,7 +148,7 @@ def test_a_receipt_with_too_many_validator_set_changes_is_refused(monkeypatch: p
     )
 
 
-def test_set_changes_are_included_even_if_the_genesis_set_has_returned() -> None:
+def test_a_receipt_includes_validator_set_changes_even_if_the_genesis_set_is_active_again() -> None:
     """While another set sealed, its change must be in the receipt, though the founders seal again today."""
     world = restless()
     assert world.sets[-1] == world.genesis.validator_set

@@ -78,7 +78,7 @@ def chains(config: Config) -> set[str]:
     return {path.name for path in config.data_dir.iterdir() if path.name.startswith(CHAIN_FOLDER)}
 
 
-async def test_missing_rules_keep_the_chain_and_the_fetched_snapshot_for_an_upgrade(
+async def test_a_node_that_lacks_a_snapshots_contracts_keeps_its_chain_and_the_fetched_data(
     config: Config, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world, blocks = World(monkeypatch), Blocks()

@@ -172,7 +172,7 @@ async def test_a_newer_snapshot_is_fetched_if_the_chosen_one_disappears(world: W
     same(world, executor)
 
 
-async def test_the_trusted_header_must_be_in_the_chain(world: World) -> None:
+async def test_a_snapshot_is_accepted_only_if_its_chain_contains_the_trusted_header(world: World) -> None:
     good = world.source.store.header(3).hash
     executor = await fetched(world, world.newcomer(good))
     same(world, executor)
@@ -310,7 +310,7 @@ async def test_unsolicited_responses_are_dropped(world: World) -> None:
     assert {peer for peer, _ in world.faults} == {first, second}
 
 
-async def test_a_response_for_another_prefix_is_a_peer_fault(world: World) -> None:
+async def test_a_state_part_with_the_wrong_key_prefix_is_a_peer_fault(world: World) -> None:
     liar = world.peers[0]
     world.treatments[liar] = of_part(lambda answer: [msgspec.structs.replace(answer, prefix=b"\x01\x02\x03")])
     same(world, await fetched(world))

@@ -209,7 +209,7 @@ def test_a_valid_decided_block_passes_verification(four: ChainHarness) -> None:
     assert [one.raw for one in verified.batches] == [batch.raw]
 
 
-def test_each_block_is_verified_against_the_set_in_the_previous_header(four: ChainHarness) -> None:
+def test_each_block_is_verified_against_the_validator_set_in_the_previous_header(four: ChainHarness) -> None:
     """Whoever seals a later block of the run must be the set that the header before it names: else it waits."""
     network = Network(four, blocks=6)
     opened = [open_decided(one, four.chain_id) for one in blocks_of(network, range(1, 7))]
@@ -354,7 +354,7 @@ async def test_old_and_repeated_blocks_are_skipped(four: ChainHarness) -> None:
     assert network.faults == []
 
 
-async def test_a_gap_in_a_response_is_not_a_peer_fault(four: ChainHarness) -> None:
+async def test_a_response_that_skips_a_block_is_not_a_peer_fault(four: ChainHarness) -> None:
     network = Network(four, blocks=3)
     one, _, three = blocks_of(network, range(1, 4))
     network.peer(1, lambda request: [encoded(one, three)] if request.first == 1 else network.honest(request))
@@ -426,7 +426,7 @@ async def test_an_observer_asks_validators_if_other_observers_do_not_respond(fou
     assert network.asked[-1][0] == validator
 
 
-def test_the_first_observers_do_not_wait_for_others(four: ChainHarness) -> None:
+def test_observers_with_the_lowest_keys_fetch_blocks_sooner_than_other_observers(four: ChainHarness) -> None:
     first = Network(four, blocks=1, observer=b"b" * 32)
     for name in (b"a", b"x", b"y", b"z"):
         first.answers[name * 32] = silent
@@ -812,7 +812,7 @@ async def test_one_lying_peer_cannot_make_the_node_believe_that_all_have_pruned(
         assert not network.sync.starved
 
 
-async def test_a_node_is_starved_if_all_peers_have_pruned_a_corroborated_block(
+async def test_a_node_reports_starvation_if_all_peers_have_pruned_the_next_decided_block(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     network = Network(four, blocks=2)

@@ -22,7 +22,7 @@ def test_ports_are_different_and_free() -> None:
 @pytest.mark.skipif(
     not SHARES_RESERVED, reason="this system does not let a node listen on a port that is held"
 )
-def test_a_held_port_is_not_given_to_a_connection() -> None:
+def test_a_reserved_port_cannot_be_taken_by_an_outgoing_connection() -> None:
     with Reservation(1) as reserved, socket.create_server((LOOPBACK, 0)) as server:
         with socket.socket() as dialling, pytest.raises(OSError, match="in use"):
             dialling.bind((LOOPBACK, reserved.ports[0]))

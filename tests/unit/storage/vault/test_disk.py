@@ -205,7 +205,7 @@ def test_a_stream_that_does_not_match_its_digest_stores_nothing(streaming: Vault
     assert streaming.read(FIRST[0]) is None
 
 
-def test_a_bad_copy_does_not_damage_a_good_one_and_a_good_one_repairs(streaming: Vault) -> None:
+def test_a_corrupt_upload_keeps_the_stored_envelope_and_a_valid_upload_repairs_it(streaming: Vault) -> None:
     digest = digest_of(LARGE)
     pour(streaming, LARGE)
     with pytest.raises(Refused):

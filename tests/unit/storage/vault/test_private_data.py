@@ -33,7 +33,7 @@ def test_private_data_is_counted_and_found_after_a_restart() -> None:
     assert not list(store.iterate(b""))
 
 
-def test_each_wrong_answer_counts_once_even_after_a_restart() -> None:
+def test_each_distinct_failed_unlock_attempt_counts_once_even_after_a_restart() -> None:
     store = MemoryKV()
     index = PrivateDataIndex(store)
     index.add(digest(1), PrivateDataEntry(digest(101), NORTH, 10))

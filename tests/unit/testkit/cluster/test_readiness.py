@@ -48,6 +48,8 @@ async def test_wait_connected_gives_up_if_a_validator_link_never_opens():
     ],
     ids=["quorum", "empty block", "no quorum", "a validator that cannot vote"],
 )
-async def test_a_quorum_must_certify_its_newest_transactions(others, transactions, expected):
+async def test_the_sync_target_height_includes_the_block_that_certifies_the_newest_transactions(
+    others, transactions, expected
+):
     ahead = SimpleNamespace(block=AsyncMock(return_value=SimpleNamespace(transactions=transactions)))
     assert await readiness.level_height([None, None, ahead], [*others, status(0, height=7)]) == expected

@@ -183,7 +183,8 @@ async def waive(session: Session, thing: SubjectArgument) -> Answer:
 
 
 async def _own_pledge(session: Session, subject_id: bytes) -> OpenPledge:
-    """Return the pledge for this subject that is addressed to the caller or one of its programmes.
+    """Return the pledged money that awaits an attestation about `subject_id` and is payable to the caller or one of its
+    programmes.
 
     Raises Refused `accounts.not_pledged`, naming any other receivers.
     """

@@ -104,7 +104,7 @@ def balances(
 
 
 def holds(open_holds: Sequence[OpenHold], time_ms: int) -> Answer:
-    """Format holds with their receivers, payout conditions and expiry times."""
+    """Format holds (money in escrow) with their receivers, payout conditions and expiry times."""
     json_output = [
         {
             "hold": open_hold.id.hex(),
@@ -155,7 +155,7 @@ def _row(open_hold: OpenHold, similar_count: int, time_ms: int) -> tuple[str, ..
 
 
 def _pledge_rows(open_hold: OpenHold, time_ms: int) -> list[tuple[str, ...]]:
-    """Return a table row for each active pledge on a voucher."""
+    """Return a table row for each amount of a voucher that is currently reserved (pledged) for a receiver."""
     return [
         (
             "  pledged",
@@ -334,7 +334,9 @@ def last_day(until_ms: int) -> date:
 
 
 def next_step(rule: Rule) -> str:
-    """Return the phrase that says which party runs `take` for a hold with this rule."""
+    """Return the phrase that tells the user whether the payer or the receiver runs `accounts take` to pay out a hold
+    with this rule.
+    """
     return "To pay it out, run" if rule == "payer" else "To take it, the receiver runs"
 
 

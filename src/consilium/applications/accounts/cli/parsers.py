@@ -195,7 +195,7 @@ async def name_programmes(session: Session, holders: Iterable[bytes]) -> None:
 
 
 async def active_hold(session: Session, hold_id: bytes) -> OpenHold:
-    """Return a hold that still has money.
+    """Return a hold (money in escrow) that has not been fully paid out or refunded.
 
     Raises Refused `accounts.unknown_hold` otherwise. The error describes the hold's last payout, if there was one.
     """

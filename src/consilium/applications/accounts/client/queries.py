@@ -47,7 +47,7 @@ class Balance:
 
 @dataclass(frozen=True, slots=True)
 class OpenHold:
-    """A hold with its id, its currency and its current state."""
+    """A hold (money in escrow) with its id, its currency and its current state."""
 
     id: bytes
     currency: Currency
@@ -180,9 +180,10 @@ async def programmes(session: Session, owner: bytes | None = None) -> list[Stand
 
 
 async def holds(session: Session, holder: bytes | None = None) -> list[OpenHold]:
-    """Return the holds from or for `holder`, oldest first, including expired holds that are not yet refunded.
+    """Return the holds (money in escrow) that `holder` pays or receives, oldest first, including expired holds that are
+    not yet refunded.
 
-    `holder` can also be the subject of an awaited attestation.
+    `holder` can also be the id of the object, such as a visit, whose attestation releases the money.
     """
     hold_ids = [
         hold_id
@@ -221,7 +222,9 @@ async def hold(session: Session, hold_id: bytes) -> OpenHold | None:
 
 
 async def pledged(session: Session, subject: bytes) -> list[OpenPledge]:
-    """Return the active pledges and holds that await an attestation about `subject`."""
+    """Return the reserved voucher amounts (pledges) and escrow holds that become payable once an event about `subject`
+    is attested.
+    """
     time_ms, pledges = await session.tip_ms(), []
     for open_hold in await holds(session, subject):
         fact, to = open_hold.held.fact, open_hold.held.to

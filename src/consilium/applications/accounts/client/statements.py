@@ -38,13 +38,14 @@ COLUMNS: Final = (
 VOUCHERS: Final = "vouchers"
 """The label that replaces the counterparty's name in voucher entries."""
 LOOKBACK_MS: Final = (DAY_MS // 24, 7 * DAY_MS, 90 * DAY_MS, UINT_MAX)
-"""The successively longer intervals that are searched for the last entry before a period."""
+"""The successively longer look-back intervals in which a statement searches for the last entry before its period."""
 FAULTS_MAX: Final = 5
-"""The maximum number of faults that a statement reports."""
+"""The maximum number of missing entries and wrong sums that an account statement reports."""
 
 
 EntryKind = Literal["came back", "held", "paid", "received", "taken"]
-"""The kind of an entry. `taken` means received from another party's hold."""
+"""The kind of an account statement entry. `taken` means that the money was paid out from another party's escrow hold.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -692,7 +692,7 @@ _OMITTED_FIELDS: Final[dict[str, tuple[bool, bool, bool]]] = {
     "payer": (False, True, True),
     "receiver": (False, True, True),
 }
-"""For each rule, whether `to`, `key` and `fact` must be None."""
+"""For each payout rule of a hold, whether the fields `to`, `key` and `fact` of `accounts.hold` must be None."""
 
 
 class Change(NamedTuple):

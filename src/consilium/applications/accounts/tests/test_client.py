@@ -169,7 +169,7 @@ def _values(body: codec.Wire) -> list[Any]:
     return [getattr(body, name) for name in body.__struct_fields__]
 
 
-async def test_a_hold_cannot_be_taken_before_its_event_is_attested() -> None:
+async def test_escrowed_money_cannot_be_collected_before_the_awaited_event_is_attested() -> None:
     async with bank() as here:
         fact = Awaited(KEPT.name, here.south.identity, some("filling"))
         made, _ = await client.hold(

@@ -196,7 +196,7 @@ def test_repeating_a_command_that_failed_after_paying_does_not_pay_again(
     assert not node(given).run(app, *typed_)["is_again"]
 
 
-def test_repeating_give_after_a_lost_response_shows_the_original_vouchers(
+def test_repeating_the_give_command_after_a_lost_response_shows_the_original_vouchers(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(voucher, "new", lambda: PAPER)
@@ -207,7 +207,7 @@ def test_repeating_give_after_a_lost_response_shows_the_original_vouchers(
     assert ([one["code"] for one in again["vouchers"]], again["is_again"]) == ([PAPER.code], True)
 
 
-def test_give_splits_amounts_into_vouchers_for_each_person_and_prints_them() -> None:
+def test_the_give_command_splits_amounts_into_vouchers_per_person_and_prints_them() -> None:
     done = node().run(
         app, "give", "25 USD", "--each", "10", "--count", "2", "--until", "2030-01-01", "--print", "v.html"
     )
@@ -234,7 +234,7 @@ def test_an_institution_redeems_a_voucher(shown: str) -> None:
     assert (done["amount"], done["to"], done["hold"]) == ("40.00", SOUTH, PAPER.hold.hex())
 
 
-def test_take_accepts_a_printed_page_only_if_it_has_one_voucher() -> None:
+def test_the_take_command_accepts_a_printed_page_only_if_it_has_one_voucher() -> None:
     giving = ("give", "40", "--until", "2030-01-01", "--print")
     (made,) = node().run(app, *giving, "one.html")["vouchers"]
 
@@ -307,7 +307,7 @@ def test_release_with_the_over_option_refunds_expired_holds() -> None:
     assert (back["hold"], back["amount"]) == (PAPER.hold.hex(), "40.00")
 
 
-def test_a_hold_for_an_event_needs_both_fact_and_about() -> None:
+def test_the_hold_command_rejects_the_fact_option_without_the_about_option() -> None:
     about = ("--fact", "prescription.filled", "--about", "11" * 16)
     held = ("hold", "80", "--to", SOUTH, "--until", "2030-01-01")
     assert node().run(app, *held, *about)["amount"] == "80.00"

@@ -95,7 +95,9 @@ def test_refunds_to_an_ended_programme_can_only_go_to_its_institution(world: Con
     assert balance(world, NORTH.id) == 1_000_00
 
 
-def test_only_the_named_relayer_redeems_a_whole_voucher_and_no_state_remains(world: ContractHarness) -> None:
+def test_only_the_named_relayer_can_redeem_a_whole_voucher_and_no_replay_marker_remains(
+    world: ContractHarness,
+) -> None:
     world.ok(NORTH, cases.giving())
     taking = cases.handing_in(world)
     assert world.refused(NORTH, taking) == "carried.other_carrier"
@@ -163,7 +165,9 @@ def test_an_institution_cannot_later_add_itself_as_an_acceptor_of_its_rewards(wo
     world.ok(NORTH, open_about_it)
 
 
-def test_releasing_or_waiving_money_removes_its_pledge_attestation(world: ContractHarness) -> None:
+def test_refunding_or_waiving_reserved_money_removes_the_attestation_that_it_is_reserved(
+    world: ContractHarness,
+) -> None:
     """And it can be set aside for the same thing again."""
     held = cases.holding(rule="fact", fact=cases.awaiting())
     about = pledge(USD, SOUTH.id, held.amount, cases.KEPT.name, some("filling"), held.until_ms)

@@ -37,7 +37,9 @@ async def earned(here, units, days=1):
     return one
 
 
-async def test_an_exchange_pays_once_and_leaves_the_remainder(here, store, database):
+async def test_a_repeated_voucher_exchange_pays_once_and_leaves_the_remainder_on_the_old_voucher(
+    here, store, database
+):
     old, before = await earned(here, 16_33), await here.has(here.north)
     here.care.rpc.fail["submit"] = [Refused("rpc.timeout")]
     assert await code_of(exchange(here.north, store, old)) == "rpc.timeout"
@@ -56,7 +58,9 @@ async def test_an_exchange_pays_once_and_leaves_the_remainder(here, store, datab
 @pytest.mark.parametrize(
     ("units", "days"), [(50, 1), (30_00, 1), (5_00, 10)], ids=["small", "large", "lasting"]
 )
-async def test_a_voucher_keeps_its_value_if_the_stock_cannot_replace_it(here, store, units, days):
+async def test_a_voucher_keeps_its_value_if_no_suitable_replacement_vouchers_are_in_stock(
+    here, store, units, days
+):
     old = await earned(here, units, days)
     assert await code_of(exchange(here.north, store, old)) == "accounts.no_stock"
     assert (await here.north.state(contract.HOLDS, old.hold)).amount == units

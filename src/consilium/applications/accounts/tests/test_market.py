@@ -176,7 +176,7 @@ COLLECTED = step("12T09:00:00", "hospital", "collect")
 NOTHING = {"hospital": 0, "hospital_may_collect": 0, "patients": 0, "held": 0, "returned": 0}
 
 
-def test_a_sale_pays_the_hospital_and_each_person() -> None:
+def test_a_dataset_sale_pays_the_hospital_and_each_patient() -> None:
     market = Market()
     market.play(ORDERED, {})
     assert market.after() == {**NOTHING, "held": 1_000}
@@ -191,7 +191,7 @@ def test_a_sale_pays_the_hospital_and_each_person() -> None:
     assert market.after() == {**NOTHING, "hospital": 800, "patients": 80, "held": 120}
 
 
-def test_a_patient_who_withdraws_before_delivery_increases_the_other_shares() -> None:
+def test_a_patients_withdrawal_from_a_dataset_sale_increases_the_other_patients_payouts() -> None:
     market = Market()
     delivered = step("10T09:00:00", "hospital", "deliver", persons=EVERYBODY[1:])
     bob = step("12T09:05:00", "patient Bob", "collect_share")

@@ -27,7 +27,10 @@ _TOKEN: Final = re.compile(
     r'|"[a-z0-9_]*"|&&|\|\||[<>=!]=|[-+*<>!(){},;]',
     re.ASCII,
 )
-"""A comment must end exactly where Cedar ends it. Otherwise the limits would count brackets that Cedar ignores."""
+"""Matches one token of the supported Cedar subset.
+
+A comment must end exactly where Cedar ends it. Otherwise the size limits would count brackets that Cedar ignores.
+"""
 _REQUEST: Final = {
     "principal": 'Party::"sender"',
     "action": 'Action::"move"',

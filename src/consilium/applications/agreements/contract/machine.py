@@ -43,7 +43,9 @@ def escrow_amount(template: Template, payment: Payment, values: Sequence[int]) -
 
 
 def payable(template: Template, payment: Payment, values: Sequence[int]) -> int:
-    """Return the total that a payment earns if the agreement enters one of its states with these values."""
+    """Return the total that the payee earns from a payment if the agreement enters one of the payment's states with
+    these variable values.
+    """
     values_by_name = dict(zip(template.names, values, strict=True))
     units = (
         min(values_by_name[payment.per], values_by_name[payment.limit])

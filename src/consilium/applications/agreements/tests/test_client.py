@@ -60,7 +60,7 @@ async def test_a_refused_proposal_or_signature_changes_nothing():
         assert [one.id for one in await client.agreements(here.west)] == [small, large]
 
 
-async def test_an_amendment_replaces_the_agreement_and_a_decoy_does_not_take_its_payment():
+async def test_an_amendment_replaces_the_agreement_and_pays_in_full_despite_a_lookalike_escrow():
     async with bank() as here:
         first = await sign_all(here, await propose(here))
         second = await propose(here, 400_00, replaces=first)

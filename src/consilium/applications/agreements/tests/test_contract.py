@@ -27,7 +27,7 @@ from tests.unit.node.consensus.rule_watch_fixtures import Speaker
 
 
 @pytest.mark.parametrize("operation", cases.EXPECTED)
-def test_each_case_has_the_expected_result(operation):
+def test_each_agreement_operation_returns_the_expected_code_for_each_case(operation):
     actors, found = {one.id: one for one in (NORTH, SOUTH, WEST, PETRA)}, {}
     for name, _, prepare in cases.EXPECTED[operation]:
         world = ContractHarness().populate()
@@ -47,7 +47,7 @@ def balance(world, who):
     return accounts.ACCOUNTS.get(world.state, cases.USD, who.id).balance
 
 
-def test_a_fixed_payment_is_released_once_and_only_by_its_state(world):
+def test_a_fixed_payment_is_released_once_and_only_after_its_state_is_reached(world):
     take = accounts.Take(cases.escrows(world)[0].subject, 10_00, None, None)
     assert world.refused(SOUTH, take) == "accounts.unseen"
     world.ok(SOUTH, reporting())

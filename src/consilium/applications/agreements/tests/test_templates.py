@@ -61,7 +61,7 @@ def test_a_printed_template_passes_its_cases_and_has_no_warnings(name, tmp_path)
     assert json.loads(run("explain", name, "--json"))["warnings"] == []
 
 
-def test_try_reports_each_difference(tmp_path):
+def test_the_try_command_reports_each_difference_from_the_expected_result(tmp_path):
     (tmp_path / "own.toml").write_text(BONUS.replace("value = 8", "value = 7"))
     cases = source.FOLDER / "readmission-bonus.cases.toml"
     failures = json.loads(run("try", tmp_path / "own.toml", cases, "--json", status=1))[0]["failures"]
@@ -111,7 +111,7 @@ def test_a_comment_in_a_guard_can_contain_any_text():
     assert sentences.explain(commented) == sentences.explain(source.read("readmission-bonus").template)
 
 
-def test_the_sentences_keep_the_order_of_the_policies():
+def test_a_guards_policies_are_listed_in_source_order():
     guard = "".join(f"permit (principal, action, resource) when {{ {n} > 0 }};" for n in range(11))
     assert [one[">"]["left"]["Value"] for _, one in analysis.policies(guard)] == list(range(11))
 
@@ -152,7 +152,7 @@ def test_explain_writes_sentences_and_finds_dead_states(tmp_path):
         ('!(context.role == "x")', 'not (the sender\'s role is "x")'),
     ],
 )
-def test_a_sentence_keeps_the_order_of_evaluation(condition, text):
+def test_the_english_description_of_a_guard_preserves_operator_precedence(condition, text):
     template = with_guard(condition)
     assert f"only if {text}. " in sentences.describe_transition(template, template.transitions[0])
 

@@ -15,6 +15,6 @@ MODULES: Final = {
     "payer_transfer": ("ask-move", "hand-over", "take-over", "authorised", "keep", "check-copy"),
     "figures": ("figures", "check-figures"),
 }
-"""The commands of each module."""
+"""The names of the `consilium claims` commands, keyed by the module that implements them."""
 
 app = lazy_group("consilium.applications.claims.cli", MODULES)

@@ -73,7 +73,7 @@ NAMES: Final = SCHEMA.table(
     patient_column(nullable=True),
     sa.Index("ix_claims_names_key", "key"),
 )
-"""The names of claims and payments."""
+"""The index that maps the identifiers and references of claims and payments to their rows."""
 STAGES: Final = SCHEMA.table(
     "stages", _key(), patient_column(nullable=True), _flag("is_open"), sa.Column("reply", sa.LargeBinary)
 )

@@ -45,7 +45,7 @@ if TYPE_CHECKING:  # Commands without a database also import this module, and mu
 
 
 Kind = Literal["claim", "coverage", "line", "number", "own", "payment", "reply"]
-"""What a name in the index identifies.
+"""The kind of identifier (name) under which the index stores a claim, coverage or payment.
 
 `number` is a claim's unique identifier. `reply` names and `line` nullifiers map to their claims. `own` is the
 identifier that this institution's own system uses for a coverage.
@@ -175,7 +175,7 @@ class ClaimsDatabase:
         return await self._read(lambda tables: tables.claim(claim_id))
 
     async def claims(self, names: Names, kind: Kind = "claim") -> list[KnownClaim]:
-        """Return the claims that are indexed under one of these names of the given kind."""
+        """Return the claims that are indexed under one of these identifiers. `kind` selects the kind of identifier."""
         return await self._read(lambda tables: tables.claims(names, kind))
 
     async def on_cover(self, card_code: bytes) -> list[KnownClaim]:
@@ -286,7 +286,7 @@ class ClaimsDatabase:
         return await self._read(lambda tables: tables.payment(payment_id))
 
     async def payments_called(self, names: Names) -> list[KnownPayment]:
-        """Return the payments that belong to a remittance with one of these names."""
+        """Return the payments that belong to a remittance with one of these identifiers."""
         return await self._read(lambda tables: tables.payments(names))
 
     async def payments_like(self, number: str, id_prefix: str) -> list[KnownPayment]:

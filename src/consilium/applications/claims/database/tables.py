@@ -143,7 +143,9 @@ class ClaimsTables:
         )
 
     def covers(self, names: Sequence[str], *kinds: str) -> list[KnownCover]:
-        """Return the coverages that are indexed under one of these names, for any of the given kinds of name."""
+        """Return the coverages that are indexed under one of these identifiers, for any of the given kinds of
+        identifier.
+        """
         hashes = [name_hash for kind in kinds for name_hash in self._hashes(kind, names)]
         matching_keys = sa.select(COVERAGE_NAMES.c.key).where(COVERAGE_NAMES.c.name.in_(hashes))
         rows = self._all(COVERAGES.select().where(COVERAGES.c.key.in_(matching_keys)).limit(NAMED_MAX))
@@ -274,7 +276,9 @@ class ClaimsTables:
         return next(iter(self._select_claims(CLAIMS.c.key == self._key(claim_id))), None)
 
     def claims(self, names: Sequence[str], kind: str, provider: bytes | None = None) -> list[KnownClaim]:
-        """Return the committed claims that have one of these names, of any provider or of the given one."""
+        """Return the committed claims that have one of these identifiers. If `provider` is given, return only that
+        provider's claims.
+        """
         conditions = [] if provider is None else [CLAIMS.c.provider == self._key(provider)]
         return self._select_claims(
             CLAIMS.c.key.in_(self._keys_by_name(kind, names)), *conditions, limit=NAMED_MAX
@@ -400,7 +404,7 @@ class ClaimsTables:
         return next(iter(self._select_payments(PAYMENTS.c.key == self._key(payment_id))), None)
 
     def payments(self, names: Sequence[str] | None = None) -> list[KnownPayment]:
-        """Return all committed payments, or those that have one of these names."""
+        """Return all committed payments, or only those that have one of the identifiers in `names`."""
         return self._select_payments(
             sa.true() if names is None else PAYMENTS.c.key.in_(self._keys_by_name("payment", names))
         )
@@ -484,7 +488,7 @@ class ClaimsTables:
     # --- names and keys -----------------------------------------------------------------------------------------------
 
     def add_name(self, kind: str, name: str, object_id: bytes) -> None:
-        """Index a stored object under another name."""
+        """Index a stored claim, coverage or payment under an additional identifier."""
         if kind in ("coverage", "own"):
             self._index(COVERAGE_NAMES, object_id, self._patient_of_cover(object_id), {kind: [name]})
         else:

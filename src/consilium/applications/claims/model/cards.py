@@ -145,7 +145,7 @@ class Card:
 
     @property
     def look(self) -> bytes:
-        """The 16-byte value by which payers and providers identify the coverage."""
+        """The card's 16-byte provider-facing code, by which payers and providers identify the coverage."""
         first_byte, *other_bytes = _LOOK.digest(self.secret)[:SECRET_BYTES]
         return bytes([first_byte & ~_WHOLE, *other_bytes])
 

@@ -29,7 +29,7 @@ PARTS_MAX: Final = 10_000
 TRANSFER_BYTES_MAX: Final = 16 * 1024 * 1024
 """The size limit for a remittance file. It is never stored whole as private data: each provider gets only its part."""
 CARD_REPLACED: Final = "urn:consilium:card|replaced"
-"""The first plan name in the last version of a coverage whose card was replaced."""
+"""The marker that a coverage's last version has as its first plan name if its member card was replaced."""
 
 Word = Annotated[str, msgspec.Meta(max_length=WORD_CHARS_MAX)]
 Names = Annotated[tuple[Word, ...], msgspec.Meta(max_length=NAMES_MAX)]
@@ -224,13 +224,13 @@ def unmarked(cover: Cover) -> Cover:
 
 
 def same(names: Names, other_names: Names) -> bool:
-    """Return whether two sets of names share a name and so denote the same resource."""
+    """Return whether two sets of identifiers overlap, and so denote the same resource."""
     return not frozenset(names).isdisjoint(other_names)
 
 
 def spellings(service: Names) -> Names:
-    """Return a service's codes in the forms used for comparison: the normalised system with the original and normalised
-    code.
+    """Return each of a service's codes in two spellings for comparison, as written and normalised. Both use the
+    normalised code system.
     """
     parts = [name.rpartition("|") for name in service]
     codes = [(terminology.Code.of(system, code), code) for system, _, code in parts]

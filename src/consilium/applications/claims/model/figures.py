@@ -108,7 +108,10 @@ FIGURES: Final = (
     Figure("could not be processed", lambda request, _: request.final_status == "failed"),
     Figure("taken back before an answer", lambda request, _: request.final_status in ("replaced", "voided")),
 )
-"""All metrics. The first two and the last four partition the requests. Published files contain these names."""
+"""All prior authorisation metrics, under the names that published files use.
+
+Every request counts in exactly one of the first two and the last four metrics.
+"""
 TIMES: Final = {"standard": "(c)(8)", "urgent": "(c)(9)"}
 
 

@@ -21,7 +21,9 @@ from consilium.applications.claims.model.services import BilledService, LineDeta
 from consilium.ledger.api import codec
 
 OFFSET_MAX: Final = 63
-"""The maximum number of ordinals that a shared mark can skip because other claims hold them."""
+"""The maximum number of ordinals that a shared nullifier (one for a patient, code and day) can skip because other
+claims hold them.
+"""
 
 _Key = tuple[object, ...]
 
@@ -54,11 +56,13 @@ class ServiceMarks:
         shared_marks = _numbered(islice(chain(version_1_keys, _daily_keys(services)), shared_limit + 1))
         self.shared = shared_marks[:shared_limit]
         self.is_complete = len(shared_marks) <= shared_limit
-        """Whether the marks for all days of all services fit within a claim's limit."""
+        """Whether the nullifiers for all days of all services fit within a claim's limit."""
 
     def inputs(self, chain_id: bytes, patient_id: bytes, offsets: Sequence[int]) -> list[bytes]:
-        """Return the encoded nullifier inputs: first the exact marks, then the shared marks with `offsets` added to
-        their ordinals.
+        """Return the encoded nullifier inputs: first those that detect exact duplicates, and then the shared ones that
+        detect suspected duplicates.
+
+        `offsets` are added to the ordinals of the shared inputs.
         """
         shifted_marks = [
             (key, ordinal + offset) for (key, ordinal), offset in zip(self.shared, offsets, strict=True)
@@ -75,7 +79,9 @@ class ServiceMarks:
 
 
 def _daily_keys(services: Sequence[BilledService]) -> Iterator[_Key]:
-    """Yield the keys for the first day of every service, then for the second day, and so on."""
+    """Yield the nullifier keys that detect suspected duplicates: those for the first day of every service, then for the
+    second day, and so on.
+    """
     for elapsed_days in range(MARKS_MAX):
         for service in services:
             if elapsed_days <= (service.last_day - service.first_day).days:

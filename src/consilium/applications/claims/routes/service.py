@@ -85,7 +85,7 @@ class ClaimsService:
             task.result()
 
     def lock(self, subject: object) -> asyncio.Lock:
-        """Return the lock that serialises this process's requests about one subject."""
+        """Return the lock that serialises this process's requests that pass the same `subject` as their key."""
         return self._locks.setdefault(subject, asyncio.Lock())
 
 

@@ -135,7 +135,9 @@ async def one_claim(context: Context, request: Request) -> Response:
 
 
 async def payment_advice(context: Context, request: Request) -> Response:
-    """Write a payment as an 835. A claim whose patient the caller may not see counts only in the total."""
+    """Write a payment as an 835. If the caller may not see a claim's patient, the 835 omits that claim but still
+    includes its amount in the total.
+    """
     office = await office_of(context)
     payment = await find_payment(office, request.path["id"])
     remittance = payment.text.remittance

@@ -287,7 +287,7 @@ def test_a_damaged_file_is_refused_whole(damaged: bytes, code: str) -> None:
     )
 
 
-def test_a_coverage_that_ended_yesterday_ends_on_the_clinic_s_calendar() -> None:
+def test_a_coverages_last_day_is_compared_with_the_local_date_of_service() -> None:
     """Whatever day it was at the payer when the service was given."""
 
     async def until_yesterday(there: Town) -> None:

@@ -40,7 +40,7 @@ def stands(world: ContractHarness, kind: facts.FactKind, maker: bytes, subject: 
     world.state.apply([(facts.FACTS.key(kind.code, maker, subject), codec.encode(facts.Fact(2**62)))])
 
 
-def test_a_denied_claim_gives_its_line_and_units_back() -> None:
+def test_a_denied_claim_releases_its_service_line_and_authorised_units() -> None:
     world = ContractHarness()
     for who, body in (ASKED, AUTHORISED):
         world.ok(who, body)
@@ -81,7 +81,7 @@ def test_the_payment_for_a_replaced_claim_is_recouped_only_once() -> None:
     assert world.refused(SOUTH, paying(back=("claim",), payment="third")) == "claims.nothing_to_take_back"
 
 
-def test_an_appeal_that_is_won_after_payment_is_paid_anew() -> None:
+def test_an_appeal_won_after_payment_is_paid_only_with_a_recoupment_of_the_first_payment() -> None:
     world = ContractHarness()
     world.ok(NORTH, submitting())
     world.ok(SOUTH, answering())
@@ -93,7 +93,7 @@ def test_an_appeal_that_is_won_after_payment_is_paid_anew() -> None:
     assert claim(world).state == "paid"
 
 
-def test_a_payment_is_refused_as_a_whole() -> None:
+def test_a_payment_that_includes_an_unapproved_claim_pays_none_of_its_claims() -> None:
     world = ContractHarness()
     for name in ("claim", "second"):
         world.ok(NORTH, submitting(name, lines=[some(name)]))
@@ -148,7 +148,7 @@ def test_a_provider_cannot_block_another_providers_claim_id_or_nullifier() -> No
     world.ok(NORTH, stolen)
 
 
-def test_units_that_were_used_do_not_come_back_by_an_appeal() -> None:
+def test_appealing_an_authorisation_does_not_reset_its_used_units() -> None:
     world = ContractHarness()
     for who, body in (ASKED, AUTHORISED):
         world.ok(who, body)
@@ -170,7 +170,7 @@ def test_an_undecided_or_unpaid_claim_is_never_cleared(state: str) -> None:
     assert world.refused(SOUTH, contract.Clear([claim_id("claim")])) == "claims.nothing_to_clear"
 
 
-def test_an_authorisation_lasts_while_it_is_used() -> None:
+def test_using_an_authorisation_extends_its_retention_period() -> None:
     world = ContractHarness()
     for who, body in (ASKED, AUTHORISED):
         world.ok(who, body)

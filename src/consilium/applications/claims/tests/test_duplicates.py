@@ -268,7 +268,7 @@ async def test_a_suspected_duplicate_is_paid_only_with_a_reviewers_reason(there:
     assert "two fillings" in str(exported)
 
 
-async def test_another_performer_goes_to_review_at_another_insurer(there: Town) -> None:
+async def test_a_service_rebilled_to_another_payer_with_a_different_performer_is_pended(there: Town) -> None:
     await there.send(billed("1", line(), **team("11")))
     sent = await there.send(billed("2", line(), **team("22"), **TO_OTHER))
     assert await outcomes(there, OTHER) == {"2": "pended"}

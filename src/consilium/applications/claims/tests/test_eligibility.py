@@ -97,7 +97,7 @@ def test_eligibility_is_checked_for_the_requested_dates_instead_of_today() -> No
     assert not asked(request(), cover(patient=("Patient|other",))).in_force
 
 
-def test_services_cost_what_the_payer_would_answer() -> None:
+def test_eligibility_estimates_the_payers_and_patients_share_of_each_service() -> None:
     answer = asked(request("VISIT", "MRI", "COSMO", "PHYSIO"), cover())
     visit, scan, cosmetic, physio = answer.services
     assert (visit.called, visit.paid, visit.patient_pays) == ("Visits to a doctor", 10_000, 2_000)

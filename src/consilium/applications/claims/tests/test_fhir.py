@@ -298,7 +298,7 @@ def test_a_related_claim_is_parsed_as_a_correction(relation: str, how: str | Non
     assert (found.claim, found.how) == (("Claim|old",), how)
 
 
-def test_a_claim_that_is_only_related_to_another_leaves_it_alone() -> None:
+def test_a_related_claim_with_another_relationship_code_is_not_parsed_as_a_correction() -> None:
     relations = [coded("associated"), coded("replacedby"), None]
     related = [{"claim": {"reference": "Claim/old"}, "relationship": one} for one in relations]
     assert bill(claim(related=related)).related is None
@@ -371,7 +371,7 @@ def test_the_total_size_of_excerpts_from_one_file_is_limited(monkeypatch: pytest
     )
 
 
-def test_sums_are_exact_however_they_are_written() -> None:
+def test_amounts_parse_to_exact_minor_units_in_any_number_format() -> None:
     for value in (120, 120.0, "120", "120.00", "120.000", "120,0"):
         assert bill(claim(item(value=value))).total == 12_000
     exponent = raw(claim(item())).replace(b'"value": 120', b'"value": 1.2e2')

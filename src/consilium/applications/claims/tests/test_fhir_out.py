@@ -93,7 +93,7 @@ def answer(asked: Bill, **other: Any) -> Reply:
     return replace(reply, names=("https://payer.example|R1",), written=DAY)
 
 
-def test_a_response_is_the_same_as_claim_response_and_explanation_of_benefit() -> None:
+def test_a_response_round_trips_as_both_claim_response_and_explanation_of_benefit() -> None:
     asked = bill(line(net=15_000, called="Visit"), line("MRI", 80_000), line("LAB", 7_500), line("COSMO"))
     reply = answer(asked)
     for written in (write_reply(asked, reply), write_explanation(asked, reply)):
@@ -112,7 +112,7 @@ def test_amounts_round_trip_through_both_response_formats(terms: Plan, asked: Bi
 
 
 @pytest.mark.parametrize("reviewed", [False, True])
-def test_an_authorisation_says_what_was_done_with_each_service(reviewed: bool) -> None:
+def test_an_exported_authorisation_has_a_review_action_code_for_each_service(reviewed: bool) -> None:
     asked = bill(
         line("MRI", 80_000), line(), line("COSMO"), line("PHYSIO", units=Decimal(30)), use="standard"
     )

@@ -185,7 +185,7 @@ async def test_a_payment_too_large_for_one_transaction_is_split(
     assert sorted(len(one.claims) for one in await desk.pay(said)) == [1, 2]
 
 
-async def test_an_appeal_that_is_won_is_paid_less_what_was_paid(there: Town) -> None:
+async def test_a_successful_appeal_pays_the_difference_from_the_earlier_payment(there: Town) -> None:
     await answered(there)
     desk = there.payer()
     await desk.pay_due(await desk.due())

@@ -10,7 +10,7 @@ from consilium.testkit.memory.network import network
 
 
 @pytest.mark.parametrize(("version", "reveals_card"), [(4, True), (5, False)])
-async def test_a_claim_omits_the_card_once_every_payer_can_read_it(
+async def test_a_claims_header_omits_the_card_code_from_protocol_version_5(
     tmp_path, monkeypatch, version, reveals_card
 ):
     async def shared_version(session):

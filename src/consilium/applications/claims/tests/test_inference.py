@@ -403,7 +403,7 @@ def test_a_claims_public_shape_leaks_some_information_about_its_service() -> Non
     assert advantage(shape, shares) > DEVIATIONS
 
 
-def test_an_old_payer_guesses_where_a_patient_went() -> None:
+def test_a_former_payer_can_often_guess_a_patients_new_coverage_from_its_timing() -> None:
     """Here one coverage is written a day, and one that begins when another ends is often the same person's."""
     own, of_others = covers(Who(PAYERS[0], None))
     right = []

@@ -74,7 +74,7 @@ async def test_a_queued_claim_is_exported_and_erased_with_its_patient(town, monk
     assert await service.office.book.queue_counts() == (0, 0)
 
 
-async def test_a_secondary_claim_carries_the_answer_of_the_networks_first_payer(town):
+async def test_a_secondary_claim_includes_the_response_of_a_primary_payer_in_the_network(town):
     second = ADA._replace(member="S-200")
     await town.cover({**second.coverage(), "period": {}}, towns.OTHER, await town.publish(towns.OTHER))
     service = await started(town)
@@ -114,7 +114,7 @@ def people_in(body):
 
 
 @pytest.mark.skipif(not SHARED.is_dir(), reason="the public X12 files are not in CONSILIUM_TEST_DATA")
-async def test_every_public_request_is_answered_with_and_without_its_card(town):
+async def test_every_sample_x12_request_gets_a_valid_response_with_or_without_a_registered_card(town):
     service, answered = await started(town), 0
     exchange = Exchange(service, everyone, set())
     files = [x12.read(path.read_bytes()) for path in sorted(SHARED.glob("*/*.x12"))]

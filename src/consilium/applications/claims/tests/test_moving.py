@@ -59,7 +59,9 @@ async def treated(move: Move) -> None:
     await move.answered(bill("scan", scan, use="preauthorization"), refused)
 
 
-async def test_the_new_payer_knows_what_the_old_one_answered_and_what_is_still_authorised(move: Move) -> None:
+async def test_the_new_payer_imports_the_old_payers_decisions_and_remaining_authorisations(
+    move: Move,
+) -> None:
     await treated(move)
     cover = await move.covered(move.new)
     moved = await move.take(await move.hand_over(await move.ask()), cover)

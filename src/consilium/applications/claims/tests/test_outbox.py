@@ -17,7 +17,7 @@ async def there(tmp_path):
         yield found
 
 
-async def test_a_claim_is_kept_if_a_second_node_calls_it_expired(there):
+async def test_a_claim_stays_in_the_outbox_if_a_failover_node_reports_it_expired(there):
     await insured(there)
     fail_over(there.care, "transaction.expired")
     assert await code_of(there.send(billed())) == "transaction.expired"
@@ -26,7 +26,7 @@ async def test_a_claim_is_kept_if_a_second_node_calls_it_expired(there):
     assert [claim.id for claim in (await there.news(PLAN)).came] == claims
 
 
-async def test_a_repeated_answer_does_not_discard_the_pending_one(there):
+async def test_repeating_an_adjudication_after_a_timeout_keeps_the_pending_outbox_entry(there):
     await sent(there)
     (claim,) = (await there.news(PLAN)).came
     reply = await there.payer().decide(claim)
@@ -38,7 +38,7 @@ async def test_a_repeated_answer_does_not_discard_the_pending_one(there):
     assert [one.reply.reply.paid for one in (await there.news(CLINIC)).answered] == [100_00]
 
 
-async def test_private_data_that_is_no_longer_needed_does_not_block_an_entry(there):
+async def test_private_data_that_is_no_longer_needed_does_not_block_its_outbox_entry(there):
     await insured(there)
     lose_response(there.care)
     await code_of(there.send(billed()))

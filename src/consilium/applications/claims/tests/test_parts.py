@@ -46,7 +46,7 @@ def test_the_error_for_a_file_without_claims_names_the_resources_found() -> None
 
 
 @given(VALUES)
-def test_every_value_is_found_on_its_line(value: object) -> None:
+def test_json_paths_map_to_their_line_numbers(value: object) -> None:
     """Written out, a value stands on the line on which a walk through the text meets it."""
     text = json.dumps({"a": value}, indent=1)
     assert lines_of(text)["a"] == 2

@@ -56,7 +56,9 @@ def converted(folder: Path, document: Json) -> Any:
     ],
     ids=lambda one: one["resourceType"] if isinstance(one, dict) else "",
 )
-def test_a_changed_field_changes_the_result(document: Json, harmless: set[str], tmp_path: Path) -> None:
+def test_every_fhir_field_except_the_known_harmless_ones_affects_the_parsed_result(
+    document: Json, harmless: set[str], tmp_path: Path
+) -> None:
     assert ignored_fields(document, lambda one: converted(tmp_path, one)) == harmless
 
 

@@ -102,7 +102,7 @@ async def test_a_bundle_may_name_the_member_id_and_each_claim_succeeds_alone(par
     assert (await partners.decide("F-3"))["granted"] == "100.00"
 
 
-async def test_eligibility_and_a_prior_authorisation_that_a_claim_uses(partners):
+async def test_eligibility_reports_a_required_authorisation_and_a_later_claim_uses_its_units(partners):
     card = await partners.insure(Person("F4", "Dora"))
     question = {
         "resourceType": "CoverageEligibilityRequest",

@@ -323,7 +323,7 @@ async def test_a_278_is_pended_certified_used_and_cancelled(partners):
     assert await partners.state("A-3") == "voided"
 
 
-async def test_a_claim_after_an_outside_insurer_is_not_paid_by_the_plan(partners):
+async def test_a_secondary_claim_after_a_payer_outside_the_network_needs_a_manual_decision(partners):
     other = (
         "SBR*P*01*******CI",
         "AMT*D*90",

@@ -103,7 +103,7 @@ def test_a_claim_without_lines_or_amounts_is_rejected() -> None:
 # --- answers --------------------------------------------------------------------------------------------------------
 
 
-def test_an_answer_adds_up_at_every_level() -> None:
+def test_a_responses_amounts_must_add_up_at_every_level() -> None:
     billed = bill(item(), item(2, 50))
     both = (answered(eligible=120, benefit=96), answered(2, eligible=50, benefit=40))
     require_reply(billed, reply(*both, total=adjudication(submitted=170, eligible=170, benefit=136)))
@@ -186,7 +186,7 @@ def test_a_denied_authorisation_needs_a_reason_from_2026() -> None:
     require_reply(None, denied(2026), reasons_since=None)
 
 
-def test_payers_together_pay_the_price_that_the_first_one_accepted() -> None:
+def test_all_payers_together_pay_at_most_the_first_payers_allowed_amount() -> None:
     billed, first = bill(), reply(answered(eligible=100, benefit=80))
     require_reply(billed, reply(answered(eligible=100, benefit=20)), [first])
     assert refused(require_reply, billed, reply(answered(eligible=100, benefit=30)), [first]) == (

@@ -123,7 +123,7 @@ def test_an_invalid_plan_is_rejected_with_its_line_number(written: str, instead:
     assert caught.value.code == "claims.bad_plan"
 
 
-def test_the_version_that_held_on_the_day_of_the_service_counts() -> None:
+def test_the_plan_version_in_force_on_the_date_of_service_applies() -> None:
     first, second = plan(version=1), plan(version=2, **{"from": "2026-07-01"})
     found = [
         version_for([second, first], day) for day in (date(2025, 12, 31), date(2026, 6, 30), date(2026, 7, 1))

@@ -51,7 +51,7 @@ def paid(number, adjustment="70", control="ICN"):
     return [f"CLP*{number}*1*150*80**12*{control}", f"CAS*CO*45*{adjustment}", PATIENT]
 
 
-async def test_a_void_finds_the_replacement_and_never_a_later_claim(town):
+async def test_a_void_applies_to_the_replacement_claim_and_not_to_a_later_one_with_its_number(town):
     corrected = VISIT._replace(lines=(("99214", "190"),), frequency="7", extra=("REF*F8*C-1",))
     void = corrected._replace(frequency="8")
     assert await bill(town, VISIT, corrected, void) == ["A2:20"] * 3
@@ -83,7 +83,7 @@ async def test_an_835_cannot_reuse_the_number_of_another_payment(town):
     assert await states(town) == ["paid", "open"]
 
 
-async def test_an_835_that_does_not_fit_records_nothing(town):
+async def test_an_835_that_contradicts_its_claims_or_itself_records_nothing(town):
     await bill(town, VISIT, LATER)
     good = remittance("K1", "80", paid("C-1"))
     line = ["CLP*C-1*1*150*80**12*ICN", PATIENT, "SVC*HC:99213*150*80", "CAS*CO*45*60"]
@@ -99,7 +99,7 @@ async def test_an_835_that_does_not_fit_records_nothing(town):
     assert await states(town) == ["open", "open"]
 
 
-async def test_a_control_number_identifies_a_claim_for_another_payee(town):
+async def test_an_835_matches_a_claim_by_control_number_even_if_the_payee_id_differs(town):
     (control,) = re.findall(r"REF\*1K\*(\w+)", await post(town, towns.CLINIC, claims(VISIT)))
     file = remittance("K1", "80", paid("C-1", control=control))
     await post(town, towns.PLAN, file.replace(b"1234567893", b"1999999984"))

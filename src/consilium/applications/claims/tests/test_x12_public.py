@@ -164,7 +164,7 @@ def without_composites(facts):
             line.pop("modifiers", None)
 
 
-def test_convert_shows_every_known_fact(files):
+def test_convert_reports_the_expected_content_of_each_public_x12_sample(files):
     for path, expected in files.items():
         found = []
         for one in under(convert(path), "transactions"):

@@ -132,7 +132,7 @@ def test_a_wrong_count_rejects_the_transaction_but_convert_shows_it(tmp_path):
     assert b"IK5*R*4~" in x12.acknowledge(x12.read(path.read_bytes())[0], 1, NOW)
 
 
-def test_another_guide_is_rejected_but_its_content_is_shown():
+def test_an_unsupported_implementation_guide_is_rejected_but_its_content_is_parsed():
     found = transaction(FILES[5].replace("005010X217", "005010X216"))
     assert (found.kind, [one.code for one in found.errors]) == (None, ["I6"])
     assert found.body == samples.review()
@@ -145,7 +145,7 @@ def test_unused_segments_and_elements_are_reported():
     assert set(found.notes) == {"Kept but not interpreted: DN1", "Not read: XYZ", "Not read: LX02"}
 
 
-def test_what_must_not_be_billed_as_a_new_claim_is_visible():
+def test_the_reader_exposes_test_files_encounter_reports_and_voids():
     text = TEXT.replace("*0*P*", "*0*T*").replace("*1430*CH", "*1430*RP").replace("11:B:1", "11:B:8", 1)
     (interchange,) = x12.read(text.encode())
     (found,) = interchange.accepted()

@@ -145,7 +145,7 @@ class Billing:
     ) -> KnownClaim:
         """Submit a claim or prior authorisation request. If it was already submitted, return the stored claim.
 
-        Pass `is_seen=False` if an earlier operation in the same transaction makes the evidence
+        Pass `is_seen=False` if an earlier operation in the same transaction creates the claim's supporting attestation
         (`client.transactions.atomic`). Pass `card` if the caller has already matched the coverage, such as by its
         member id. Raises Refused `claims.*`.
         """
@@ -293,7 +293,9 @@ class Billing:
     async def _previous_payers(
         self, bill: Bill
     ) -> tuple[bytes | None, tuple[SignedReply, ...], Evidence | None]:
-        """Return the claim to the previous payer, all previous payers' responses, and the first claim's evidence."""
+        """For a secondary claim, return the id of the claim to the previous payer, all previous payers' responses, and
+        the attestation that supported the first claim.
+        """
         claim_id, replies, evidence = None, list[SignedReply](), None
         for insurance in bill.insurance:
             if insurance.is_this:
@@ -316,7 +318,9 @@ class Billing:
         return claim_id, tuple(replies), evidence
 
     async def _corrected_claim(self, bill: Bill) -> tuple[Corrects | None, Evidence | None]:
-        """Return the claim that this one corrects, and the evidence that it inherits."""
+        """Return a reference to the claim that `bill` corrects, and the supporting attestation that `bill` inherits
+        from that claim.
+        """
         if bill.related is None:
             return None, None
         related_claims = await self.book.claims(bill.related.claim)
@@ -333,7 +337,7 @@ class Billing:
         ].text.evidence if has_own_evidence else None
 
     async def _authorised_units(self, bill: Bill, insurance: Insurance, cover: KnownCover) -> list[Used]:
-        """Return the units that the claim takes from the authorisations that it cites."""
+        """Return the service units that the claim uses up from the prior authorisations that it cites."""
         if bill.use != "claim" or not insurance.authorisations:
             return []
         authorisations = [
@@ -433,9 +437,9 @@ class Billing:
         return f"it is billed in {'; '.join(descriptions)}" if descriptions else ""
 
     async def view(self, claim: KnownClaim) -> ProviderView:
-        """Return the card's provider-specific keys, which decrypt a claim.
+        """Return the keys that decrypt a claim, which are derived from the member card for the claim's provider.
 
-        A payer uses them to recover responses that it has lost.
+        A payer uses these keys to recover responses that it has lost.
         """
         cover = await self.book.cover(claim.look)
         if cover is None:
@@ -446,13 +450,15 @@ class Billing:
 
 
 def own_view(wallet: Wallet, cover: KnownCover, claim: KnownClaim) -> ProviderView:
-    """Return the card keys that decrypt a provider's own claim, from the wallet generation that submitted the claim."""
+    """Return the keys that decrypt a provider's own claim. They are derived from the member card and from the
+    generation of the provider's wallet keys that submitted the claim.
+    """
     views = (cover.view.to(generation, cover.text.point) for generation in wallet.each_generation)
     return next((view for view in views if view.claim(claim.number) == claim.id), cover.view)
 
 
 def _sent_before(stored_claim: KnownClaim, bill: Bill) -> KnownClaim:
-    """Return the stored claim with the same name or number if its Claim resource is identical to this one.
+    """Return the stored claim that has the same identifier or number as `bill`, if their Claim resources are identical.
 
     Other resources in the file may differ. Raises Refused `claims.sent_before`.
     """
@@ -539,7 +545,9 @@ async def find_claim(database: ClaimsDatabase, search_text: str, institution: by
 
 
 def _units_used(authorisation: KnownClaim, line: Line, bill: Bill) -> Used | None:
-    """Return the units that a line takes from an authorisation, or None if that is for another service or patient."""
+    """Return the service units that a claim line uses up from a prior authorisation, or None if the authorisation is
+    for another service or patient.
+    """
     request, reply = authorisation.text.bill, authorisation.reply
     if reply is None or not same(request.patient, bill.patient):
         return None

@@ -1,6 +1,6 @@
-"""The file in which a patient confirms a service.
+"""The file in which a patient confirms that they received a service.
 
-It includes the card's provider-facing code, so no typing is needed.
+It includes the code that providers read from the member card, so the provider does not need to type that code.
 """
 
 from __future__ import annotations
@@ -21,7 +21,9 @@ SLIP_BYTES_MAX: Final = 2 * carried.FILE_BYTES_MAX
 
 
 class ConfirmationFile(NamedTuple):
-    """A parsed confirmation file: the card's 16-byte provider-facing value and the signed confirmation."""
+    """A parsed confirmation file: the 16-byte code that providers read from the member card, and the patient's signed
+    confirmation of a service.
+    """
 
     card_code: bytes
     confirmation: Slip

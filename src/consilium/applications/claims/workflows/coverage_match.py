@@ -64,12 +64,12 @@ def require_covered(known_cover: KnownCover, bill: Bill) -> None:
 
 
 def focal_coverage_names(bill: Bill) -> Names:
-    """Return the names of the claim's focal coverage."""
+    """Return the identifiers of the coverage that this claim bills (`Claim.insurance.focal`)."""
     return next((insurance.coverage for insurance in bill.insurance if insurance.is_this), ())
 
 
 def as_payer_names(bill: Bill, known_cover: KnownCover) -> Bill:
-    """Add the payer's identifiers for the patient and the payer to a claim.
+    """Add to a claim the patient and payer identifiers from the payer's own Coverage resource.
 
     The payer does not know the identifiers that the provider uses.
     """

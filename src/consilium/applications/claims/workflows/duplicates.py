@@ -49,7 +49,9 @@ async def past_similar_claims(
     claim_content: BillText,
     related_ids: set[bytes],
 ) -> BillText | None:
-    """Avoid collisions with similar claims by moving each shared nullifier (mark) to the next free offset.
+    """Let a claim pass the ledger's duplicate check if it only resembles an active claim.
+
+    Each colliding nullifier (mark) that similar services share is derived again with the next free offset.
 
     Args:
         related_ids: The claims that this one corrects or follows. It may share their marks.
@@ -163,8 +165,8 @@ async def _with_proofs(
 def _is_duplicate(claim_content: DetailedBillText, holding_claim: KnownClaim | None) -> bool:
     """Return whether a claim is an exact duplicate of the claim that holds one of its nullifiers (marks).
 
-    The other claim may have been submitted before exact marks were introduced. If it is not in the database, the new
-    claim counts as different only if it names a body site or a performer.
+    The other claim may predate the nullifiers with which the ledger rejects exact duplicates. If it is not in the
+    database, the new claim counts as different only if it names a body site or a performer.
     """
     if holding_claim is None:
         return not any(detail.sites or detail.performers for detail in claim_content.details)

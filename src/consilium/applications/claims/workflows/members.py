@@ -92,7 +92,7 @@ async def current_cards(
 
 
 def card_on(cards: Sequence[KnownCover], day: date | None) -> KnownCover:
-    """Choose the card that is in force on a day, or else any of them."""
+    """Return the member card whose coverage is in force on `day`, or the first card if there is none."""
     return next((card for card in cards if day is not None and covers(card.text.cover, day)), cards[0])
 
 

@@ -50,7 +50,9 @@ async def mine(session: Session, card: Card, providers: Sequence[bytes] | None =
 async def _find(
     session: Session, card: Card, provider_ids: Sequence[bytes]
 ) -> list[tuple[ProviderView, bytes, Claim]]:
-    """Return the view, id and state of each claim that these providers submitted on one card."""
+    """Return the decryption keys (`ProviderView`), id and ledger state of each claim that these providers submitted
+    under one member card.
+    """
     identities = await session.states(IDENTITIES, provider_ids)
     cursors: list[tuple[bytes, ProviderView, int]] = []
     for provider_id, identity in zip(provider_ids, identities, strict=True):

@@ -94,7 +94,7 @@ from consilium.formats import bounded
 from consilium.ledger.api import Refused
 
 SLIPS_OF_A_DAY: Final = 16
-"""The maximum number of confirmations from one patient to one provider on one day."""
+"""The maximum number of service confirmations that one patient can sign for one provider on one day."""
 
 
 NUMBER_CHARS: Final = 10
@@ -528,7 +528,8 @@ class PayerService:
     async def _verify_claim(
         self, claim_id: bytes, cover: KnownCover, state: contract.Claim, claim_content: BillText
     ) -> None:
-        """Verify a claim's nullifiers against the ledger, its previous payers' responses and its evidence.
+        """Verify a claim's nullifiers against the ledger, the previous payers' responses that it includes, and its
+        supporting attestation.
 
         Raises Refused `claims.forged_mark`, `claims.not_signed`.
         """
@@ -597,7 +598,9 @@ def _approval_upheld(approval: Reply, denial: Reply) -> Reply:
 
 
 def _name_of(claim: KnownClaim) -> Names:
-    """Return the default name of a response, so that the claim to the next payer can refer to it."""
+    """Return the default identifier of a claim's ClaimResponse, so that the claim to the next payer can refer to that
+    response.
+    """
     return (f"ClaimResponse|{claim.id.hex()}",)
 
 
@@ -611,9 +614,10 @@ def _require_evidence(
     claim_content: BillText,
     earlier_claims: Sequence[contract.Claim],
 ) -> None:
-    """Check that the ledger records the evidence that the claim cites, and that a confirmation is from this patient.
+    """Check that the ledger records the attestation that the claim cites as evidence and, if it is a service
+    confirmation, that this patient signed it.
 
-    Evidence is single-use, so a claim to a subsequent payer cites the first claim's evidence.
+    An attestation is single-use, so a claim to a subsequent payer cites the attestation of the first claim.
     """
     evidence = claim_content.evidence
     evidence_id = None if evidence is None else contract.evidence_of(evidence)

@@ -84,7 +84,9 @@ _WITHDRAWN_STATES: Final = ("replaced", "resent", "voided")
 
 
 class _Asked(msgspec.Struct, frozen=True):
-    """The patient's request file. `coverage` is encrypted for the old payer."""
+    """The file in which a patient requests the transfer of their claims history to a new payer. `coverage` is encrypted
+    for the old payer.
+    """
 
     format: str
     chain_id: Hex32

@@ -57,7 +57,7 @@ class Plans:
 
 
 class PlanSnapshot(Plans):
-    """A cache for one batch of claims, which looks for each plan's later versions only once."""
+    """A cache of benefit plans for one batch of claims. It looks for each plan's later versions only once."""
 
     def __init__(self, session: Session) -> None:
         super().__init__(session)

@@ -422,7 +422,7 @@ async def deliver(
         identifier: The order's id.
         rows: The patients' data, with the offered fields.
         leave_out: Exclude patients who do not permit the use, instead of failing.
-        whole: As for `research.exclusions`.
+        whole: Whether to check consent for all sensitivity categories instead of only the general one.
         keep: Called with the encrypted file before the delivery is recorded, because the file cannot be reproduced.
         store: The institution's store, which records the patients so that `pay` can pay them.
 
@@ -514,7 +514,7 @@ async def collect(session: Session, store: LazyStore, identifier: bytes) -> int:
     """Collect an order's price. The patients' share stays in the payment programme until `pay` distributes it.
 
     Args:
-        store: The store that `deliver` received.
+        store: The institution's store, in which `deliver` recorded the order's patients.
         identifier: The order's id.
 
     Returns:
@@ -542,7 +542,7 @@ async def pay(session: Session, store: LazyStore, *, now: bool = False) -> list[
     orders. It then adds other patients who consent to research, so that a voucher does not identify a study.
 
     Args:
-        store: The store that `collect` received.
+        store: The institution's store, in which `collect` recorded the collected orders.
         now: Whether to skip that wait.
 
     Returns:

@@ -93,10 +93,10 @@ async def _payees(
 
 
 async def _fund(session: Session, store: LazyStore, payout_settings: Terms) -> list[Payment]:
-    """Create the stored vouchers on the ledger.
+    """Create on the ledger the vouchers that the store lists as unfunded.
 
-    A patient sees a code only after it is marked as funded. An unmarked voucher therefore cannot have been spent, so
-    if the ledger lacks it, it was never created.
+    A patient sees a voucher's code only after the store marks it as funded. An unfunded voucher therefore cannot have
+    been spent, so if the ledger lacks it, it was never created.
     """
     funded_payments: list[Payment] = []
     while batch := await store.run(partial(tables.unfunded, limit=payout_settings.batch_max)):

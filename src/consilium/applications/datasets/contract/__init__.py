@@ -87,8 +87,9 @@ due.
 SHARED: Final = FactKind("datasets.shared")
 """The single-use attestation that releases the patients' part of the escrow.
 
-It is a separate kind because the visa checker chooses the order id. With one kind, that id could equal `people_of`
-of an order between colluding parties, whose facts would then release this order's money.
+It is a separate kind from EARNED because the visa checker chooses the order id. With only one kind, the checker could
+choose an id that equals the patients' escrow id (`people_of`) of an order between colluding parties. The attestations
+of that order would then release this order's money.
 """
 
 PRICE: Final = fields.Why("a price between institutions, which the escrowed amount must match")
@@ -220,7 +221,7 @@ class Dispute(codec.Wire, frozen=True):
 
 
 class Earn(codec.Wire, frozen=True):
-    """`datasets.earn`: the provider creates the facts that release the escrow.
+    """`datasets.earn`: the provider creates the single-use attestations that release an order's escrow.
 
     This is allowed once every delivery is accepted, or QUIET_MS after the last delivery.
     """
@@ -286,13 +287,13 @@ class Had(codec.Wire, frozen=True):
 
 
 class OfferChanged(codec.Wire, frozen=True):
-    """The data of `datasets.offered`."""
+    """The payload of the `datasets.offered` event."""
 
     offer: fields.Id
 
 
 class OrderChanged(codec.Wire, frozen=True):
-    """The data of `datasets.ordered`: an order's new state."""
+    """The payload of the `datasets.ordered` event: an order's new state."""
 
     order: fields.Id
     state: Annotated[State, fields.OUTCOME]
@@ -383,12 +384,12 @@ WORD_OVER: Final = Refusal(
 )
 
 DISEASES: Final = application_slot("datasets", "diseases", (ID_BYTES, ID_BYTES), Wider, 640)
-"""Keyed by institution and disease (`disease_key`)."""
+"""The direct parents of each disease, keyed by the institution that loaded them and by the disease (`disease_key`)."""
 OFFERS: Final = application_slot("datasets", "offers", (ID_BYTES,), Offered, 2 * 1024)
 ORDERS: Final = application_slot("datasets", "orders", (ID_BYTES,), Ordered, 4 * 1024)
 CONTENTS: Final = application_slot("datasets", "contents", (DIGEST_BYTES,), Made, 24)
 HAD: Final = application_slot("datasets", "had", (ID_BYTES, ID_BYTES), Had, 8)
-"""Keyed by offer and buyer."""
+"""The records of which buyers have received a dataset, with their ratings, keyed by offer and buyer."""
 OWN: Final = ExpiringList("datasets", "own", (ID_BYTES,), OFFERS_MAX, TOO_MANY)
 """The offers of an institution."""
 STANDING: Final = ExpiringList("datasets", "standing", (ID_BYTES,), ORDERS_MAX, TOO_MANY)
@@ -473,7 +474,7 @@ def evaluate_request(
 
 
 class EscrowPart(NamedTuple):
-    """One part of an order's escrow: its payee, its amount and the fact that releases it."""
+    """One part of an order's escrow: its payee, its amount and the single-use attestation that releases it."""
 
     to: bytes
     amount: int

@@ -108,7 +108,7 @@ def forget(transaction: DatabaseTransaction, order_ids: Iterable[bytes]) -> None
 def settle(
     transaction: DatabaseTransaction, order_ids: Sequence[bytes], payments_by_patient: Mapping[bytes, Payment]
 ) -> None:
-    """Replace the sales with one unfunded payment per patient.
+    """Replace these unpaid sales with one payment per patient, whose voucher is not on the ledger yet.
 
     Nothing changes if a concurrent payout has already settled one of the sales.
     """

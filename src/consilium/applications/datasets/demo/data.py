@@ -66,7 +66,9 @@ REQUESTS: Final[tuple[dict[str, Any], ...]] = (
 
 
 async def seed(demo: DemoNetwork) -> None:
-    """Obtain consents, offer two datasets, and request both. The visitor's own patient does not consent."""
+    """Obtain consents, offer two datasets, and request both. The patient as whom a demo visitor logs in does not
+    consent.
+    """
     hospital, university = demo.session(DemoSite.HOSPITAL), demo.session(DemoSite.UNIVERSITY)
     await demo.configure(DemoSite.UNIVERSITY, {"vouch_for_researchers": True})
     until_ms, checkers = await hospital.tip_ms() + OPEN_MS, [hospital.identity, university.identity]

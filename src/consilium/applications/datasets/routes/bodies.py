@@ -44,7 +44,7 @@ class Attestation(msgspec.Struct, frozen=True):
     signature: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{128}$", max_length=128)]
 
     def ledger_form(self) -> contract.Word:
-        """Return the attestation as an order carries it."""
+        """Convert the visa attestation to the ledger type that `datasets.order` contains."""
         order_id, checker_id, key, signature = map(
             bytes.fromhex, (self.order, self.checker, self.key, self.signature)
         )

@@ -88,7 +88,7 @@ async def test_a_delivery_rejects_conditional_consent_and_too_few_patients() -> 
         assert (await code_of(delivering), kept) == ("datasets.too_few", [])
 
 
-async def test_a_patient_group_without_roles_can_sell_its_consenting_members_data() -> None:
+async def test_a_patient_organisation_without_network_roles_can_sell_consenting_members_data() -> None:
     async with market(people=4) as there:
         care, university = there.care, there.university
         founders = (care.north, care.south, care.west)
@@ -110,7 +110,7 @@ async def test_a_patient_group_without_roles_can_sell_its_consenting_members_dat
         assert (await there.has(group), len(earned.vouchers)) == (PRICE - SHARE, 3)
 
 
-async def test_opt_out_needs_the_networks_vote_and_a_revoked_consent_is_an_opt_out() -> None:
+async def test_opt_out_sales_need_a_governance_vote_and_exclude_patients_who_revoked_consent() -> None:
     async with market() as there:
         for _ in range(4):
             await there.person(consents=False)

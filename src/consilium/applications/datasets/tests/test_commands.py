@@ -190,7 +190,7 @@ def test_the_place_command_loads_only_the_selected_diseases() -> None:
 
 
 @pytest.mark.integration
-def test_a_delivery_without_a_file_needs_a_view() -> None:
+def test_delivering_without_a_data_file_requires_an_offer_with_a_view_definition() -> None:
     async def ordered_with_view(there: Market) -> None:
         for value in (7.1, 7.2, 7.3, 5.0):
             await records.import_records(there.hospital, (await there.person()).identity, [result(value)])

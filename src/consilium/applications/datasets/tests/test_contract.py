@@ -29,7 +29,7 @@ def test_a_chosen_order_id_cannot_release_the_escrow_of_another_order() -> None:
     assert facts_of(ORDER).isdisjoint(facts_of(contract.people_of(ORDER)))
 
 
-def test_a_silent_buyer_does_not_block_the_next_delivery() -> None:
+def test_the_next_delivery_is_allowed_once_the_dispute_period_passes_without_a_response() -> None:
     world = lived(*cases.READY, (SOUTH, cases.ordering(deliveries=2)), (NORTH, cases.delivering()))
     second = cases.delivering(content=OTHER_FILE)
     assert world.refused(NORTH, second) == "datasets.not_possible"  # the buyer can still dispute the first

@@ -87,7 +87,7 @@ async def traced(there, code, orders):
     return held.amount, held.source, held.until_ms, tuple(one for one in orders if one in issuing)
 
 
-async def test_a_pooled_voucher_does_not_identify_its_order_but_a_single_one_does() -> None:
+async def test_a_voucher_reveals_its_order_only_if_the_order_was_not_pooled_with_others() -> None:
     async with market(people=5) as there:
         melanoma = await sold(there, there.people[:2], "MONDO:0005105")
         asthma = await sold(there, there.people[2:], "MONDO:0004979", price="500 USD")

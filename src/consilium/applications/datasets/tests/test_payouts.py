@@ -110,7 +110,9 @@ async def test_a_payout_for_one_disease_waits_and_then_adds_decoy_patients(
         assert len((await client.earn(town.hospital, unrecorded)).vouchers) == 2
 
 
-async def test_the_steward_collects_once_and_the_hourly_job_pays(store: LazyStore, tmp_path: Path) -> None:
+async def test_collecting_an_order_is_idempotent_and_the_hourly_job_pays_its_patients(
+    store: LazyStore, tmp_path: Path
+) -> None:
     async with market(4) as town:
         location = StoreLocation(tmp_path / "datasets")
         context: Any = SimpleNamespace(session=town.hospital, database=location, settings=bodies.Settings())

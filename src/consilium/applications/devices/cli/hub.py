@@ -185,8 +185,8 @@ def _report_minute(report: Report, tick_result: TickResult, tally: listener.Tall
 def _recorder(session: Session, node: Node) -> Session | None:
     """Return the session that writes the daily records to the charts.
 
-    This is normally the signer's session. A gateway's key cannot write records, so a gateway uses the institution's
-    wallet, or gets None if that wallet is unavailable.
+    This is normally the signer's session. A device gateway's own key cannot write records, so in that case the function
+    returns a session with the institution's wallet, or None if that wallet is unavailable.
     """
     if session.wallet.role != "application":
         return session

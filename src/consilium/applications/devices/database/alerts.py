@@ -51,7 +51,9 @@ OPEN: Final[tuple[State, ...]] = ("answered", "due", "flagged")
 
 
 class ReadingPosition(NamedTuple):
-    """A reading's sort position for one patient. The run and number order readings with the same time."""
+    """The sort key of a reading among one patient's readings. Readings with the same time are ordered by the run of the
+    device's counter, and then by sequence number.
+    """
 
     moment_ms: int
     run: int
@@ -392,7 +394,9 @@ def _neighbouring_readings(
 def _alerted_until(
     transaction: DatabaseTransaction, patient_ref: PatientRef, plan_name: str, rule_text: str
 ) -> int | None:
-    """Return when the period covered by this patient's last alert for a rule ended, or None if an alert is open."""
+    """Return the end of the period that this patient's earlier alerts for a rule cover. The result is 0 if there were
+    no alerts, and None if one is still open.
+    """
     columns = tables.ALERTS.c
     query = sa.select(columns.last_ms, columns.state).where(
         columns.patient == patient_ref,

@@ -55,7 +55,7 @@ class DeviceStatus(NamedTuple):
 
 
 class Holder(NamedTuple):
-    """The encrypted part of an assignment."""
+    """The encrypted part of a device assignment: the patient's id and the sensitivity category of the readings."""
 
     person: bytes
     sensitivity: int

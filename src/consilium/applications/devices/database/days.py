@@ -41,7 +41,8 @@ class ReadingFlag(IntFlag):
     UNTIMED = 4
     """The measurement time is unknown, so the arrival time is used."""
     CONTRADICTS = 8
-    """An earlier reading with the same number has a different value, and that one counts."""
+    """The reading conflicts with an earlier one that has the same sequence number. Statistics use only the earlier one.
+    """
 
 
 class Day(NamedTuple):
@@ -168,7 +169,7 @@ def mark_days(transaction: DatabaseTransaction, arrival_ms_by_day: Mapping[Day, 
 
 
 def mark_for_the_night(transaction: DatabaseTransaction, day: Day, time_ms: int, calendar: Days) -> None:
-    """Schedule a day to be recorded again in the same nightly batch as the day that contains `time_ms`."""
+    """Schedule a new version of a day's record for the nightly batch that follows the day containing `time_ms`."""
     due_ms = calendar.bounds(calendar.number(time_ms))[1] + OVER_AFTER_MS
     if not transaction.insert_new(tables.DAYS, day_row(transaction, day, due_ms)):
         schedule(transaction, day, due_ms)
@@ -232,7 +233,9 @@ def gaps(transaction: DatabaseTransaction, stored_readings: Sequence[StoredReadi
 
 
 def _previous_number(transaction: DatabaseTransaction, device_id: int, run_id: int, number: int) -> int:
-    """Return the stored sequence number that precedes `number` if it has the same patient, or else `number` itself."""
+    """Return the highest stored sequence number below `number` if both readings belong to the same patient. Otherwise
+    return `number` itself.
+    """
     columns = tables.READINGS.c
     in_run = (columns.device == device_id, columns.run == run_id)
     previous_number = transaction.execute(

@@ -56,7 +56,7 @@ def device_of(transaction: DatabaseTransaction, names: Names) -> int | None:
 
 
 def new_device(transaction: DatabaseTransaction, names: Names) -> int:
-    """Register a new device under all its names and return its id."""
+    """Register a new device under all its identifiers and return its id."""
     device_id: int = (transaction.execute(sa.select(sa.func.max(tables.DEVICES.c.id))).scalar() or 0) + 1
     row = {"id": device_id, "name": transaction.pack(None, names[0]), "moved_ms": 0, "is_noted": False}
     transaction.insert(tables.DEVICES, row)
@@ -78,9 +78,9 @@ def add_names(transaction: DatabaseTransaction, device_id: int, names: Iterable[
 
 
 def recognise(transaction: DatabaseTransaction, names: Names, pending_device_ids: Container[int]) -> int:
-    """Return the device that sends under these names, registering it if it is new.
+    """Return the id of the device that transmits with these identifiers, and register the device if it is new.
 
-    A device that was assigned by typed serial number is matched on its first transmission. The devices in
+    If a user registered a device by typing its serial number, it is matched on its first transmission. The devices in
     `pending_device_ids` have sent data that is not stored yet.
     """
     known_device_id = device_of(transaction, names)
@@ -94,7 +94,9 @@ def recognise(transaction: DatabaseTransaction, names: Names, pending_device_ids
 
 
 def senders_of(transaction: DatabaseTransaction, senders: Collection[Names]) -> dict[Names, int]:
-    """Return the registered device of each sender that has one, as `recognise` would, but change nothing."""
+    """Map each sender's identifiers to the id of its registered device, if it has one. Unlike `recognise`, this
+    function registers nothing.
+    """
     devices_by_name = devices_named(transaction, {name for names in senders for name in names})
     devices_by_sender = {}
     for names in senders:
@@ -112,7 +114,9 @@ def senders_of(transaction: DatabaseTransaction, senders: Collection[Names]) -> 
 def _assigned_by_serial(
     transaction: DatabaseTransaction, names: Names, pending_devices: Container[int]
 ) -> int | None:
-    """Return the device that a user registered by typing the serial number in one of these names."""
+    """Return the device that a user registered manually with a serial number that occurs in one of these identifiers,
+    or None.
+    """
     for system, _, serial in (name.rpartition("|") for name in names):
         manual_device_id = device_of(transaction, (serial,)) if system else None
         if manual_device_id is not None and _is_manually_registered(transaction, manual_device_id):
@@ -187,7 +191,9 @@ def _hash(transaction: DatabaseTransaction, name: str) -> bytes:
 
 
 def _search(transaction: DatabaseTransaction, purpose: str, text: str) -> list[tuple[str, int]]:
-    """Return the names that are indexed under a text, with their devices, in the order of the names."""
+    """Return the device identifiers that are indexed under a search text, each with its device's id, sorted by
+    identifier.
+    """
     names, terms = tables.NAMES.c, tables.SEARCH_TERMS.c
     query = sa.select(names.name, names.device).where(
         terms.term == transaction.database.lookup(purpose, text), names.hash == terms.hash

@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 REFUSED_KEPT_MAX: Final = 10_000
 """The maximum number of rejected readings stored per device. Further ones are only reported to the sender."""
 REFUSED_ALIKE_MAX: Final = 100
-"""The maximum number of rejected readings under one number that are checked for duplicates."""
+"""The maximum number of rejected readings with the same sequence number that are checked for duplicates."""
 
 _UNASSIGNED: Final = (BOUND_TO_NOBODY.code, WHOSE_IS_UNKNOWN.code)
 
@@ -148,8 +148,8 @@ class _Device:
         return identity_of(self._batch.transaction, rows[0].patient) if rows and rows[0].nth == 0 else None
 
     def neighbour_times(self, position: SequencePosition, minute: int) -> tuple[int, int] | None:
-        """Return the times of the accepted readings before and after a position, or None if no later one arrived by
-        `minute`.
+        """Return the times of the accepted readings before and after a sequence position. Return None if no reading
+        with a higher sequence number had arrived by `minute`.
         """
         self._batch.flush()
         columns, log, execute = tables.READINGS.c, tables.ENTRIES.c, self._batch.transaction.execute
@@ -172,7 +172,7 @@ class _Device:
         return next((binding.person for binding in self.state.bindings if binding.holds(time_ms)), None)
 
     def advance(self, outcome: Outcome, run: Run | None) -> None:
-        """Record the state of the device and its run after a reading."""
+        """Record the state of the device and of the current run of its sequence counter after a reading."""
         run_id = outcome.position.run
         if run is not None and run is not self.runs.get(run_id):
             self.runs[run_id] = self.changed_runs[run_id] = run
@@ -348,8 +348,9 @@ class _Batch:
     ) -> None:
         """Delete the earlier rejected copies of a reading that is now accepted.
 
-        A rejection must have the same values and time, or a future time, since the sender may have corrected its
-        clock. One with any other time may be a different reading.
+        A rejected reading counts as a copy if it has the same values, and it either has the same time or was rejected
+        as being in the future, because the sender may have corrected its clock since. Any other rejected reading may be
+        a different measurement.
         """
         for row in self.rows_at(device, position, rejected=True):
             earlier_reading = details_of(self.transaction, row).reading

@@ -46,7 +46,9 @@ def stored_number(transaction: DatabaseTransaction, position: SequencePosition) 
 
 
 def run_row(device_id: int, run_id: int, run: Run) -> dict[str, Any]:
-    """Return the database row for a run. For readings without a counter, the row omits the newest reading's hash."""
+    """Return the database row for one run of a device's sequence counter. For readings without a counter, the row omits
+    the newest reading's hash.
+    """
     return {
         "device": device_id,
         "run": run_id,
@@ -66,7 +68,9 @@ def is_row(row: sa.Row[Any]) -> sa.ColumnElement[bool]:
 def next_rejected_index(
     transaction: DatabaseTransaction, device_id: int, run_id: int, sequence_number: int
 ) -> int:
-    """Return the next negative index for a rejected reading under a stored number. Accepted readings start at 0."""
+    """Return the next `nth` value for a rejected reading with this sequence number. Rejected readings have negative
+    values, and accepted readings count up from 0.
+    """
     columns = tables.READINGS.c
     query = sa.select(sa.func.min(columns.nth)).where(
         columns.device == device_id, columns.run == run_id, columns.number == sequence_number

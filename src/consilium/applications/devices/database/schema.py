@@ -56,7 +56,8 @@ NAMES: Final = SCHEMA.table(
 SEARCH_TERMS: Final = SCHEMA.table(
     "search_terms", _bytes("term", primary_key=True), _bytes("hash", primary_key=True)
 )
-"""The keyed hashes of the texts under which a user may look for a name."""
+"""The search index of device identifiers. It holds the keyed hashes of the texts that a user may type to find a device.
+"""
 
 ASSIGNMENTS: Final = SCHEMA.table(
     "assignments",
@@ -103,7 +104,7 @@ READINGS: Final = SCHEMA.table(
     sa.Index("ix_devices_readings_patient", "patient", "moment_ms"),
     _partial_index("readings_rejected", "code IS NOT NULL", "device", "moment_ms"),
 )
-"""Accepted readings, and rejected ones with their error `code` and a negative `nth`."""
+"""The table of readings. A rejected reading has its error in `code` and a negative index in `nth`."""
 
 ENTRIES: Final = SCHEMA.table(
     "entries", _number("number", primary_key=True), _number("minute"), _bytes("leaf")

@@ -49,7 +49,9 @@ HARMLESS: Final = {
     "DeviceMetric": ("identifier", "category", "color"),
     "DeviceUseStatement": ("identifier",),
 }
-"""The elements that do not change a reading, and the identifiers, which `fhir_references.names` reads."""
+"""The FHIR elements that are not reported as unread, by resource type. Either they do not affect a reading, or they are
+identifiers that `fhir_references.names` reads.
+"""
 _T = TypeVar("_T")
 GATEWAY: Final = f"{IEEE}|531981"
 """The device type that the PHD guide uses for a gateway (an application hosting device)."""

@@ -59,5 +59,5 @@ def refers_to_type(document: Document, source: Found, reference: Member, resourc
 
 
 def bounded(all_names: Iterable[str]) -> Names:
-    """Remove duplicate names and limit them to NAMES_MAX."""
+    """Remove duplicate identifiers, and keep at most NAMES_MAX of them."""
     return elements.bounded(all_names, NAMES_MAX)

@@ -103,7 +103,8 @@ def readings_of(table: Table, zone: tzinfo, device: Names = ()) -> tuple[Reading
 
 
 def identified_by_time(readings: Sequence[Reading], series: str = "") -> list[Reading]:
-    """Identify a table's readings by their time and occurrence, because row numbers differ between exports.
+    """Identify each of a table's readings by its time and its index among the readings with that time, because row
+    numbers differ between exports.
 
     `series` separates readings that one device may take at the same time, such as a scan and an automatic reading.
     """

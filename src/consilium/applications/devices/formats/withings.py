@@ -27,7 +27,7 @@ HEADINGS: Final = {
     "body_temperature.csv": "Temperature",
     "aggregates_steps.csv": "Steps",
 }
-"""The measurement of each file whose header does not name one."""
+"""The column heading to assume for each Withings file whose own header does not say what was measured."""
 FILES: Final = frozenset(("bp.csv", "height.csv", "weight.csv", *HEADINGS))
 """The files that are read from an archive."""
 DURATION_DIGITS_MAX: Final = 6

@@ -35,7 +35,9 @@ PROMPT_MS: Final = 10 * MINUTE_MS
 RESET_CLOCK_MS: Final = 365 * 24 * 60 * MINUTE_MS
 """A reset clock restarts in 1970, so a reading dated in that year is treated as having no time."""
 RUNS_OF_A_MEMORY: Final = 1 << 32
-"""The spacing between run numbers before and after a memory is cleared. It exceeds any real number of resets."""
+"""The offset that is added to a device's run numbers each time its memory is cleared, so that reused sequence numbers
+do not collide. It exceeds any real number of counter resets.
+"""
 UNCOUNTED: Final = -1
 """The run number of readings whose format has no counter."""
 
@@ -106,7 +108,7 @@ class DeviceHistory(Protocol):
     state: DeviceState
 
     def run(self, run: int) -> Run | None:
-        """Return the state of a run, or None before its first reading."""
+        """Return the state of one run of the device's sequence counter, or None before the run's first reading."""
         ...
 
     def readings_at(self, position: SequencePosition) -> Sequence[Reading]:
@@ -118,15 +120,18 @@ class DeviceHistory(Protocol):
         ...
 
     def neighbour_times(self, position: SequencePosition, minute: int) -> tuple[int, int] | None:
-        """Return the times of the stored readings before and after a number, using 0 if there is none before.
+        """Return the times of the stored readings before and after a sequence position. The first time is 0 if no
+        reading precedes the position.
 
-        Return None if no later number had arrived by the end of `minute`.
+        Return None if no reading with a higher sequence number had arrived by the end of `minute`.
         """
         ...
 
 
 class SequencePosition(NamedTuple):
-    """A reading's position in its device's sequence: a run and a number."""
+    """A reading's position in its device's sequence: the run, which changes when the counter restarts, and the sequence
+    number within that run.
+    """
 
     run: int
     number: int
@@ -158,7 +163,9 @@ def clock_of(comparison: ClockNote) -> Clock:
 
 
 def device_run_number(run_id: int) -> int:
-    """Return the device's own run number, without the offset that is added when its memory is cleared."""
+    """Return the run number as the device reports it, without the offset that the store adds each time the device's
+    memory is cleared.
+    """
     return run_id if run_id == UNCOUNTED else run_id % RUNS_OF_A_MEMORY
 
 
@@ -204,7 +211,9 @@ def state_after(state: DeviceState, outcome: Outcome) -> DeviceState:
 
 
 def _is_clock_reset(reading: Reading, position: SequencePosition, history: DeviceHistory) -> bool:
-    """Return whether the counter advanced while the clock went back, and no comparison has measured that jump."""
+    """Return whether the device's clock was reset: its sequence counter advanced while its time went back, and no clock
+    comparison accounts for that jump.
+    """
     state = history.state
     if not state.clock.is_noted or state.run is None or position.run < state.run:
         return False
@@ -273,7 +282,9 @@ def _decide(
 
 
 def _run_after(outcome: Outcome, received_ms: int, run: Run | None) -> Run | None:
-    """Return a run's state after this reading. A rejected reading changes nothing."""
+    """Return the state of the current run of the device's sequence counter after this reading. A rejected reading
+    changes nothing.
+    """
     if outcome.verdict is Verdict.REFUSED:
         return run
     is_prompt = _is_prompt(outcome, received_ms)
@@ -307,7 +318,8 @@ def _position_of(reading: Reading, received_ms: int, state: DeviceState) -> Sequ
 def _counter_restarted(
     reading: Reading, arrived_ms: int, state: DeviceState, run: Run | None, stored_readings: Sequence[Reading]
 ) -> bool:
-    """Detect a counter restart in a format without runs: the number goes back while the time advances.
+    """Detect a restart of the sequence counter in a format that does not report restarts: the sequence number goes back
+    while the time advances.
 
     `run` is the latest run, and `stored_readings` holds its readings under this number.
     """
@@ -338,7 +350,8 @@ def _refused(outcome: Outcome, refusal: Refusal) -> Outcome:
 def _is_certain(
     outcome: Outcome, received_ms: int, assignment: Binding, history: DeviceHistory, run: Run | None
 ) -> bool:
-    """Return whether the reading can only belong to `assignment`.
+    """Return whether the reading can only have been taken by the patient of `assignment`, and not by another patient
+    who had the device.
 
     Without this check, a reassigned device could write the new patient's readings into the previous patient's
     chart, or the reverse.

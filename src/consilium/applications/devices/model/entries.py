@@ -38,7 +38,9 @@ class Compared(codec.Wire, frozen=True, tag="clock"):
 
 
 class Bound(codec.Wire, frozen=True, tag="bound"):
-    """A log entry that assigns a device to a patient. A second entry adds the exclusive end time."""
+    """A log entry that assigns a device to a patient. When the assignment ends, a second entry of this type records its
+    exclusive end time.
+    """
 
     device: Names
     person: codec.Bytes16

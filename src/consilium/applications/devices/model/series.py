@@ -250,7 +250,9 @@ def _all_times(series: Series) -> Sequence[int]:
 
 
 def _repeats_end(series: Series, side: int) -> bool:
-    """Return whether a glucose sensor repeats its lower (`side` 0) or upper (1) limit value."""
+    """Return whether consecutive glucose readings stay at the lower (`side` 0) or upper (`side` 1) limit of the
+    sensor's range.
+    """
     if series.kind is not GLUCOSE or not series.numbers:
         return False
     extreme = (min, max)[side](series.numbers)

@@ -38,7 +38,9 @@ Serial = Annotated[str, msgspec.Meta(pattern=r"\S", max_length=WORD_CHARS_MAX)]
 
 
 class Device(msgspec.Struct, frozen=True, kw_only=True):
-    """A device and its patient. The counts are since midnight, and `silent_since_ms` is its last contact."""
+    """A row of the device list: a device and its patient. The `_today` counts are since midnight, and `silent_since_ms`
+    is the time of the device's last contact.
+    """
 
     serial: str
     patient: str | None

@@ -68,7 +68,7 @@ async def test_a_backdated_assignment_includes_readings_that_already_arrived(boo
     assert [one.times for one in await kept_of(book)] == [1, 1, 2]
 
 
-async def test_an_assignment_accepts_each_distinct_rejected_reading_once(book: DeviceDatabase) -> None:
+async def test_assigning_a_device_accepts_each_previously_rejected_reading_once(book: DeviceDatabase) -> None:
     """A device without runs begins to count anew each day."""
     for day in range(3):
         for _ in range(2):  # it sends again what was refused
@@ -286,7 +286,7 @@ async def test_a_device_is_recognised_by_the_serial_number_that_was_typed(book: 
     assert [one.verdict for one in outcomes if one] == ["kept", "refused", "kept"]
 
 
-async def test_the_store_rejects_a_second_owner(book: DeviceDatabase) -> None:
+async def test_the_device_store_rejects_an_institution_other_than_its_owner(book: DeviceDatabase) -> None:
     with pytest.raises(Refused, match="anothers_book"):
         await book.owner(some("south"))
 

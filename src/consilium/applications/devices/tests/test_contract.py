@@ -53,7 +53,7 @@ def test_resubmitting_an_anchor_changes_nothing(world: ContractHarness) -> None:
 
 
 @given(st.lists(st.integers(0, 3), min_size=1, max_size=40))
-def test_every_minute_is_proved_against_the_newest_root(gaps: list[int]) -> None:
+def test_every_anchored_minute_has_an_inclusion_proof_against_the_newest_merkle_root(gaps: list[int]) -> None:
     leaves, known, last = [], merkle.MountainRange(), 0
     for gap in gaps:
         first, last = last + 1 + gap, last + 1 + gap

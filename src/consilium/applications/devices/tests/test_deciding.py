@@ -252,7 +252,7 @@ def test_the_senders_arrival_time_does_not_determine_the_patient() -> None:
     assert outcome.refusal.code == "devices.whose_is_unknown"
 
 
-def test_a_reading_numbered_before_the_reassignment_is_not_the_new_patients() -> None:
+def test_a_reading_with_a_sequence_number_from_before_a_reassignment_is_rejected() -> None:
     """The clock was hours ahead until it was set right, and then Petra measured once more."""
     shelf = Shelf(*HANDED_ON)
     assert whose(shelf, reading(4, NOON_MS - MINUTE_MS)) == PETRA
@@ -260,7 +260,7 @@ def test_a_reading_numbered_before_the_reassignment_is_not_the_new_patients() ->
     assert whose(shelf, late) == "devices.whose_is_unknown"
 
 
-def test_a_stored_reading_with_an_unverified_time_is_not_given_to_the_new_patient() -> None:
+def test_a_late_reading_with_an_unverified_time_is_not_attributed_to_the_new_patient() -> None:
     """The clock was hours ahead, and nobody knew."""
     shelf = Shelf(*HANDED_ON)
     late = reading(1, NOON_MS + 2 * HOUR_MS, arrived_ms=NOON_MS + 4 * HOUR_MS)

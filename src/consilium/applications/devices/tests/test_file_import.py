@@ -109,7 +109,7 @@ async def test_readings_in_the_same_minute_stay_distinct_and_reimports_are_dupli
             assert [await imported(at, content) for _ in range(2)] == [{"kept": 2}, {"repeated": 2}]
 
 
-async def test_a_long_import_anchors_its_minutes_as_it_goes(tmp_path, monkeypatch):
+async def test_a_long_import_anchors_each_completed_minute_before_the_import_ends(tmp_path, monkeypatch):
     async def take_slowly(batch):
         outcomes = await take(batch)
         await at.pass_time(2 * MINUTE_MS)

@@ -62,7 +62,7 @@ async def test_minutes_while_the_gateway_was_down_count_as_missing(database) -> 
         assert known.missing == 9
 
 
-async def test_a_lost_anchor_response_loses_no_minute(database) -> None:
+async def test_every_minute_is_anchored_even_if_the_ledgers_response_is_lost(database) -> None:
     """The network takes a minute, and its answer never comes: the gateway says it again, with what came meanwhile
     behind it."""
     async with home(database) as at:

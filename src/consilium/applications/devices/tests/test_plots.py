@@ -48,7 +48,7 @@ def lines(svg: bytes) -> list[int]:
     return [one.get("d", "").count("M") + one.get("d", "").count("L") for one in found]
 
 
-def test_no_line_crosses_a_missing_reading() -> None:
+def test_the_plotted_line_breaks_at_missing_readings() -> None:
     whole, broken = (lines(draw(plot(one), "svg")) for one in (day(), day(9, 10)))
     assert len(whole) == 1
     assert len(broken) == 2
@@ -59,7 +59,7 @@ def test_a_known_gap_breaks_the_line() -> None:
     assert len(lines(draw(plot(day(), missing=[(noon, noon + 10 * MINUTE_MS)]), "svg"))) == 2
 
 
-def test_days_without_readings_break_the_line_through_the_means() -> None:
+def test_days_without_readings_break_the_plotted_line_of_daily_means() -> None:
     minutes = [one for one in range(0, 10 * 1440, 60) if one // 1440 not in (4, 5)]
     found = series([START_MS + one * MINUTE_MS for one in minutes], minutes, measurements.GLUCOSE)
     drawn = lines(draw(plot(found, days=10), "svg"))

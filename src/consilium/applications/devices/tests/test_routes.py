@@ -153,7 +153,7 @@ async def test_readings_from_a_released_device_are_rejected(ward):
     assert (await ward.nurse.post(SUBMIT, oxygen(serial, 97))).status == 403
 
 
-async def test_a_later_assignment_to_the_same_patient_keeps_the_category(ward, cluster):
+async def test_assigning_a_device_to_the_same_patient_again_keeps_the_sensitivity_category(ward, cluster):
     patient, serial = await ward.gateway.patient("Rosalind", "Lovelace"), f"OX-{token_hex(4)}"
     code, category = next(one for one in classes.NAMES.items() if one[0] != GENERAL)
     for more in ({"category": category}, {"is_cleared": True}, {"plan": "lungs"}):

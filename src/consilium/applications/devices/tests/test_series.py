@@ -42,7 +42,7 @@ def test_a_series_is_sorted_by_time_and_converted_to_one_unit() -> None:
     assert (found.unit, found.numbers) == ("mg/dL", [95, 102, 90])
 
 
-def test_range_limits_in_mmol_count_as_within_the_mg_range() -> None:
+def test_boundary_glucose_values_in_mmol_per_l_are_within_the_range_in_mg_per_dl() -> None:
     found = series_of([reading(0, 10.0, "mmol/L"), reading(1, 3.9, "mmol/L")], measurements.GLUCOSE, "mg/dL")
     assert shares(found, 70, 180).within == 2
 
@@ -55,7 +55,7 @@ def test_a_reading_below_the_meter_range_counts_as_low_and_not_as_missing() -> N
     assert (said.mean, said.lowest) == (95, 95)
 
 
-def test_a_repeated_sensor_limit_is_reported_as_or_less() -> None:
+def test_a_minimum_that_repeats_at_the_sensors_lower_limit_is_marked_as_an_upper_bound() -> None:
     found = series_of(
         [reading(one, number) for one, number in enumerate([60, 40, 40, 70])], measurements.GLUCOSE
     )
@@ -83,7 +83,7 @@ def test_gaps_match_a_brute_force_reference(times: list[int], limit: int) -> Non
     assert gaps(series(times, times), limit) == sorted(twin)
 
 
-def test_between_and_repeated_times_handle_duplicate_timestamps() -> None:
+def test_readings_with_the_same_timestamp_are_counted_and_kept_when_slicing_a_series() -> None:
     found = series([1, 1, 2, 3], [1, 2, 3, 4])
     assert repeated_times(found) == 1
     assert between(found, 1, 3).numbers == [1, 2, 3]

@@ -125,7 +125,7 @@ async def test_an_erasure_spares_other_patients_and_their_proofs(database):
     assert database.keys.of_patient(database.patient_ref(ADA)) is None
 
 
-async def test_an_erasure_during_recording_stops_only_that_day(database, monkeypatch):
+async def test_erasing_a_patient_while_their_daily_record_is_written_skips_that_record(database, monkeypatch):
     real = recording.import_records
 
     async def erase_first(session, patient, *arguments, **options):

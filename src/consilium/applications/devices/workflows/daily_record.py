@@ -197,7 +197,9 @@ def _continues_group(group: Sequence[StoredReading], stored_reading: StoredReadi
 
 
 def _can_be_sample(stored_reading: StoredReading) -> bool:
-    """Return whether a reading is final, numbered, instantaneous and unflagged, so that it can become a sample."""
+    """Return whether a reading can be a sample in FHIR SampledData. It must be final, have a `number`, refer to one
+    instant instead of a period, and have no flags.
+    """
     reading = stored_reading.reading
     return (
         not stored_reading.marks

@@ -49,7 +49,9 @@ CLOCK_MS_MAX: Final = 5 * MINUTE_MS
 
 
 class TickResult(NamedTuple):
-    """The result of one tick: the number of roots anchored, the number of alerts raised and the days recorded."""
+    """The result of one periodic run of the device gateway: the number of Merkle roots submitted to the ledger, the
+    number of alerts raised, and the daily records written.
+    """
 
     anchored: int
     flagged: int
@@ -128,9 +130,11 @@ class Gateway:
         return await self._database.ask(partial(zones_of, senders=senders)) if senders else {}
 
     async def _check_erasures(self, patients: Sequence[bytes]) -> None:
-        """Mark the patients that the ledger reports as erased, so that nothing new is stored about them.
+        """Flag in the local database the patients that the ledger reports as erased, so that nothing new is stored
+        about them.
 
-        Readings must be stored during a network outage, so the check then pauses and the existing marks apply.
+        Readings must be stored even during a network outage. The check then pauses for a minute, and the existing flags
+        apply.
         """
         if not patients or self.now_ms < self._offline_until_ms:
             return

@@ -166,7 +166,9 @@ async def _resume(session: Session, database: DeviceDatabase, now_ms: int) -> li
 async def _complete(
     session: Session, database: DeviceDatabase, outbox: Outbox[Going], day: Day, outbox_entry: Going
 ) -> DailyRecordResult:
-    """Replace the previous version with the committed record. The day counts as recorded even if that is rejected."""
+    """Mark a committed daily record as the correction of that day's previous record, and remove its outbox entry. The
+    day counts as recorded even if the ledger rejects the correction.
+    """
     rejection = None
     try:
         if outbox_entry.outdated is not None and await corrections.can_correct(session):
@@ -187,7 +189,9 @@ def _is_outage(refusal: Refused) -> bool:
 
 
 class _DayOutbox(NamedTuple):
-    """The outbox store of one day. If its transaction has no effect, the day is due again at `retry_ms`."""
+    """Stores the outbox entry of one daily record. If its transaction has no effect, the record is attempted again at
+    `retry_ms`.
+    """
 
     database: DeviceDatabase
     day: Day

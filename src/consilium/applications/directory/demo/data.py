@@ -15,7 +15,9 @@ PLANS: Final = {"oak-hill-silver": "Oak Hill Silver", "oak-hill-basic": "Oak Hil
 
 
 async def seed(demo: DemoNetwork) -> None:
-    """License a dermatologist, publish a plan, and list the hospital."""
+    """Create the demo data: license a dermatologist, publish an insurance plan, and publish the hospital's directory
+    listing.
+    """
     hospital, insurer = demo.session(DemoSite.HOSPITAL), demo.session(DemoSite.INSURER)
     dermatologist, _ = await story.licensed_dermatologist(hospital, insurer)
     await documents.publish(

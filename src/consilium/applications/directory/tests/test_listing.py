@@ -63,7 +63,7 @@ def test_an_invalid_listing_is_rejected_with_the_location_of_the_error() -> None
         assert reason in error.value.detail
 
 
-def test_ordinary_variations_give_the_same_listing() -> None:
+def test_a_byte_order_mark_full_urls_and_narratives_do_not_change_a_parsed_listing() -> None:
     plain = changed(lambda _: None)
     bundle = json.loads(plain.replace(b'"Location/main"', b'"https://north.example/fhir/Location/main"'))
     bundle["entry"][LOCATION]["fullUrl"] = "https://north.example/fhir/Location/main"
@@ -115,7 +115,9 @@ def test_python_and_the_browser_agree_where_a_clinician_works(run_node: Callable
         assert [one["place"]["name"] for one in entries if one["clinician"]] == places
 
 
-def test_the_portal_accepts_a_plan_only_in_its_network(run_node: Callable[..., str]) -> None:
+def test_the_portal_shows_an_insurance_plan_as_accepted_only_for_in_network_providers(
+    run_node: Callable[..., str],
+) -> None:
     def change(all_: list[Any]) -> None:
         networks = {name: [{"reference": f"Organization/{name}"}] for name in ("own", "sister", "none")}
         for name, network in networks.items():

@@ -67,6 +67,8 @@ async def newer_header(rpc: RpcClient, link: links.Link, time_ms: int) -> light_
 
 
 def follow_steps(proof: light_client.ChainProof) -> list[contract.Follow]:
-    """Split a proof into the `federation.follow` operations that must be submitted, in order, to reach its header."""
+    """Split a light-client proof into `federation.follow` operations that each fit the size limit. Submitting them in
+    order makes this network trust the proof's header.
+    """
     steps = light_client.split(proof, contract.PROOF_BYTES_MAX)
     return [contract.Follow(proof.header.chain_id, codec.encode(step)) for step in steps]

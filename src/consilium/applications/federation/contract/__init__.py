@@ -61,7 +61,8 @@ VOTE_MS: Final = 30 * DAY_MS
 """How long a vote remains valid while it waits for a quorum."""
 PROOF_BYTES_MAX: Final = OPERATION_BODY_BYTES_MAX - 512
 PROOF_WEIGHT: Final = 2
-"""The charge for each byte of a proof. At worst, every 64 bytes are a signature to verify."""
+"""The execution cost of each byte of a light-client proof. In the worst case, every 64 bytes are a signature to verify.
+"""
 LINK_WEIGHT: Final = 1_000
 INSTITUTION_WEIGHT: Final = 150
 
@@ -183,7 +184,9 @@ class LinkTally(codec.Wire, frozen=True):
 
 
 class LinkHeight(codec.Wire, frozen=True):
-    """A network, and the height of a header that was accepted or that shows a fork."""
+    """A linked network's chain id, and the height of one of its headers that this network has accepted or that shows a
+    fork.
+    """
 
     chain_id: ChainId
     height: fields.Height
@@ -197,7 +200,10 @@ class Admitted(codec.Wire, frozen=True):
 
 
 class Introduction(codec.Wire, frozen=True):
-    """The digest of a reader's encrypted name. The reader stores it with `key`, within the `manager`'s quota."""
+    """The state entry for the name that a reader from another network gives a patient. It holds the digest of the
+    encrypted name, which is stored off-chain. The reader uploads the name with the signing key `key`, within the
+    storage quota of `manager`.
+    """
 
     patient: fields.Patient
     manager: fields.Who | None
@@ -269,7 +275,8 @@ def _recognise(body: Recognise, context: OperationContext) -> LinkTally:
 
 
 def _without_rollback(voted_link: Link, previous_link: Link | None, context: OperationContext) -> Link:
-    """Return the voted link, but keep the newer header if an active link has advanced during the vote.
+    """Return the link that the members voted for. If the existing active link has accepted a newer header during the
+    vote, keep that header and its validators.
 
     Otherwise the vote would make replaced validator keys trusted again.
     """
@@ -423,7 +430,9 @@ def _require_voter(context: OperationContext) -> ValidatorSet:
 def _vote(
     chain_id: bytes, description_digest: bytes | None, validators: ValidatorSet, context: OperationContext
 ) -> LinkTally:
-    """Replace the sender's vote, and count the validators whose institutions agree with it."""
+    """Record the sender's vote about another network, replacing its earlier vote. Return the tally of the validators
+    whose institutions voted the same way.
+    """
     member_ids = [validator.institution for validator in validators.validators]
     votes = [
         vote

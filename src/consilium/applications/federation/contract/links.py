@@ -136,7 +136,8 @@ class RemoteNetwork(codec.Wire, frozen=True):
         return foreign.local_id(None, self.chain_id)
 
     def party(self, institution: bytes) -> bytes:
-        """Return the bytes from which an institution's local id is derived.
+        """Return the bytes from which a foreign institution's id on this ledger is derived: the country code, followed
+        by its id in its own network.
 
         They include the country, because a consent applies to one country only.
         """
@@ -243,7 +244,9 @@ def verify(
 def verify_recent(
     link: Link, proof: light_client.ChainProof, time_ms: int, age_ms_max: int
 ) -> list[ValidatorSet]:
-    """Verify a proof from a link's trusted signers, and check the age of its header."""
+    """Verify a light-client proof, starting from the validators that the link trusts. Also check that its header is not
+    older than `age_ms_max`.
+    """
     header = proof.header
     is_replaced = header.height < link.height and header.validators_hash != ValidatorSet(link.validators).hash
     if is_replaced and header.chain_id == link.network.chain_id:
@@ -264,7 +267,9 @@ def require_recent(header_ms: int, time_ms: int, age_ms_max: int) -> None:
 def known_signers(
     state: StateReader, link: Link, validators_hash: bytes, time_ms: int
 ) -> list[Validator] | None:
-    """Return the validator set with this hash, if its signatures count as evidence of a fork."""
+    """Return the linked network's validator set with this hash if it is the current set, or a replaced set whose
+    signatures still count as evidence of a fork. Otherwise return None.
+    """
     if validators_hash == ValidatorSet(link.validators).hash:
         return link.validators
     former_signers = FORMER_SIGNERS.get(state, link.network.chain_id, validators_hash)

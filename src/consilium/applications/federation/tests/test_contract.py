@@ -212,7 +212,7 @@ def test_many_validator_changes_are_followed_in_steps_and_old_keys_are_rejected(
     world.ok(NORTH, remote.admitting())
 
 
-def test_a_fork_freezes_the_link_until_one_vote_revives_it(world):
+def test_a_fork_freezes_a_network_link_until_members_vote_to_recognise_it_again(world):
     remote = Remote(world)
     world.ok(NORTH, first_vote := remote.recognising())
     world.ok(NORTH, remote.admitting())
@@ -242,7 +242,7 @@ def test_a_fork_freezes_the_link_until_one_vote_revives_it(world):
     assert basis(world, reader(1)) == "consent"
 
 
-def test_one_vote_revives_a_link_whose_trust_has_lapsed(world, remote):
+def test_a_new_recognition_vote_revives_a_network_link_whose_trust_has_lapsed(world, remote):
     world.time_ms += links.TRUST_MS - DAY_MS
     world.ok(SOUTH, remote.following())
     world.time_ms += 2 * DAY_MS
@@ -307,7 +307,7 @@ def test_under_protocol_version_5_no_consent_names_a_foreign_party():
     assert basis(world) == "no-basis"
 
 
-def test_a_slow_vote_does_not_restore_former_validators(world, remote):
+def test_a_vote_that_completes_after_a_validator_change_does_not_restore_old_validators(world, remote):
     former, update = Remote(world), remote.recognising(replace(NETWORK, name="Alpine Care"))
     world.time_ms += DAY_MS
     remote.replace_validator(0, "new")

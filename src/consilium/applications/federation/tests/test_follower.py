@@ -98,7 +98,7 @@ async def test_the_follower_job_submits_headers_reports_errors_and_warns_before_
         assert await problems() == ["federation.lapsed"]
 
 
-def test_the_doctor_reports_the_job_s_problems():
+def test_node_diagnostics_report_the_federation_jobs_problems():
     problem = {"code": "federation.expiring", "detail": "trust in Alpine Health lapses in 28 days"}
     (finding,) = continuity.applications(SimpleNamespace(status={"applications": {"problems": [problem]}}))
     assert (finding.code, finding.detail) == tuple(problem.values())

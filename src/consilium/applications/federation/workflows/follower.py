@@ -15,13 +15,14 @@ from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import OK, Refused, ValidatorSet, light_client
 
 REFRESH_MS: Final = DAY_MS
-"""If nothing else has changed, a header is submitted once the trusted one is this old."""
+"""The age of a linked network's trusted header at which the job submits a newer one, even if nothing else has changed.
+"""
 WARNING_MS: Final = 30 * DAY_MS
 ADDRESS_TIMEOUT_S: Final = 10.0
 
 
 async def run(context: NodeContext) -> list[Refused]:
-    """Follow every link, and return the problems."""
+    """Submit a newer header for each linked network that needs one, and return the errors and expiry warnings."""
     current_links = await asyncio.to_thread(links.current_links, context.state())
     problems_per_link = await asyncio.gather(*(_follow_and_check(link, context) for link in current_links))
     return [problem for problems in problems_per_link for problem in problems]

@@ -81,7 +81,7 @@ class _ImportIds(NamedTuple):
     genome: bytes
 
     def part_id(self, part_name: str) -> bytes:
-        """Return the id of a named part."""
+        """Derive the id of one part of this import, such as a region's record or the bundle, from the part's name."""
         return own_id(self.session.wallet, f"genomes.{part_name}", self.session.chain_id, self.genome)
 
 
@@ -141,7 +141,9 @@ def _read_small(path: Path) -> bytes:
 def _current_import(
     session: Session, record_lines: Sequence[RecordLine]
 ) -> tuple[_ImportIds | None, set[bytes]]:
-    """Return the institution's newest complete import, and those of its records that nothing has replaced."""
+    """Return the ids of the institution's newest complete genome import for a patient, and the set of that import's
+    records that are still current. The first is None if there is no import.
+    """
     own_records = [record_line for record_line in record_lines if record_line.author == session.identity]
     bundle_ids = {record_line.bundle for record_line in own_records if record_line.visible}
     for genome_line in sorted(own_records, key=lambda record_line: record_line.anchored_ms, reverse=True):

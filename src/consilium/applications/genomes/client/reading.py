@@ -46,7 +46,7 @@ class Genome:
 
     @property
     def is_whole(self) -> bool:
-        """Whether the reader may also see the lines outside the regions."""
+        """Whether the reader may see the whole genome, including the VCF lines outside the panel's regions."""
         return bool(self.remainder or self.large_remainder)
 
 

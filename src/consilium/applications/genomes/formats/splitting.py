@@ -65,13 +65,15 @@ class Split:
 
 
 class RegionBudget:
-    """Limits the lines of all regions together, because a reader sorts them in memory."""
+    """Limits the total number and size of the VCF lines in all panel regions, because a reader sorts those lines in
+    memory.
+    """
 
     def __init__(self) -> None:
         self._lines = self._bytes = 0
 
     def count(self, line: Line) -> Line:
-        """Count a line and return it. Raises Refused `genomes.too_large`."""
+        """Add a VCF line to the totals and return it. Raises Refused `genomes.too_large` if a limit is exceeded."""
         self._lines += 1
         self._bytes += sum(map(len, line.columns))
         if self._lines > REGION_LINES_MAX or self._bytes > REGION_BYTES_MAX:
@@ -199,7 +201,9 @@ def _confine_phase_set(
 
 
 def encode_header(lines: Iterable[str]) -> bytes:
-    """Return a header with these distinct lines, and a sample that is named SAMPLE."""
+    """Return a VCF header with these lines, without duplicates. Its column line gives the sample the placeholder name
+    SAMPLE.
+    """
     return "".join(f"{line}\n" for line in (*dict.fromkeys(lines), COLUMNS)).encode()
 
 

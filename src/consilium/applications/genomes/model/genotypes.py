@@ -54,12 +54,14 @@ class _Evidence(NamedTuple):
 
     @property
     def listed_alleles(self) -> frozenset[str]:
-        """The site's alleles that the line lists."""
+        """The alleles of the panel's site to which this VCF line's alleles may correspond."""
         return frozenset(allele for effect in self.effects for allele in effect or ())
 
     @property
     def carried_alleles(self) -> frozenset[str]:
-        """The listed alleles that the person has, or may have because the call is missing."""
+        """The site's alleles that the person has according to this VCF line's genotype. If the genotype is missing or
+        partly missing, all of `listed_alleles` count.
+        """
         indexes = [index for index in self.variant.genotype if index is not None]
         if len(indexes) < len(self.variant.genotype):
             return self.listed_alleles
@@ -106,7 +108,7 @@ class _SiteReader:
         ]
 
     def genotypes(self) -> Genotypes:
-        """Return the pairs of alleles that agree with every line."""
+        """Return the ordered pairs of alleles at this site that are consistent with all nearby VCF lines."""
         site = self._site
         all_alleles = frozenset({site.ref, *site.alts, UNKNOWN_ALLELE})
         evidence_lines = [
@@ -169,7 +171,9 @@ class _SiteReader:
         )
 
     def _effect(self, variant: Variant, alt: str) -> frozenset[str] | None:
-        """Return the site's alleles that a line's allele may be, or None if it leaves the site unchanged."""
+        """Return the panel's alleles at this site to which a VCF line's alternate allele may correspond, or None if
+        that allele does not change the site.
+        """
         site = self._site
         if not _BASES.issuperset(alt):
             overlaps = variant.position <= site.last and site.position <= variant.last
@@ -196,7 +200,9 @@ class _SiteReader:
         return frozenset({sequence if sequence in site.alts else UNKNOWN_ALLELE})
 
     def _touches(self, edit: Edit) -> bool:
-        """Return whether an indel removes one of the site's bases, or inserts where the site's own indels do."""
+        """Return whether an indel removes one of the site's bases, or inserts bases at a position where the panel
+        defines an indel for this site.
+        """
         site = self._site
         if edit.start < edit.end:
             is_indel_site = any(site_edit.growth for site_edit in self._edits.values())
@@ -231,5 +237,7 @@ def _phase_set(variant: Variant) -> str | None:
 
 
 def _has_sequences(variant: Variant) -> bool:
-    """Return whether the line lists a sequence, and not only structural variants."""
+    """Return whether one of a VCF line's alternate alleles is a base sequence, and not a symbolic allele such as a
+    structural variant.
+    """
     return any(map(_BASES.issuperset, variant.alts))

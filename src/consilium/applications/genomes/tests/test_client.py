@@ -131,7 +131,7 @@ async def test_a_repeated_or_refused_import_changes_nothing_and_a_new_one_replac
         )
 
 
-async def test_a_gene_that_the_new_panel_lacks_leaves_no_outdated_result(cluster, tmp_path):
+async def test_reimporting_with_a_panel_that_lacks_a_gene_removes_that_genes_old_results(cluster, tmp_path):
     await import_sample(cluster.session(0), cluster.patient, sample.vcf())
     await cluster.wait_level()
     smaller = {

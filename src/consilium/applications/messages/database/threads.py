@@ -31,9 +31,11 @@ HOUR_MS: Final = DAY_MS // 24
 MESSAGES_PER_HOUR_MAX: Final = 10
 MESSAGES_PER_DAY_MAX: Final = 30
 FILES_PER_DAY_BYTES_MAX: Final = 5 * FILES_BYTES_MAX
-"""The rate limits apply to each writer and patient, at each institution."""
+"""The maximum total size of attachments per day. Like the other rate limits, it applies separately to each pair of
+writer and patient at an institution.
+"""
 THREAD_MESSAGES_MAX: Final = 400
-"""A thread of this length still fits in one relayed response."""
+"""The maximum number of messages in a thread. Such a thread still fits in one response that another node relays."""
 
 
 def get(transaction: DatabaseTransaction, thread_id: str) -> Thread:

@@ -146,7 +146,9 @@ async def send(context: Context, request: Request) -> Response:
 
 
 async def file(context: Context, request: Request) -> Response:
-    """File the messages that the caller has seen and that are not filed yet, and return all their references."""
+    """Copy the messages that the caller has seen into the patient's chart, skipping those that are already there.
+    Return the chart references of all of them.
+    """
     thread, team = await open_thread(context, request.path["id"])
     messages, store = await _messages(context, thread, request.value.seen), store_of(context)
     categories = {request.value.category, *await asyncio.to_thread(filing.categories_in, thread, messages)}

@@ -118,7 +118,9 @@ class PatientInbox(msgspec.Struct, frozen=True):
 
 
 class Detail(msgspec.Struct, frozen=True):
-    """A thread with its messages, the teams that can take it over, and the sensitivity categories of its keywords."""
+    """A thread with its messages, the teams to which it can be reassigned, and the sensitivity categories whose
+    keywords occur in it.
+    """
 
     row: Row
     messages: list[Message]

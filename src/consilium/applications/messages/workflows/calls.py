@@ -43,7 +43,7 @@ class Part(Strict, frozen=True):
 
 
 class Piece(Strict, frozen=True):
-    """One piece of an attachment."""
+    """The parameters of a download call: the thread, the attachment's hash, and the number of the piece to return."""
 
     thread: Id
     sha256: Sha256

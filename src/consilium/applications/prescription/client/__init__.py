@@ -748,7 +748,9 @@ def _encrypt_note(status: SlipStatus, note: Note) -> bytes:
 
 
 def _to_ledger_parts(status: SlipStatus, amount: Decimal) -> int:
-    """Convert a dispensed quantity to ledger parts. Raises Refused `prescription.no_amount`."""
+    """Convert a dispensed quantity to the ledger's unit, in which a whole prescription has `contract.WHOLE` parts.
+    Raises Refused `prescription.no_amount`.
+    """
     limits, noted_quantity = _require_text(status).limits, status.noted
     ledger_parts = amounts.parts_of(amount, limits.total)
     if not ledger_parts:

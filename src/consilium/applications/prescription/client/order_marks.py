@@ -71,18 +71,22 @@ class Review:
 
     @classmethod
     def from_limits(cls, limits: Limits) -> Review:
-        """Recover the review that `recorded_in` stored in the signed limits."""
+        """Rebuild a `Review` from the prescriber's reason for a suspected duplicate, which `recorded_in` stored in the
+        prescription's signed limits.
+        """
         reasons = [
             rule.removeprefix(REASON_PREFIX) for rule in limits.rules if rule.startswith(REASON_PREFIX)
         ]
         return cls(next(iter(reasons), None))
 
     def with_sibling(self, key: bytes) -> Review:
-        """Return a copy that also lists the slip with this public key among the siblings."""
+        """Return a copy that also lists the prescription with this public key as issued from the same file."""
         return replace(self, siblings=(*self.siblings, key))
 
     def recorded_in(self, limits: Limits) -> Limits:
-        """Return the limits with the reason, so that the prescriber signs it and the pharmacist sees it."""
+        """Return the prescription's limits with the prescriber's reason for a suspected duplicate added, so that the
+        prescriber signs that reason and the pharmacist sees it.
+        """
         if self.reason is None:
             return limits
         rules = (*limits.rules[: NAMES_MAX - 1], REASON_PREFIX + in_a_line(self.reason))
@@ -90,8 +94,8 @@ class Review:
 
 
 class _OrderFields(NamedTuple):
-    """The normalised fields of an order that a duplicate mark stores as fingerprints. A field that the order lacks is
-    empty.
+    """The normalised fields of an order, whose keyed hashes are stored on the ledger to detect duplicates. A field that
+    the order lacks is empty.
     """
 
     system: str
@@ -105,7 +109,7 @@ class _OrderFields(NamedTuple):
 
 
 class _Comparison:
-    """The field-by-field comparison of an order with an earlier duplicate mark.
+    """The field-by-field comparison of an order with an earlier order's duplicate-detection entry on the ledger.
 
     `matches_by_field` holds True or False for each field, or None if either side lacks the field.
     """
@@ -138,7 +142,9 @@ class _Comparison:
 
 
 class _MarkHasher:
-    """Derives the state keys, public keys and fingerprints of duplicate marks from the institution's secret."""
+    """Derives the state keys, public keys and field hashes of duplicate-detection entries (marks) from the
+    institution's secret.
+    """
 
     def __init__(self, session: Session) -> None:
         self._secret = bytes(_SECRET.digest(session.wallet.root, session.chain_id))
@@ -147,7 +153,9 @@ class _MarkHasher:
         return [self._digest("place", subject, number)[:ID_BYTES] for number in range(KEYS_PER_VALUE)]
 
     def mark_public_key(self, state_key: bytes, slip_key: bytes) -> bytes:
-        """Return the mark's public key, for which no private key is known."""
+        """Derive the value that a duplicate-detection entry stores as its public key. It is a keyed hash, so no private
+        key for it is known.
+        """
         return self._digest("owner", state_key, slip_key)
 
     def fingerprints(self, state_key: bytes, order_fields: _OrderFields) -> bytes:
@@ -176,8 +184,8 @@ async def reserve(
     review: Review | None,
     time_ms: int,
 ) -> list[contract.Issue]:
-    """Check an order against the institution's earlier duplicate marks, and return the new marks to submit with its
-    slip.
+    """Check an order against the ledger entries (marks) that record the institution's earlier orders for duplicate
+    detection. Return the new entries to submit with the prescription.
 
     Args:
         session: The issuing institution's session.
@@ -259,8 +267,8 @@ def _is_superseded(
     state_key: bytes,
     replaced_status: SlipStatus,
 ) -> bool:
-    """Return whether the replaced slip has a mark after `state_key`. If so, it was already checked against the mark at
-    that key.
+    """Return whether the prescription that is being replaced has its own duplicate-detection entry at a key after
+    `state_key`. If so, it was already checked against the entry at `state_key`.
     """
     later_marks = list(marks_by_key.items())[list(marks_by_key).index(state_key) + 1 :]
     return any(
@@ -296,9 +304,10 @@ def _suspicion(subject: tuple[str, ...], comparison: _Comparison, prescription: 
 
 
 def _subjects(prescription: Prescription, *, with_content: bool) -> dict[tuple[str, ...], _OrderFields]:
-    """Return the subjects from which an order's duplicate marks are derived, each with the order's normalised fields.
+    """Return the values by which duplicates of an order are looked up, such as each of its identifiers. Each maps to
+    the order's normalised fields.
 
-    An order without a FHIR request has no marks.
+    The result is empty for an order without a FHIR request.
     """
     requests = fhir.requests_of(prescription)
     if not requests:
@@ -348,6 +357,8 @@ def _normalise(text: str) -> str:
 
 
 def _build_mark(state_key: bytes, public_key: bytes, fingerprints: bytes, time_ms: int) -> contract.Issue:
-    """Build a duplicate mark. It lasts as long as the ledger allows, which is longer than any prescription is valid."""
+    """Build the ledger entry (mark) that records an order for duplicate detection. It lasts as long as the ledger
+    allows, which is longer than any prescription is valid.
+    """
     until_ms = time_ms - time_ms % DAY_MS + contract.LIFETIME_MS_MAX
     return contract.Issue(state_key, public_key, 0, until_ms, contract.WHOLE, 0, 1, 0, fingerprints)

@@ -39,7 +39,9 @@ MOVE_VISIBLE_TIMEOUT_S: Final = 15.0
 MOVES_MAX: Final = 10_000
 
 _MOVING: Final = ("letters.not_here", "letters.not_yours")
-"""The errors that a node returns if it or its peer has seen a move that certified state does not show yet."""
+"""The error codes that a node returns if it or its peer has seen a prescription move to a new state key, and certified
+state does not show that move yet.
+"""
 _CACHED_PREFIXES: Final = (identity.IDENTITIES.prefix, identity.KEYS.prefix, contract.ACCREDITED.prefix)
 _SOURCES: Final[WeakKeyDictionary[Session, Remembering]] = WeakKeyDictionary()
 
@@ -62,7 +64,8 @@ class SlipStatus:
     note: Note | None = None
 
     def names(self, ahead: int = 0) -> tuple[bytes, bytes]:
-        """Return the slip's single-use name for the next operation, and the state key to which that operation moves it.
+        """Return the single-use identifier by which the next operation addresses this prescription, and the state key
+        to which that operation moves it.
 
         `ahead` is the number of earlier operations on the slip in the same transaction.
         """
@@ -72,7 +75,9 @@ class SlipStatus:
 
     @property
     def noted(self) -> Fraction | None:
-        """The exact dispensed quantity from the note, or None if it is unreadable or disagrees with the ledger."""
+        """The exact dispensed quantity according to the encrypted dispensing record, or None if that record is
+        unreadable or disagrees with the ledger.
+        """
         if self.text is None:
             return None
         note = self.note or Note()
@@ -82,7 +87,9 @@ class SlipStatus:
 
     @property
     def given(self) -> Fraction | None:
-        """The dispensed quantity, including any excess: from the note if it is consistent, or else from the ledger."""
+        """The dispensed quantity, including any excess. It comes from the encrypted dispensing record if that agrees
+        with the ledger, and otherwise from the ledger.
+        """
         if self.text is None:
             return None
         noted_quantity = self.noted
@@ -94,7 +101,7 @@ class SlipStatus:
 
     @property
     def parts(self) -> int:
-        """The dispensed quantity in ledger parts."""
+        """The dispensed quantity in the ledger's unit, in which the whole prescription has `contract.WHOLE` parts."""
         return contract.WHOLE - self.state.left + self.state.over
 
     @property
@@ -250,7 +257,9 @@ async def _find_by_events(session: Session, slip: View, move_number: int) -> Sli
 
 
 async def _find_by_probing(session: Session, slip: View) -> SlipStatus | None:
-    """Find the slip by probing its next names, because a node that started from a snapshot lacks older events."""
+    """Find a prescription on the ledger by trying the next state keys that its secret derives. A node that started from
+    a snapshot lacks the older events that would lead to it.
+    """
     move_numbers = range(slip.seen + 1, slip.seen + 1 + NAMES_AHEAD_MAX)
     statuses = await in_parts(
         move_numbers, lambda move_number: _status_at(session, slip, slip.place(move_number), move_number)

@@ -135,8 +135,8 @@ async def submit_and_deliver(
     other_nodes: Sequence[RpcClient],
     keep: Keep | None,
 ) -> SlipStatus:
-    """Submit operations that advance the slip to its name with the index `move_number`, deliver their private data, and
-    return the slip's new status.
+    """Submit operations on a prescription, deliver their encrypted off-chain data to the nodes, and return its new
+    status. `move_number` is the prescription's total number of operations afterwards.
 
     Raises Interrupted if the transaction may have committed. After any other error it has no effect.
     """
@@ -181,7 +181,9 @@ async def redeliver(
 async def _deliver(
     session: Session, slip: View, private_texts: Sealed, other_nodes: Sequence[RpcClient]
 ) -> None:
-    """Deliver private data under the slip's current name, which a later transaction may have changed."""
+    """Deliver a prescription's encrypted off-chain data to the nodes. If a later transaction has moved the prescription
+    to another state key, use that key.
+    """
     state_key = slip.place(slip.seen)
     for data_kind, ciphertext in private_texts.items():
         if not await deliver(session, other_nodes, data_kind, state_key, ciphertext):

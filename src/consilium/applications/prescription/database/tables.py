@@ -95,7 +95,9 @@ class SlipTables:
         return [self._unpack(row).kept for row in self._transaction.execute(query).all()]
 
     def filled_for(self, patient: str) -> list[Kept]:
-        """Return the slips that have had a refill date, for the patient whose `refills.patient_key` is given."""
+        """Return one patient's saved prescriptions for which a refill date has been stored. `patient` is the normalised
+        name from `refills.patient_key`.
+        """
         return [row.kept for row in self._rows_by_prefix(self._patient_hash(patient))]
 
     def of_patient(self, patient: bytes) -> list[tuple[bytes, Kept]]:

@@ -487,8 +487,7 @@ def read_dispenses(
     """Parse the MedicationDispenses whose status is in `statuses`. If `order_identifiers` is given, omit the dispenses
     that name a different order.
 
-    Raises Refused `order_identifiers.bad_document` (also if nothing was dispensed), `order_identifiers.bad_member`,
-    `bundle.*`.
+    Raises Refused `prescription.bad_document` (also if nothing was dispensed), `prescription.bad_member`, `bundle.*`.
     """
     all_dispenses = read_dispensed(raw)
     accepted_dispenses = [

@@ -22,7 +22,9 @@ EXCLUDED_TYPES: Final = frozenset(
         "Task",
     }
 )
-"""Resource types that are never included in an excerpt, because they are or describe other prescriptions."""
+"""Resource types that are left out when one prescription is extracted from a document, because they are or describe
+other prescriptions.
+"""
 
 _DAYS_PER_UNIT: Final = {
     **dict.fromkeys(("a", "year", "years"), Decimal(365)),

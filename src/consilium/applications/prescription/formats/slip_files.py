@@ -34,7 +34,9 @@ class Kept(msgspec.Struct, kw_only=True, omit_defaults=True, forbid_unknown_fiel
     unfinished: bytes | None = None
 
     def slip(self) -> View:
-        """Return the slip, set to start look-ups at its last known name. Raises Refused `prescription.bad_code`."""
+        """Return the prescription token, set so that ledger look-ups start at its last known state key. Raises Refused
+        `prescription.bad_code`.
+        """
         slip = slips.read(self.code)
         slip.seen = self.number
         return slip

@@ -66,7 +66,9 @@ def quantity_of(parts: int, total: Decimal) -> Fraction:
 
 
 def max_parts_of(portion: Decimal, total: Decimal) -> int:
-    """Return the maximum number of parts that one portion can take, wherever it starts."""
+    """Return the most that one fill of `portion` can deduct on the ledger, in parts of `WHOLE`. It is rounded up, so it
+    holds however much was dispensed before.
+    """
     return min(-int(-WHOLE * Fraction(portion) // Fraction(total)), WHOLE)
 
 

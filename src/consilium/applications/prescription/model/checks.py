@@ -242,7 +242,9 @@ def _normalise_identifier(identifier: str) -> str:
 
 
 def _portion_state(limits: Limits, entries: Sequence[Entry]) -> tuple[Decimal, int]:
-    """Return the remainder of the current portion and the time of the next, like the contract but without rounding."""
+    """Return the quantity that is left in the current refill interval, and the time at which the next refill is due.
+    The contract computes the same values with rounding.
+    """
     portion_remainder, next_portion_ms = Decimal(0), 0
     for entry in entries:
         if entry.act == "reverse":

@@ -57,7 +57,9 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The names of the dispensed products, if any of them differs from `medicine`."""
     filled_ms: int = 0
     refill_ms: int = 0
-    """The times of the last fill and of its refill. Both are 0 unless the prescription says how long a fill lasts."""
+    """The time of the last fill, and the time at which its refill is due. Both are 0 unless the prescription says how
+    long a fill lasts.
+    """
 
     @property
     def is_open(self) -> bool:

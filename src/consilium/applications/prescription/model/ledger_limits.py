@@ -18,7 +18,9 @@ from consilium.contracts.api import DAY_MS
 PERIODS_DAYS: Final = (370, 732)
 """The possible on-chain validity periods: one year with a margin for time zones and leap years, or two years."""
 INTERVAL_DAYS: Final = 20
-"""The on-chain interval for prescriptions that are filled every three weeks or less often. Others have none."""
+"""The minimum number of days between fills that the ledger enforces if the prescribed interval is three weeks or more.
+The ledger enforces no interval for other prescriptions.
+"""
 
 
 def issue(slip: Slip, limits: Limits, text_digest: bytes, time_ms: int) -> contract.Issue:

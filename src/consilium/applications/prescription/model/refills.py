@@ -18,7 +18,7 @@ DAYS_MAX: Final = 3_660
 
 
 def last_fill(limits: Limits, dispensing_note: Note, portion_days: int) -> tuple[int, int]:
-    """Return the times of the last fill and of its refill, or zeros if either is unknown.
+    """Return the time of the last fill and the time at which its refill is due, or zeros if either is unknown.
 
     `portion_days` is the number of days after which a whole portion may be refilled.
     """

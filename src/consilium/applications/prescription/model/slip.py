@@ -43,7 +43,7 @@ class View:
     _KIND = secret_codes.SLIP_VIEW
 
     def __init__(self, secret: bytes, seen: int = 0, opened: dict[bytes, Any] | None = None) -> None:
-        """Raises ValueError unless the secret has 16 bytes."""
+        """Create a read-only prescription token from its secret. Raises ValueError unless the secret has 16 bytes."""
         if len(secret) != SECRET_BYTES:
             raise ValueError(f"a slip's secret has {SECRET_BYTES} bytes, not {len(secret)}")
         self.secret: Final = secret
@@ -71,7 +71,9 @@ class View:
         return view
 
     def name(self, number: int) -> bytes:
-        """Return the slip's 16-byte name for its operation with this zero-based number."""
+        """Derive the single-use 16-byte identifier by which the operation with this zero-based number addresses the
+        prescription on the ledger.
+        """
         return _NAME.digest(self._name_secret, number.to_bytes(8, "big"))[:SECRET_BYTES]
 
     def place(self, number: int) -> bytes:

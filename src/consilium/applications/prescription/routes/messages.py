@@ -94,7 +94,7 @@ def path_of(parameter: str) -> str:
 
 
 def invalid(parameter: str, reason: str, status: int = 400) -> RouteError:
-    """Return the error for a parameter."""
+    """Build the `prescription.bad_member` error for an invalid parameter of a FHIR operation."""
     return RouteError(BAD_MEMBER(reason), status, field=path_of(parameter))
 
 
@@ -149,7 +149,7 @@ def bundle(resources: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
 
 
 def with_notes(resource: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a Task with the notes that the request has produced."""
+    """Return a copy of a Task whose `note` lists the warnings from parsing this request, if there are any."""
     notes = [{"text": note} for note in strict.notes_so_far()]
     return {**resource, **({"note": notes} if notes else {})}
 

@@ -245,7 +245,9 @@ async def _has_serial_numbers(context: Context, pack_codes: Sequence[str]) -> bo
 
 
 async def _require_same_packs(context: Context, pack_codes: Sequence[str], recorded_resources: bytes) -> None:
-    """Reject a repeated dispense with other packs, because those packs would stay in stock."""
+    """Reject a retried dispense that lists different medicine packs from the recorded one, because the new packs would
+    wrongly stay in stock.
+    """
     if pack_codes:
         async with pack_sale(context.session, context.database, pack_codes) as sale:
             if not sale.is_recorded_in(recorded_resources.decode(errors="replace")):

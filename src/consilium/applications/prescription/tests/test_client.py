@@ -433,7 +433,7 @@ async def test_a_request_that_is_not_an_order_is_never_issued(tmp_path: Path) ->
             await orders.parse_orders(here.clinic, path, "Dr. Ada", None, None)
 
 
-async def test_a_pharmacy_refuses_a_non_order_that_an_earlier_release_issued(
+async def test_a_pharmacy_refuses_a_do_not_perform_request_that_an_earlier_release_issued(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with town() as here:

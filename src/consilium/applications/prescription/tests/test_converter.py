@@ -80,7 +80,7 @@ def read(tmp_path):
     return read
 
 
-def test_public_files_agree_with_their_expected_facts(test_data):
+def test_published_sample_prescriptions_convert_to_their_expected_values(test_data):
     folder = test_data / "formats" / "prescriptions"
     expected = json.loads((folder / "expected.json").read_text())["files"]
     assert len(expected) == len([*folder.glob("*/*.xml"), *folder.glob("*/*.json")])

@@ -158,7 +158,7 @@ def test_an_undeclared_brand_must_state_the_ordered_strength(system, brand, expe
     assert verdict(resource, given(product("22222222", brand, system))) == expected
 
 
-def test_a_shared_code_does_not_hide_another_strength():
+def test_a_dispense_with_the_ordered_code_but_a_different_strength_is_rejected():
     assert verdict(order(), given(product("1", "Simvastatin 80 MG Oral Tablet"))) == FORBIDDEN
 
 
@@ -215,7 +215,7 @@ async def issued(here, resource):
 
 
 @pytest.mark.parametrize(("days", "due"), [(30, "2023-12-06"), (8, "2023-11-20")])
-async def test_an_early_refill_is_refused_with_the_supply_duration(days, due):
+async def test_an_early_refill_is_refused_with_an_error_that_states_the_supply_duration(days, due):
     supply = {
         "quantity": {"value": 20, "unit": "capsule"},
         "numberOfRepeatsAllowed": 2,

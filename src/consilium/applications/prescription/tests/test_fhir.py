@@ -247,7 +247,9 @@ def test_a_part_of_a_multiple_prescription_has_its_own_validity_period() -> None
         (part(is_part=False, start="2026-06-02"), "is not marked as a multiple prescription"),
     ],
 )
-def test_a_part_whose_numbers_contradict_each_other_is_refused(extension: dict[str, Any], told: str) -> None:
+def test_an_inconsistent_multiple_prescription_extension_is_rejected(
+    extension: dict[str, Any], told: str
+) -> None:
     assert told in refused(request(extension=[extension]))
 
 

@@ -64,7 +64,7 @@ async def test_a_duplicate_order_is_detected_in_any_spelling_and_from_another_do
             assert await said(issue(colleague, again, "A reason does not override this.")) == DUPLICATE
 
 
-async def test_the_sdk_refuses_an_exact_duplicate_without_a_review():
+async def test_the_sdk_refuses_an_exact_duplicate_even_without_the_suspected_duplicate_check():
     async with town() as here:
         prescription = fhir.read_prescription(raw(order(identifier=None)))
         outcomes = [
@@ -125,7 +125,7 @@ async def test_replacing_a_partly_dispensed_slip_requires_a_reason():
         assert await said(issue(here, order(), replaces=unrelated.slip.view)) == DUPLICATE
 
 
-async def test_duplicate_marks_share_no_value_and_depend_on_the_issuer():
+async def test_duplicate_detection_entries_share_no_value_within_or_across_issuers():
     async with town() as here:
         prescription = fhir.read_prescription(raw(order()))
         marks = [

@@ -321,7 +321,7 @@ async def test_the_doctor_signs_a_draft_in_the_portal(town: Any, visitor: Visito
 
 
 @pytest.mark.skipif(not PUBLISHED.is_dir(), reason="set CONSILIUM_TEST_DATA to the folder of test data")
-async def test_published_prescriptions_are_drafted_as_the_command_reads_them(
+async def test_the_draft_route_parses_published_sample_prescriptions_like_the_issue_command(
     town: Any, tmp_path: Path
 ) -> None:
     count, today = 0, datetime.fromtimestamp(town.session.clock_ms / 1_000, UTC).date().isoformat()

@@ -54,7 +54,7 @@ async def test_the_operation_count_is_zero_if_the_slip_changed_after_the_given_t
     ]
 
 
-async def test_a_patient_saves_the_whole_slip_and_does_not_lose_it(location):
+async def test_saving_a_summary_again_does_not_replace_a_full_slip_with_its_read_only_view(location):
     store, slip = SlipStore(location), slips.new()
     called = await store.save_summary(slip, save_full_slip=True)
     await store.save_summary(slip)

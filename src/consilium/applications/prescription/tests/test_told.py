@@ -36,7 +36,7 @@ def plain(portion: Decimal, portions: int = 1, every_days: int = 0, days: int = 
 
 @QUICK
 @given(st.decimals("0.5", 400, places=1), st.integers(1, 13), st.lists(st.integers(1, 40), max_size=30), KEYS)
-def test_blurred_parts_add_up_to_the_total_for_any_sequence_of_fills(
+def test_obfuscated_ledger_quantities_add_up_to_the_total_for_any_sequence_of_fills(
     portion: Decimal, portions: int, halves: list[int], key: bytes
 ) -> None:
     """In halves of a tablet, never across the end of a portion: no part twice, none left over, no portion too long."""
@@ -58,7 +58,7 @@ def test_blurred_parts_add_up_to_the_total_for_any_sequence_of_fills(
 
 @QUICK
 @given(st.decimals("0.5", 400, places=1), st.integers(1, 13), KEYS, st.data())
-def test_blurred_parts_of_a_portion_never_exceed_the_per_fill_limit(
+def test_the_obfuscated_ledger_quantity_of_a_full_fill_never_exceeds_the_per_fill_limit(
     portion: Decimal, portions: int, key: bytes, data: st.DataObject
 ) -> None:
     """Wherever it begins: after some tablets were given, too."""
@@ -71,14 +71,14 @@ def test_blurred_parts_of_a_portion_never_exceed_the_per_fill_limit(
 
 @QUICK
 @given(st.integers(2, 150), KEYS)
-def test_each_tablet_increases_the_blurred_part_count(total: int, key: bytes) -> None:
+def test_each_dispensed_tablet_increases_the_obfuscated_ledger_quantity(total: int, key: bytes) -> None:
     limits = plain(Decimal(total))
     ends = [amounts.blurred_parts(Fraction(number), limits, key) for number in range(total + 1)]
     assert (ends[0], ends[-1]) == (0, WHOLE)
     assert ends == sorted(set(ends))
 
 
-def test_blurred_parts_do_not_reveal_the_pack_size() -> None:
+def test_obfuscated_ledger_quantities_do_not_reveal_the_pack_size() -> None:
     """Thirteen of sixty look like thirteen of sixty-one, or like fifteen of seventy."""
     keys = [some(f"key {number}", 32) for number in range(200)]
     shares = {

@@ -169,7 +169,9 @@ class DispenseInput(NamedTuple):
         return [msgspec.structs.replace(matching_dispenses[0], amount=amount, unit=unit)]
 
     def _substituted(self, prescription: Prescription | None) -> Prescription | None:
-        """Return the prescription with the scanned packs as its product, unless they are the ordered product."""
+        """Return a copy of the prescription whose product codes are the GTINs of the scanned packs. If the packs are
+        the ordered product, return it unchanged.
+        """
         if prescription is None or not self.gtins:
             return prescription
         codes = tuple(f"{dispense_checks.GTIN_SYSTEM}|{gtin}" for gtin in self.gtins)[:NAMES_MAX]

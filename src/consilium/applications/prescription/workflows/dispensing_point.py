@@ -136,14 +136,15 @@ class DispensingPoint:
 
     @classmethod
     def at(cls, desk: Desk) -> DispensingPoint:
-        """Create the context for a gateway's request, without checking the person's accreditation."""
+        """Create a `DispensingPoint` for a request to the gateway, without checking that the user is accredited."""
         slip_store = SlipStore(desk.database or StoreLocation(desk.folder / FOLDER))
         return cls(desk.session, slip_store, Report(as_json=True))
 
     async def dispense(
         self, slip_reference: str, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]
     ) -> Answer:
-        """Run a dispensing operation like `act`, but reject what looks like an accidental repeat of the last fill.
+        """Run a dispensing operation and save the prescription's new state, but reject what looks like an accidental
+        repeat of the last fill.
 
         Raises Refused `prescription.given_meanwhile`.
         """

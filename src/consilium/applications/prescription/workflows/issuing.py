@@ -68,7 +68,9 @@ async def new_orders(
 async def issue(
     dispensing_point: DispensingPoint, doctor: Wallet, order: Ordered, replaces: View | None, review: Review
 ) -> SlipStatus:
-    """Issue an order. Retry once if a concurrent order took the state key of one of its duplicate marks."""
+    """Issue an order. Retry once if a concurrent order took the state key of one of its duplicate-detection entries on
+    the ledger.
+    """
 
     async def attempt(outbox_store: Keep) -> SlipStatus:
         return await client.issue(

@@ -228,7 +228,8 @@ async def publish(
 @app.command("check", epilog=example("consilium questions check 5b0c… --data asthma.csv --node demo/node-0"))
 @signed(by=institution)
 async def check(session: Session, chosen: Node, document: DocumentArgument, people: People) -> Answer:
-    """Count locally and show which answers could identify a patient, with safer alternatives.
+    """Compute a study's counts locally, and show which of them could identify a patient, with safer alternative
+    questions.
 
     Each patient's research consent is checked on the ledger. No other data leaves the institution.
     """
@@ -269,10 +270,11 @@ async def open_(
     ] = False,
     shelf: ShelfOption = None,
 ) -> Answer:
-    """Open a table for queries: exact answers to a published list, or noisy answers within a privacy budget.
+    """Open a table of patient data for queries. It gives either exact answers to a published list of questions, or
+    noisy answers within a privacy budget.
 
-    A table never does both. An exact list is checked first, and is not opened if an answer could identify a
-    patient.
+    A table never does both. A table with exact answers is checked first, and is not opened if an answer could identify
+    a patient.
     """
     study_design = await client.read_document(session, document)
     table = await client.open(
@@ -539,7 +541,9 @@ async def aggregations(session: Session) -> Answer:
 async def join(
     session: Session, aggregation: AggregationArgument, chosen: Node, shelf: ShelfOption = None
 ) -> Answer:
-    """Approve an aggregation. The institution's gateway then computes the rounds, or else `contribute` does."""
+    """Approve this institution's participation in a secure aggregation. Its gateway then computes its part of each
+    round, or you can run `contribute` to do so.
+    """
     await client.join(session, aggregation, _answer_store(session, chosen, shelf))
     return aggregation_output.report(await client.aggregation(session, aggregation))
 

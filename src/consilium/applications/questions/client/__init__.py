@@ -193,7 +193,7 @@ async def check(
     told: Sequence[Sequence[int | None]] = (),
     earlier: Sequence[Design] = (),
 ) -> Counting:
-    """Compute an exact table's answer locally, without publishing it.
+    """Compute a table's exact counts locally, without publishing them.
 
     Patients without research consent are excluded, and counts that could identify a patient are withheld.
 
@@ -704,7 +704,9 @@ def require_alike(found: Alike, k: int) -> None:
 async def _load_own_part(
     session: Session, inquiry_id: bytes, requested_table_id: bytes | None
 ) -> tuple[contract.Inquiry, Table, Design]:
-    """Return an inquiry, the session's table in it, and the questions for that table."""
+    """Return an inquiry's ledger state, the table of the session's institution that it queries, and the questions for
+    that table.
+    """
     inquiry_state = await session.state(contract.INQUIRIES, inquiry_id)
     if inquiry_state is None:
         raise contract.UNKNOWN(f"inquiry {inquiry_id.hex()}")
@@ -751,7 +753,9 @@ async def _earlier_answers(
     study_design: Design,
     patients: Sequence[bytes],
 ) -> tuple[list[Design], list[list[int | None]]]:
-    """Return the question lists of overlapping tables and all earlier answers, as `engine.exact` takes them."""
+    """Return the question lists of the tables that share patients with this one, and all counts released earlier. The
+    disclosure audit in `engine.exact` needs both.
+    """
     earlier_documents = await asyncio.to_thread(answer_store.check_overlap, table_id, mode, patients)
     earlier_designs = [await read_document(session, digest) for digest in earlier_documents]
     earlier_counts: list[list[int | None]] = []

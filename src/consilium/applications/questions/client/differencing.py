@@ -67,9 +67,10 @@ def _changed_groups(
     earlier_values: Mapping[bytes, Mapping[str, Value]],
     mean_column_index: int,
 ) -> Iterator[list[Row]]:
-    """Yield the patients who differ in the mean's column, and those who differ in any column.
+    """Yield two groups of patients who are new or have changed since an earlier answer: those whose value changed in
+    the averaged column, and those with a change in any column.
 
-    A change in another column can move a patient into or out of the mean's group.
+    A change in another column can move a patient into or out of the group whose mean is computed.
     """
     if not earlier_values:
         return

@@ -44,7 +44,9 @@ ASKERS_MAX: Final = 64
 OPENERS_MAX: Final = 512
 """The maximum number of institutions in the index of table owners. Others' tables must be queried by owner."""
 BUDGET_MAX: Final = 100_000_000
-"""In micro-rho. At 100 rho, the noise no longer gives any protection."""
+"""The maximum differential privacy budget of a table, in millionths of rho. At 100 rho, the noise no longer gives any
+protection.
+"""
 CONTENT_BYTES_MAX: Final = 8 * 1024
 TABLE_MS_MAX: Final = 10 * 366 * DAY_MS
 INQUIRY_MS_MAX: Final = 92 * DAY_MS
@@ -254,7 +256,7 @@ TABLES: Final = application_slot("questions", "tables", (ID_BYTES,), AskedTable,
 OPENERS: Final = application_slot("questions", "openers", (), Openers, 10 * 1024)
 INQUIRIES: Final = application_slot("questions", "inquiries", (ID_BYTES,), Inquiry, 512)
 SAID: Final = application_slot("questions", "said", (ID_BYTES, ID_BYTES), Said, CONTENT_BYTES_MAX + 128)
-"""Keyed by inquiry and table."""
+"""Each table's commitment and revealed answer for an inquiry, keyed by inquiry and table."""
 OWN: Final = ExpiringList("questions", "own", (ID_BYTES,), OPEN_TABLES_MAX, TOO_MANY)
 """The tables of an institution."""
 LISTED: Final = ExpiringList("questions", "listed", (ID_BYTES,), INQUIRIES_MAX, TOO_MANY)

@@ -55,7 +55,9 @@ ROUNDS_MAX: Final = 32
 HISTORY_MAX: Final = 160
 """The maximum number of aggregations that one set of institutions can start. Each is compared with all earlier ones."""
 STALLED_MAX: Final = 4
-"""The most aggregations that `may_drop_silent` examines."""
+"""The maximum number of earlier aggregations that `may_drop_silent` examines to decide whether unresponsive
+institutions may be left out.
+"""
 
 _PARTNERS: Final = Tag("consilium/questions/partners/1")
 
@@ -225,7 +227,7 @@ AGGREGATIONS: Final = application_slot(
     "questions", "aggregations", (ID_BYTES,), Aggregation, contract.CONTENT_BYTES_MAX + 2_048
 )
 VECTORS: Final = application_slot("questions", "vectors", (ID_BYTES, ID_BYTES, 1), MaskedVector, 512)
-"""Keyed by aggregation, institution and round."""
+"""The digest of each masked vector, keyed by aggregation, institution and round."""
 HISTORIES: Final = application_slot("questions", "histories", (DIGEST_BYTES,), AggregationHistory, 4_096)
 OWN_SECURE: Final = ExpiringList("questions", "own_secure", (ID_BYTES,), contract.OPEN_TABLES_MAX, TOO_MANY)
 LISTED: Final = ExpiringList("questions", "aggregated", (ID_BYTES,), contract.INQUIRIES_MAX, TOO_MANY)
@@ -279,10 +281,11 @@ def awaited(aggregation: Aggregation) -> list[bytes]:
 
 
 def may_drop_silent(state: StateReader, partners: bytes, aggregation: Aggregation, time_ms: int) -> bool:
-    """Return whether patients bound to `partners` may join an aggregation that omits the unresponsive institutions.
+    """Return whether patients who were aggregated with the set of institutions `partners` may be used in a new
+    aggregation that omits the unresponsive institutions.
 
-    They may if every aggregation of these partners has ended in its first round, and if every institution of the new
-    one contributed to it. None of them then knows an earlier total to subtract from a new one.
+    They may if every aggregation of that set has ended in its first round, and if every institution of the new
+    aggregation contributed to that round. None of them then knows an earlier total to subtract from a new one.
     """
     history, owners = _history(state, partners), set(owners_of(aggregation))
     if not 0 < len(history) <= STALLED_MAX:
@@ -440,7 +443,9 @@ def _history(state: StateReader, partners: bytes) -> list[bytes]:
 
 
 def _require_partners(state: StateReader, aggregation: Aggregation, time_ms: int) -> None:
-    """Check that no table is bound to a different set of institutions, and that this set is below HISTORY_MAX."""
+    """Check that none of an aggregation's tables was aggregated before with a different set of institutions, and that
+    this set has started fewer than HISTORY_MAX aggregations.
+    """
     partners = partners_of(aggregation)
     for participant in aggregation.participants:
         bound_partners = _require_table(state, participant.table).partners or partners

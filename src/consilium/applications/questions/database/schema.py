@@ -46,7 +46,9 @@ USED_VALUES: Final = SCHEMA.table(
     sa.Column("used", sa.LargeBinary, nullable=False),
     journaled=True,
 )
-"""The values from which an exact table has released a mean. Answers from the same data share their rows."""
+"""The patients' values from which a mean was released without noise. Answers that were computed from the same data
+share these rows.
+"""
 SECURE_ROWS: Final = SCHEMA.table(
     "secure_rows",
     sa.Column("source", sa.LargeBinary, primary_key=True),

@@ -108,7 +108,9 @@ class AnswerStore:
         return self._transact(lambda tables: tables.used_values(patients))
 
     def modes(self, patients: Iterable[bytes]) -> dict[bytes, str]:
-        """Return the mode of the tables that each of these patients is in. Patients without a table are left out."""
+        """Return, for each of these patients, the answer mode (such as `exact` or `noisy`) of the query tables that
+        include them. Patients who are in no table are left out.
+        """
         return self._transact(lambda tables: tables.modes(patients))
 
     async def aggregations(self, work: Callable[[AggregationTables], _T], *, write: bool = False) -> _T:

@@ -76,7 +76,9 @@ class AnswerTables:
         return tables_by_patient
 
     def modes(self, patients: Iterable[bytes]) -> dict[bytes, str]:
-        """Return the mode of the tables that each of these patients is in."""
+        """Return, for each of these patients, the answer mode (such as `exact` or `noisy`) of the query tables that
+        include them.
+        """
         modes_by_table = {row.id: row.way for page in self.transaction.pages(TABLES) for row in page}
         return {
             patient: modes_by_table[min(tables)]

@@ -118,7 +118,9 @@ class Counter:
             )
 
     def atoms(self, cells: Sequence[Group]) -> dict[int, int]:
-        """Return the number of patients for each combination of cells, keyed by a bitmask of the cell indexes."""
+        """Return how many patients belong to each combination of the queried groups (`cells`), keyed by a bitmask of
+        the groups' indexes.
+        """
         bit_expressions: list[str] = []
         parameters: list[Any] = []
         for cell in cells:
@@ -186,7 +188,9 @@ def middle(column: Column) -> int:
 
 
 def counted_group(question: Question, cell: Group) -> Group:
-    """Return the group to count for a cell. For a mean, that excludes patients without a value."""
+    """Return the filters that select the patients to count for one group of a question. For a mean, they exclude
+    patients without a value.
+    """
     if (
         question.verb != "mean"
         or question.column is None
@@ -302,10 +306,10 @@ def _cells(design: Design) -> list[Group]:
 
 
 def _audit(design: Design, counter: Counter, cells: Sequence[Group]) -> Audit:
-    """Create the disclosure audit that decides which of these cells' counts may be released.
+    """Create the disclosure audit that decides which of these groups' counts may be released.
 
-    A view runs on charts, so the public access log shows how many patients its table has. That total then counts as
-    known, and has the index after the last cell.
+    If a SQL on FHIR view fills the table from charts, the public access log shows how many patients the table has. The
+    audit then treats that total as already known, and gives it the index after the last group.
     """
     is_total_public = any(column.view for column in design.columns)
     audited_cells = [*cells, ()] if is_total_public else cells

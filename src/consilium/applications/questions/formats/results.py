@@ -47,7 +47,9 @@ class SiteAnswer:
 
 @dataclass(frozen=True, slots=True)
 class Bar:
-    """One count summed over `of` institutions. `withheld` lists the reasons why others did not contribute."""
+    """One patient count, summed over the institutions that answered. `of` is their number, and `withheld` lists the
+    reasons why the others did not contribute.
+    """
 
     label: str
     count: int
@@ -176,7 +178,7 @@ def _mean(
 
 
 def groups(design: Design) -> list[set[str]]:
-    """Return each cell's conditions in a form that does not depend on column order."""
+    """Return the conditions of each counted patient group, in a form that does not depend on column order."""
     condition_sets = []
     for question in design.questions:
         for cell in question.cells:
@@ -189,7 +191,7 @@ def groups(design: Design) -> list[set[str]]:
 
 
 def labels(design: Design) -> list[str]:
-    """Describe each cell in words, in order."""
+    """Describe each counted patient group in words, in order."""
     return [label(design, cell) for cell in design.cells]
 
 

@@ -29,7 +29,9 @@ SMALLEST_MIN: Final = 2
 COLUMNS_MAX: Final = 32
 QUESTIONS_MAX: Final = 64
 CELLS_MAX: Final = 128
-"""The maximum number of cells over all questions."""
+"""The maximum number of patient groups that all of a study's questions may count together. Each histogram bar is one
+group.
+"""
 VALUES_MAX: Final = 256
 CHARS_MAX: Final = 200
 DIGITS_MAX: Final = 6
@@ -139,7 +141,7 @@ class Design:
 
     @property
     def cells(self) -> list[Group]:
-        """The cells of all questions, in order."""
+        """The patient groups that the study's questions count, in order."""
         return [cell for question in self.questions for cell in question.cells]
 
     def place(self, name: str) -> int:

@@ -24,7 +24,9 @@ from consilium.applications.questions.model.design import Column, Filter, Group
 from consilium.applications.questions.model.matching import has_related_terms, terms_of
 
 ATOMS_MAX: Final = 2_048
-"""Above this number, empty atoms are ignored. That can only cause more counts to be withheld."""
+"""The maximum number of atoms (combinations of the queried patient groups) to enumerate. Above it, atoms without
+patients are ignored, which can only cause more counts to be withheld.
+"""
 TERMS_PER_PATIENT_MAX: Final = 2
 """For a multi-valued column, how many of the queried values one patient is assumed to have at most."""
 
@@ -107,7 +109,9 @@ class Audit:
         return None
 
     def _combine_with_small_rows(self, row: Row, cell_factors: Row) -> Iterable[tuple[Row, Row]]:
-        """Yield a row over small atoms, and its sums and differences with one or two other such rows."""
+        """Yield a linear combination of counts that involves only small patient groups, and then its sums and
+        differences with one or two other such combinations.
+        """
         yield row, cell_factors
         for size in (1, 2):
             for other_rows in combinations(self._small_rows, size):
@@ -134,7 +138,8 @@ class Audit:
 def atoms_of(
     cells: Sequence[Group], columns: Sequence[Column], occupied_atoms: Mapping[int, int]
 ) -> dict[int, int]:
-    """Return the number of patients in each atom, including possible empty atoms unless there are too many.
+    """Return the number of patients in each atom, which is a set of patients who belong to exactly the same queried
+    groups. Possible atoms without patients are included unless there are too many.
 
     If one term may imply another, as J45.9 implies J45, the requester knows that some atoms are empty. All empty atoms
     are then left out. The same holds for a view's columns, which their author can make depend on each other.
@@ -151,7 +156,9 @@ def atoms_of(
 
 
 def all_atoms(cells: Sequence[Group], columns: Sequence[Column]) -> set[int] | None:
-    """Return every atom that a patient could be in, or None if there are too many."""
+    """Return every combination of queried groups that one patient could belong to, each as a bitmask, or None if there
+    are too many.
+    """
     term_counts = [
         len(terms_of(cells, index)) for index, column in enumerate(columns) if column.kind == "words"
     ]

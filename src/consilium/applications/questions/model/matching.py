@@ -21,7 +21,9 @@ Truth = terminology.Truth
 
 
 def terms_of(cells: Sequence[Group], column_index: int) -> list[str]:
-    """Return the distinct terms that the cells ask for in a column."""
+    """Return the distinct search terms, such as diagnosis codes, that these patient groups' filters use for
+    one column.
+    """
     return sorted(
         {
             term

@@ -17,8 +17,9 @@ Value = str | int | list[str] | None
 class Row:
     """One patient's values, in column order.
 
-    For a multi-valued column from a chart, `facts` has the codes with their systems and certainty, by column index.
-    `matcher` matches them against a question's terms. `kinds` has the resource types that were searched for them.
+    For a multi-valued column from a chart, `facts` has the patient's clinical codes with their systems and certainty,
+    by column index. `matcher` matches those codes against a question's search terms. `kinds` has the FHIR resource
+    types that were searched for the codes.
     """
 
     patient: bytes

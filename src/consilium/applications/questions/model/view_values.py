@@ -15,7 +15,8 @@ from consilium.formats import Resource, dates, terminology, views
 from consilium.ledger.api import Refused
 
 _KEY: Final = "removed"
-"""Replaces every id, so that a view cannot tell resources apart by their keys."""
+"""The placeholder that replaces every resource id, so that a SQL on FHIR view cannot tell resources apart by their ids.
+"""
 _TIME_ELEMENTS: Final = (
     *("effectiveDateTime", "effectiveInstant", "effectivePeriod", "performedDateTime", "performedPeriod"),
     *("occurrenceDateTime", "onsetDateTime", "period", "authoredOn", "authored", "recordedDate", "issued"),
@@ -31,7 +32,9 @@ class ViewValues:
         self._rows: dict[str, list[tuple[int, views.Row]] | None] = {}
 
     def terms(self, column: Column) -> tuple[list[str], list[terminology.Fact]]:
-        """Return all values of a multi-valued column, as texts and as facts."""
+        """Return all values of a multi-valued column, both as texts and as `terminology.Fact` objects that can be
+        matched against search terms.
+        """
         cells = self._cells(column)
         if cells is None:
             return [], [terminology.Fact(terminology.Concept())]

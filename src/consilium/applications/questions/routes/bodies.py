@@ -69,7 +69,9 @@ class Engine(msgspec.Struct, frozen=True):
 
 
 class StudyColumn(msgspec.Struct, frozen=True):
-    """A column. A number has a range, and a category may list its values. A model can use the `terms`."""
+    """A study's column. A numeric column has a range, and a categorical one may list its values. `terms` are the
+    column's values that a regression model can use.
+    """
 
     name: str
     type: Literal["number", "category", "categories"]

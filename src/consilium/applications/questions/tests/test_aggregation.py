@@ -39,7 +39,7 @@ async def take_turns(there, identifier, sites):
         await there.settle()
 
 
-async def test_a_model_and_counts_equal_the_pooled_ones_and_follow_consent(tmp_path):
+async def test_secure_aggregation_matches_a_pooled_analysis_and_respects_consent(tmp_path):
     async with consortium(tmp_path) as (care, there):
         before = care.node.height
         fitted = await there.run(LINEAR)
@@ -124,7 +124,9 @@ async def test_three_sites_continue_without_one_that_never_contributed(tmp_path)
         assert await is_refused(everybody)
 
 
-async def test_a_run_resumes_after_a_failure_and_names_a_false_contribution(tmp_path, monkeypatch):
+async def test_an_aggregation_resumes_after_a_failure_and_identifies_an_invalid_contribution(
+    tmp_path, monkeypatch
+):
     async def unreachable(*_):
         raise Refused("rpc.unreachable")
 

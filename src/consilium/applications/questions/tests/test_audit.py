@@ -89,7 +89,7 @@ def test_a_count_that_reveals_a_small_group_with_other_counts_is_withheld(
     assert all(isinstance(one, int) for one in others)
 
 
-def test_a_difference_that_is_small_only_by_coincidence_is_answered() -> None:
+def test_two_counts_are_answered_if_their_small_difference_is_not_a_known_subgroup() -> None:
     """All who are ill are women here, but who asks does not know that."""
     there = people(f40x=12, f41x=3)
     assert audited(there, [WOMEN, {"count": {"ill": "asthma", "age": 40}}]) == [15, 12]

@@ -140,7 +140,7 @@ def test_an_unsupported_column_source_is_rejected(source):
         read(study(diagnoses={"several": True, "source": source}))
 
 
-def test_subcodes_match_in_a_table_too():
+def test_a_code_matches_its_subcodes_in_rows_read_from_csv():
     asked = design.design_of(
         {"columns": {"codes": {"several": True}}, "questions": [{"count": {"codes": "E11"}}]}
     )

@@ -211,7 +211,9 @@ async def test_questions_of_overlapping_tables_are_audited_together(tmp_path: Pa
         assert refused.value.code == "questions.other_list"
 
 
-async def test_two_means_do_not_reveal_the_change_of_a_few_values(tmp_path: Path) -> None:
+async def test_a_mean_is_withheld_if_only_a_few_values_changed_since_an_earlier_answer(
+    tmp_path: Path,
+) -> None:
     async with study(tmp_path) as there:
         north, rows = there.care.north, there.rows(there.care.north)
         tables = [await there.open(north), await there.open(north, "The same patients")]

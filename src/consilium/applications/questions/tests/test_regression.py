@@ -43,7 +43,7 @@ def refusal(model, sites, **more):
 
 
 @pytest.mark.parametrize("family", OUTCOMES)
-def test_each_family_agrees_with_statsmodels(family):
+def test_each_regression_model_family_agrees_with_statsmodels(family):
     known = json.loads(RECORDED.read_text())[family]
     found = simulate({"model": family, "outcome": OUTCOMES[family], "terms": TERMS}, SITES)
     assert [one.term for one in found.coefficients][-2:] == ["smoking = former", "smoking = current"]
@@ -64,7 +64,7 @@ def test_regression_on_the_heart_data_matches_the_reference_results(test_data):
     assert missing[1].out_of_range == 99 + 39
 
 
-def test_a_wide_range_and_a_large_mean_cost_no_precision():
+def test_regression_stays_precise_for_a_column_with_a_wide_range_and_a_large_mean():
     study = {**STUDY, "questions": [], "columns": STUDY["columns"] | {"age": {"from": 0, "to": 10**12}}}
     shifted = simulate(HYPERTENSION, changed(lambda one, *_: {"age": one["age"] + 10**11}), study)
     for one, other in zip(
@@ -135,7 +135,7 @@ def test_an_empty_site_is_ignored_and_a_constant_column_is_rejected():
     assert refusal(HYPERTENSION, changed(lambda *_: {"age": None})) == ("too_few_patients",)
 
 
-def test_a_result_that_differs_by_a_few_patients_is_refused():
+def test_an_aggregation_that_differs_from_an_earlier_one_by_a_few_patients_is_refused():
     assert simulate(LINEAR, PEOPLE, earlier=PEOPLE) == simulate(LINEAR, PEOPLE)
     one_fewer = [PEOPLE[0][:-1], *PEOPLE[1:]]
     corrected = changed(lambda one, site, at: {"age": one["age"] + ((site, at) == (0, 0))})
@@ -148,7 +148,7 @@ def test_a_result_that_differs_by_a_few_patients_is_refused():
     assert refusal(None, one_fewer, earlier=PEOPLE) == ("too_similar",)
 
 
-def test_counts_are_audited_on_the_totals():
+def test_small_counts_are_withheld_based_on_the_total_across_sites():
     def counts(men_per_site):
         sites = changed(lambda _, site, at: {"sex": "male" if at < men_per_site[site] else "female"})
         return [one.count for one in simulate(None, sites).counts]
@@ -157,7 +157,7 @@ def test_counts_are_audited_on_the_totals():
     assert counts([1, 1, 0]) == [None, None, 0]
 
 
-def test_a_diagnosis_is_a_term_and_an_unknown_one_is_missing():
+def test_a_diagnosis_can_be_a_predictor_and_patients_without_codes_count_as_missing():
     study = {
         "smallest": 3,
         "columns": {"systolic": {"from": 0, "to": 300}, "codes": {"several": True, "values": ["J45"]}},

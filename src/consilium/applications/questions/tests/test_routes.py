@@ -52,7 +52,7 @@ async def callers(cluster, hospital):
         yield steward, await gateway.service("questions.ask", "datasets.request")
 
 
-async def test_a_view_is_published_opened_queried_and_answered(callers):
+async def test_a_view_definition_is_published_as_a_study_and_queried_over_http(callers):
     steward, researcher = callers
     rejected = await researcher.post("/apps/questions/studies", NAMES)
     assert (rejected.status, "select[0].column[0].path" in rejected.text) == (422, True)
@@ -101,7 +101,9 @@ async def test_a_refusal_to_answer_is_not_revealed_until_every_table_has_committ
     assert await decide(tables[0], "release") == ["refused", "refused"]
 
 
-async def test_a_view_is_offered_ordered_delivered_and_accepted(callers, hospital):
+async def test_a_view_definition_is_offered_as_a_dataset_then_ordered_delivered_and_accepted(
+    callers, hospital
+):
     steward, researcher = callers
     offer = {"title": "Statuses", "codes": ["HMB"], "smallest": 3, "view": VIEW}
     assert (await steward.post("/apps/datasets/offers", {"offer": offer | {"view": NAMES}})).status == 422

@@ -89,7 +89,7 @@ def test_patients_count_as_unknown_if_the_view_fails_or_the_term_is_sensitive():
     assert matching.unknown_counts(asked, found) == [1, 4, 1]
 
 
-def test_any_code_of_a_view_can_be_counted():
+def test_status_codes_and_years_in_view_columns_match_query_terms():
     asked = design.design_of({"view": view("Observation", status="status", year="effective")})
     (row,) = read(asked, [weighed(70) | {"status": "entered-in-error"}])
     terms = [(0, "entered-in-error"), (0, "final"), (1, "2025"), (1, "2025-01-01")]

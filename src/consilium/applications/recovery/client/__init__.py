@@ -127,7 +127,8 @@ async def back_up(session: Session) -> list[bytes]:
 
 
 async def recommit(session: Session, former: Wallet | None = None) -> Committed:
-    """Let the session's wallet recognise the categories of the patient's compartments. This needs version 2.
+    """Replace the on-chain commitments to the compartments' sensitivity categories, so that the session's new wallet
+    can tell which compartment has which category. This needs version 2 of the contract.
 
     Args:
         former: A wallet that knows the categories, even with revoked keys. By default, they come from the backup.

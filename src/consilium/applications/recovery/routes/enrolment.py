@@ -28,11 +28,13 @@ APPLICATION: Final = "reception"
 CLAIM_LIFETIME_MS: Final = contract.LIFETIME_MS + 24 * 60 * 60 * 1000
 RETRY_PAUSE_MS: Final = 30_000
 FINAL_ERRORS: Final = ("death.", "identity.", "records.", "recovery.", "sealing.", "takeover.")
-"""The prefixes of the errors after which a claim cannot succeed, so that the patient needs a new code."""
+"""The prefixes of the errors after which a patient's request to claim their account cannot succeed, so that the patient
+needs a new enrolment code.
+"""
 
 
 class Handover(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The claim that the patient's device has encrypted for the institution."""
+    """A patient's request to claim their account, which their device has encrypted for the institution."""
 
     patient: Id
     sealed: bytes
@@ -68,7 +70,9 @@ async def hand_over(context: Context, request: Request) -> Response:
 
 
 async def advance(context: JobContext) -> None:
-    """Back up the categories of managed accounts that have an open recovery, and complete the approved claims."""
+    """Run the background job for managed accounts with an open recovery: back up their sensitivity categories, and hand
+    each account to the patient's device once the device's key is approved.
+    """
     now_ms = context.session.clock_ms
     previous_attempts: dict[tuple[bytes, int | None], int | None] = context.state.get("enrolments", {})
     # For each stage of an open proposal, this holds the time of the next attempt, or None if nothing is left to do.
@@ -115,7 +119,9 @@ async def _require_no_guardian(patient_session: Session) -> None:
 async def _propose(
     session: Session, patient_session: Session, claim: handover.Claim, encrypted_claim: bytes
 ) -> None:
-    """Store the device's encrypted claim, and propose its key after cancelling the institution's earlier proposal."""
+    """Store the device's encrypted request to claim the account, and propose the device's key as a recovery. An earlier
+    proposal of the institution is cancelled first.
+    """
     patient, key = patient_session.identity, bytes(claim.key)
     for earlier_proposal in await client.proposals(session, patient):
         if earlier_proposal.proposer == session.identity:

@@ -22,7 +22,9 @@ OPERATION = "representation.appoint"
 
 
 class Appointment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A guardian's appointment, which ends on a quarter day."""
+    """A request to appoint a guardian for a patient. `until_ms` must be midnight UTC at the start of a calendar
+    quarter.
+    """
 
     patient: Id
     guardian: Id

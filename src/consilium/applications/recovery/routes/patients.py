@@ -143,7 +143,9 @@ async def register(context: Context, request: Request) -> Response:
 
 
 async def _is_recorded(context: Context, patient: bytes) -> bool:
-    """Return whether the importer has finished with the patient's wallet, so that a claim cannot interrupt it."""
+    """Return whether the importer has finished with the patient's wallet, so that handing the account to the patient
+    cannot interrupt the import.
+    """
     rpc = context.session.rpc
     if not [event async for event in events_of(rpc, RECORDED_EVENTS, patient)]:
         return False

@@ -80,7 +80,7 @@ async def test_one_guardian_cannot_complete_a_recovery_and_a_stranger_cannot_pro
         )
 
 
-async def test_a_proposal_is_listed_until_its_lifetime_after_the_waiting_period_ends(
+async def test_an_approved_proposal_expires_one_lifetime_after_its_waiting_period_ends(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The time to complete is counted from the end of the waiting time, not from the proposal."""

@@ -75,7 +75,7 @@ def test_a_proposal_is_approved_listed_and_vetoed() -> None:
     assert node.run(app, "list", "--patient", "00" * 16, status=1)["error"]["code"] == "identity.unknown"
 
 
-def test_the_backup_commands_report_a_custodian_that_takes_no_deposits() -> None:
+def test_backup_and_recommit_report_an_error_if_a_custodian_cannot_store_backups() -> None:
     node = MemoryNode(guarded)
     assert (
         node.run(app, "recommit", "--wallet", "petra.wallet", status=1)["error"]["code"]

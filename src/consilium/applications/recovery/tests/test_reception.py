@@ -128,7 +128,9 @@ async def wallet_on(device, patient):
     return recovery_words.wallet_of(await device.page.locator("ol.words").inner_text()).speaking_for(patient)
 
 
-async def test_a_patient_with_a_chart_joins_adds_a_device_and_loses_the_phone(hospitals, visitor):
+async def test_an_existing_patient_enrols_adds_a_device_and_recovers_after_losing_the_phone(
+    hospitals, visitor
+):
     story, cluster = Story(hospitals, visitor), hospitals.cluster
     ward = cluster.session(FIRST)
     ada, number = await hospitals.patient("Ada")
@@ -219,7 +221,9 @@ async def end_waiting_period(hospitals, *desks):
     await hospitals.log_in()
 
 
-async def test_a_new_patient_joins_and_recovers_on_a_desktop_without_prf(hospitals, visitor):
+async def test_a_new_patient_enrols_and_recovers_in_a_browser_without_the_webauthn_prf_extension(
+    hospitals, visitor
+):
     story, cluster = Story(hospitals, visitor, LAPTOP, has_prf=False), hospitals.cluster
     (bea, number), desk, laptop = await asyncio.gather(
         hospitals.patient("Bea"), story.desk(FIRST), story.device()

@@ -83,7 +83,9 @@ def _phase_text(phase: str) -> str:
 
 
 def sentences(history: TrialHistory, trial_facts: Facts) -> Iterator[str]:
-    """Yield a sentence for each fact about a trial's timing and changes."""
+    """Yield a sentence for each finding about a trial, such as whether it was registered before its start and whether
+    its primary outcome changed.
+    """
     registration = history.current
     if registration is None:  # There are facts only if a registration is readable.
         return

@@ -26,7 +26,7 @@ TRIALS_AT_ONCE: Final = 256
 """The number of trials that are read in one batch, with all their versions."""
 
 _DIGITS: Final = re.compile(r"[0-9A-Fa-f]{4,32}…?")
-"""An id prefix as copied from a table."""
+"""Matches the prefix of a trial id as a user copies it from a command's output, with an optional trailing ellipsis."""
 _W = TypeVar("_W", bound=codec.Wire)
 
 
@@ -88,7 +88,9 @@ class TrialHistory:
 
     @property
     def facts(self) -> Facts | None:
-        """The facts derived from the trial's registrations, or None if none is readable."""
+        """The findings about the trial's timing and changes that are derived from its registrations, or None if no
+        registration is readable.
+        """
         registrations = self.heard
         return facts.facts(registrations) if registrations else None
 

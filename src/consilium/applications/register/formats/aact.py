@@ -52,7 +52,9 @@ IGNORED_COLUMNS: Final = (
     "completion_date",
     "primary_completion_date",
 )
-"""AACT's own bookkeeping, and the padded dates that the original values replace."""
+"""The AACT columns that the reader ignores: row ids, row timestamps, and dates that AACT has padded from a month to a
+full day.
+"""
 
 Row = Mapping[str, str]
 

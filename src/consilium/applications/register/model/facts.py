@@ -47,7 +47,9 @@ PHASES: Final[dict[str, Phase]] = {
     "TERMINATED": "after completion",
     "WITHDRAWN": "nobody enrolled",
 }
-"""The phase that each status implies. For other statuses, the dates decide."""
+"""The recruitment stage of a trial, such as `while recruiting`, that each status implies. For other statuses, the dates
+decide.
+"""
 PARTS: Final = {
     "arms_interventions_module": "treatments",
     "conditions_module": "conditions",
@@ -60,7 +62,9 @@ PARTS: Final = {
     "oversight_module": "oversight",
     "sponsor_collaborators_module": "sponsors",
 }
-"""The display names of a registration's other modules."""
+"""The display names of the registration sections for which a comparison reports only that they changed, without old and
+new values.
+"""
 PAPERS: Final = (("has_protocol", "protocol"), ("has_sap", "analysis plan"), ("has_icf", "consent form"))
 
 
@@ -88,7 +92,9 @@ class RecordedRegistration(NamedTuple):
 
 
 class _Fact(msgspec.Struct, frozen=True):
-    """The base class of facts, whose field names are also their JSON keys."""
+    """The base class of the findings that are derived from a trial's versions. Their field names are also their JSON
+    keys.
+    """
 
 
 class Timing(_Fact, frozen=True):
@@ -102,9 +108,10 @@ class Timing(_Fact, frozen=True):
 
 
 class Change(_Fact, frozen=True):
-    """A field's old and new value.
+    """The old and new value of a registration's field.
 
-    For outcomes these are counts, and `gone` and `come` are the removed and added texts.
+    For a list of outcomes, the values are the numbers of outcomes, `gone` has the removed texts, and `come` has the
+    added ones.
     """
 
     what: str
@@ -144,10 +151,10 @@ class PublishedPaper(_Fact, frozen=True):
 
 
 class Facts(_Fact, frozen=True):
-    """All facts about a trial.
+    """All findings about a trial's timing and changes.
 
-    `registered` uses the registry's date and `entered` this ledger's. `current` is the version with the latest
-    date, even if another was recorded after it.
+    `registered` compares the trial's start with its registration date in the external registry, and `entered` with the
+    date on this ledger. `current` is the version with the latest date, even if another was recorded after it.
     """
 
     current: int
@@ -159,7 +166,9 @@ class Facts(_Fact, frozen=True):
 
 
 def facts(versions: Sequence[RecordedRegistration]) -> Facts:
-    """Derive the facts from one or more versions, given in any order."""
+    """Derive the findings about a trial's timing and changes from one or more versions of its registration, given in
+    any order.
+    """
     ordered_versions = in_order(versions)
     current_registration = ordered_versions[-1].registration
     steps = [step(*pair) for pair in pairwise(ordered_versions)]
@@ -378,8 +387,8 @@ def _change_kinds(before: Registration, after: Registration) -> Iterator[str]:
 def _extract_moved(
     changed_outcomes: list[Outcome], secondary_outcomes: Sequence[Outcome], change_kind: str
 ) -> Iterator[str]:
-    """Remove from `changed_outcomes` the outcomes that are secondary in the other version. Yield `change_kind` if there
-    were any.
+    """Detect outcomes that moved between primary and secondary. Remove from `changed_outcomes` those that the other of
+    the two compared versions lists as secondary, and yield `change_kind` if there were any.
     """
     secondary_measures = {_words(outcome.measure) for outcome in secondary_outcomes}
     moved_outcomes = [
@@ -447,4 +456,4 @@ _FIELDS: Final[dict[str, Callable[[Registration], str | int | None]]] = {
     "primary completion": _date_of("primary_completion_date_struct"),
     "first registered": lambda registration: registration.status.study_first_submit_date or None,
 }
-"""The key fields, whose old and new values are reported."""
+"""The registration fields for which a comparison of two versions reports the old and the new value."""

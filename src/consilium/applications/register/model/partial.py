@@ -19,11 +19,15 @@ OWN_FIELDS: Final = (
     *("source", "derivedSection", "protocolSection.statusModule.lastUpdateSubmitDate"),
     *("isPartial", "statedEmpty"),
 )
-"""The fields that describe one copy or version, and are never inherited."""
+"""The fields that describe only one download or version of a registration. A partial registration never takes them from
+the previous version.
+"""
 NAMES: Final = ("measure", "name", "label", "facility", "id")
 """The fields that identify an item of a list."""
 QUALIFIED: Final = ("date", "count")
-"""The fields that are marked actual or estimated. A changed value does not inherit the old value's marker."""
+"""The fields that a registration marks as actual or estimated. If a partial registration changes such a value, the
+previous version's marker is not copied.
+"""
 OUTCOME_LISTS: Final = ("primaryOutcomes", "secondaryOutcomes", "otherOutcomes")
 
 _SPACE: Final = re.compile(r"[ \t\r\n]+")

@@ -268,7 +268,9 @@ class DocumentSection(_Part, frozen=True):
 
 
 class Misc(_Part, frozen=True):
-    """`version_holder` is the day on which the registry processed the data."""
+    """The `miscInfoModule` of a ClinicalTrials.gov record. `version_holder` is the day on which the registry processed
+    the data.
+    """
 
     version_holder: str = ""
 

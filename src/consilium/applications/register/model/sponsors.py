@@ -16,7 +16,9 @@ from consilium.formats import strict
 
 ORGANISATION_CLASSES: Final = frozenset({"FED", "INDUSTRY", "NETWORK", "NIH", "OTHER_GOV"})
 ORGANISATION_PARTIES: Final = frozenset({"SPONSOR", "PRINCIPAL_INVESTIGATOR"})
-"""The types of responsible party for which the lead sponsor is not the investigator."""
+"""The values of ClinicalTrials.gov's responsible party type which show that the lead sponsor is not the investigator in
+person.
+"""
 SPONSOR_INVESTIGATOR: Final = "SPONSOR_INVESTIGATOR"
 OMITTED: Final = (
     "A sponsor's name was left out, because the partial record does not show that it names an organisation. "

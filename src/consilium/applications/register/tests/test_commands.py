@@ -86,7 +86,7 @@ def refused(node: Any, code: str, *arguments: str) -> str:
 # --- whoever looks ----------------------------------------------------------------------------------------------------
 
 
-def test_a_journalist_looks_a_trial_up() -> None:
+def test_show_reports_a_trials_registration_timing_outcome_change_and_versions() -> None:
     told = Told()
     shown = told.says("show", "https://clinicaltrials.gov/study/nct99000001")
     for sentence in (

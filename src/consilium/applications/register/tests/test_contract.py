@@ -143,7 +143,7 @@ def test_the_trials_per_institution_under_one_number_are_limited(world: Contract
     world.ok(SOUTH, cases.entering(OTHER))
 
 
-def test_a_crowded_number_accepts_only_an_institutions_first_trial(
+def test_a_registry_number_with_many_trials_accepts_only_institutions_that_have_none_under_it(
     monkeypatch: pytest.MonkeyPatch, world: ContractHarness
 ) -> None:
     monkeypatch.setattr(contract, "FURTHER_NAMESAKES_MAX", 2)
@@ -218,7 +218,7 @@ def test_a_trials_versions_are_append_only(steps: list[tuple[Actor, str, int]]) 
         before = after
 
 
-def test_entries_are_found_by_the_bytes_of_their_keys() -> None:
+def test_state_keys_and_events_keep_the_byte_layout_that_other_clients_rely_on() -> None:
     """Programs in other languages look there (`web/client/trials.js`)."""
     assert contract.number_key("NCT99000001") == b"NCT99000001" + b" " * 29
     assert contract.VERSIONS.key(TRIAL, contract.place_of(258))[-4:] == b"\0\0\x01\x02"

@@ -149,7 +149,7 @@ def test_a_changed_field_is_reported_with_its_old_and_new_value() -> None:
     assert step.changes[-1].come == ("Days in hospital [6 months]",)
 
 
-def test_facts_do_not_depend_on_the_order_of_the_input_versions() -> None:
+def test_a_trials_derived_history_does_not_depend_on_the_order_of_the_input_versions() -> None:
     chance = random.Random("order")
     for _ in range(50):
         said = drawn(chance)

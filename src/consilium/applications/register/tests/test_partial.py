@@ -89,7 +89,7 @@ def test_a_complete_record_removes_what_it_omits():
     assert [one.what for one in step.changes] == ["secondary outcomes"]
 
 
-def test_a_table_of_studies_removes_no_outcome():
+def test_importing_only_the_aact_studies_table_keeps_the_trials_earlier_outcomes():
     table = readers.written([WHOLE], "tables")["-studies.psv"]
     assert facts.in_order(heard(WHOLE, read(table)))[-1].registration.outcomes == WHOLE.outcomes
 
@@ -226,7 +226,7 @@ def test_javascript_completes_partial_records_as_python_does(run_node):
         assert found == told(said)
 
 
-def test_the_converter_takes_only_registrations(tmp_path):
+def test_convert_reads_a_registration_file_and_returns_none_for_another_csv_file(tmp_path):
     path = tmp_path / "found.csv"
     path.write_bytes(DOWNLOAD)
     assert converter.convert(path)["registrations"][0]["isPartial"]

@@ -22,7 +22,9 @@ TITLE = "Sleep in a noisy ward"
 SOONER = {**PAIN, "timeFrame": "4 weeks"}
 
 
-async def test_a_journalist_checks_a_trial(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_the_portal_shows_a_trials_registration_timing_outcome_change_and_approvals(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
     page = visitor.page
     sponsor, committee = consilium_cluster.session(0), consilium_cluster.session(1)
     later = made(title=TITLE, status="RECRUITING", updated="2022-06-01", primary=[SOONER])

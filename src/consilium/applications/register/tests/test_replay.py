@@ -44,7 +44,7 @@ def write(folder: Path, *cases: dict[str, Any], **files: Any) -> Path:
     return folder
 
 
-async def test_a_history_is_entered_version_by_version(tmp_path: Path) -> None:
+async def test_replay_compares_a_trials_version_history_with_the_expected_results(tmp_path: Path) -> None:
     expected = {
         "registry_number": "NCT99000001",
         "registered_in_time": ["before", -51],

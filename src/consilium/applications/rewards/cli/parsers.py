@@ -49,7 +49,9 @@ _T = TypeVar("_T")
 
 
 class Reward(NamedTuple):
-    """A reward option as the user typed it: the activity's fact name, the amount, and the maximum times per year."""
+    """A reward option as the user typed it: the activity's name (such as `visit.attended`), the amount, and the maximum
+    times per year.
+    """
 
     fact: str
     amount: str

@@ -207,7 +207,7 @@ def test_open_rejects_rewards_that_no_member_could_earn(typed: tuple[str, ...], 
     assert why in node().run(app, "open", "Other", *RULES, *typed, status=2)["error"]["detail"]
 
 
-def test_another_spelling_changes_the_rules_and_opens_no_second_programme() -> None:
+def test_opening_a_programme_name_in_another_case_updates_the_existing_programme() -> None:
     done = node().run(app, "open", NAME.lower(), "--for", "rewards.kept=6", *RULES)
     assert (done["name"], done["left"], done["rewards"][0]["amount"]) == (NAME, "50.00", "6.00")
 

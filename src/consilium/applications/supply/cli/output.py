@@ -176,7 +176,9 @@ def goods_value(goods: typed_events.ScannedGoods) -> dict[str, Any]:
 
 
 def quantity_value(step: Step, count: int) -> int | str:
-    """Return the ledger's count for JSON: a number of packs, or a measured quantity as an exact decimal string."""
+    """Convert a quantity from the ledger's units for JSON output: to a number of packs, or to an exact decimal string
+    for goods that are measured.
+    """
     return f"{step.quantity(count):f}" if step.unit else count
 
 

@@ -169,10 +169,10 @@ class Sell(codec.Wire, frozen=True):
 
 
 class Reverse(codec.Wire, frozen=True):
-    """`supply.reverse`: the seller reverses a sale within ten days because the packs never left.
+    """`supply.reverse`: the seller reverses a sale within ten days because the packs never left its premises.
 
-    The ledger knows only the day of the institution's last sale among neighbouring packs. The client knows the day
-    for each pack.
+    The ledger checks the deadline against the institution's latest sale of any pack that is stored in the same state
+    entry. Only the client knows the day of sale of each pack.
     """
 
     goods: AllGoods
@@ -711,7 +711,9 @@ def _clear(body: Clear, context: OperationContext) -> None:
 
 
 def _delete_lot_chunks(lot_id: bytes, lot_state: Lot, context: OperationContext) -> None:
-    """Delete the next batch of an expired lot's pack chunks. After the last, delete the lot unless it is recalled."""
+    """Delete the next batch of the state entries that record who holds an expired lot's packs. After the last batch,
+    delete the lot unless it is recalled.
+    """
     chunk_count = 0 if lot_state.told == "never" else -(-lot_state.made // CHUNK_PACKS)
     first_chunk = lot_state.cleared // CHUNK_PACKS
     end_chunk = min(first_chunk + CLEARED_CHUNKS, chunk_count)

@@ -19,16 +19,18 @@ from consilium.contracts.api import ID_BYTES, Refusal, application_slot, fields
 from consilium.ledger.api import OperationContext, StateReader, codec
 
 CHUNK_PACKS: Final = 240
-"""The number of packs in a chunk. A party index fits in a byte even if each pack has a different party."""
+"""The number of packs whose holders are stored in one state entry (a chunk). A holder's index fits in a byte even if
+each pack has a different holder.
+"""
 PACKS_MAX: Final = 10_000_000
 """The maximum number of packs in one lot."""
 PAGES: Final = 16
-"""The number of pages over which a lot's counts are spread by party id."""
+"""The number of state entries over which a lot's quantities per holder are sharded, by the holder's id."""
 PAGE_HOLDINGS_MAX: Final = 240
 CHUNK_WEIGHT: Final = 60
-"""The execution cost of updating a chunk, or a page of counts or responses."""
+"""The execution cost of updating one state entry of pack holders, of quantities or of recall responses."""
 PARTY_WEIGHT: Final = 1
-"""The additional execution cost for each party in it."""
+"""The additional execution cost for each holder that an updated state entry lists."""
 
 State = Literal["destroyed", "held", "loose", "sent", "sold", "stolen", "suspect", "used", "void"]
 
@@ -134,7 +136,9 @@ def party_of(state: StateReader, lot_id: bytes, pack_number: int) -> Party | Non
 
 
 def holdings(state: StateReader, lot_id: bytes, page_number: int) -> list[Holding]:
-    """Return the holdings on one page of a lot's counts."""
+    """Return how many packs each holder has of a lot that is tracked by quantity, for the holders in one shard of its
+    state.
+    """
     counts_page = COUNTS.get(state, lot_id, bytes((page_number,)))
     return [] if counts_page is None else counts_page.holdings
 
@@ -248,7 +252,9 @@ def _is_same_party(party: Party, other_party: Party) -> bool:
 
 
 def _read_chunk(state: StateReader, lot_id: bytes, chunk_number: int) -> tuple[list[Party], bytearray]:
-    """Return a chunk's parties and the decoded party index of each pack."""
+    """Read the state entry for a range of a lot's packs. Return its list of holders, and each pack's index into that
+    list.
+    """
     chunk = CHUNKS.get(state, lot_id, chunk_number.to_bytes(4, "big"))
     if chunk is None:
         return [], bytearray()
@@ -265,7 +271,9 @@ def _charge(context: OperationContext, parties: Sequence[object]) -> None:
 
 
 def _party_index(chunk_parties: list[Party], party: Party) -> int:
-    """Return a party's index in the list, adding it if needed. A seller appears once, with its last day of sale."""
+    """Return the index of a holder and status in a chunk's list, adding it if needed. A seller is listed only once,
+    with its last day of sale.
+    """
     for index, listed_party in enumerate(chunk_parties):
         if _is_same_party(listed_party, party):
             chunk_parties[index] = party
@@ -281,7 +289,9 @@ def _store_chunk(
     chunk_parties: list[Party],
     party_indexes: bytearray,
 ) -> None:
-    """Store a chunk, dropping unused parties and ordering the rest by their first pack."""
+    """Store the state entry for a range of packs. Drop the holders that have no pack in it, and order the rest by their
+    first pack.
+    """
     used_indexes = list(dict.fromkeys(party_indexes))
     index_translation = bytearray(range(256))
     for new_index, old_index in enumerate(used_indexes):

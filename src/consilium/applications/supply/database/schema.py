@@ -152,7 +152,9 @@ REVISION: Final = SCHEMA.table(
     sa.Column("id", sa.Integer, primary_key=True),
     sa.Column("number", sa.BigInteger, nullable=False),
 )
-"""A number that grows with every change to the collections. It also numbers their records."""
+"""A revision counter that grows with every change to the inventory's tables. It also supplies the sequence numbers of
+their records.
+"""
 PARTNERS: Final = SCHEMA.table(
     "partners",
     sa.Column("gln", sa.LargeBinary, primary_key=True),
@@ -185,7 +187,9 @@ EVENT_VALUES: Final = SCHEMA.table(
     sa.Column("term", sa.LargeBinary, primary_key=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
 )
-"""The encrypted value of each term, for the lists of EPCs, business steps and locations."""
+"""The encrypted value behind each keyed hash in the event log's search index. It is used to list the known EPCs,
+business steps and locations.
+"""
 CAPTURE_JOBS: Final = SCHEMA.table(
     "capture_jobs",
     sa.Column("id", sa.Text, primary_key=True),

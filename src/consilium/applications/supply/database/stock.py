@@ -280,7 +280,9 @@ def require_pack(
 
 
 def _pick_amount(store: Inventory, amount: Amount, states: Sequence[State]) -> list[PackQuantity]:
-    """Select a quantity of a lot or product, oldest lot first. Other classes, such as crate types, select nothing."""
+    """Select a quantity of a lot or product from the stock, oldest lot first. Return nothing if the amount refers to
+    anything else, such as a type of crate.
+    """
     if isinstance(amount.of, gs1_keys.Lot):
         lots = lots_of(store, amount.of.gtin, amount.of.lot)
     elif isinstance(amount.of, gs1_keys.Product):

@@ -31,7 +31,9 @@ _ERRORS_BY_STATE: Final[dict[State, Refusal]] = {
     "used": contract.REMOVED,
     "void": contract.REMOVED,
 }
-"""The error for each local pack state. The ledger cannot identify these packs, so the database must reject them."""
+"""The error to raise for a pack in each local state. The ledger tracks these packs only by quantity and cannot identify
+them, so the local database must reject them.
+"""
 
 
 def add(store: Inventory, quantity: PackQuantity) -> None:
@@ -89,7 +91,9 @@ def track_individually(store: Inventory, pack: Pack, states: Sequence[State], *,
 
 
 def put_packs(store: Inventory, packs: Iterable[Pack]) -> None:
-    """Store changed packs. Merge those of `sales` lots back into their quantities if they can still be shipped."""
+    """Store changed packs. If a pack's lot is tracked by quantity until sale and the pack can still be shipped, add it
+    back to the lot's quantity instead of tracking it individually.
+    """
     for pack in packs:
         if pack.state in ("coming", "held", "sent") and is_counted_until_sold(store, pack.lot):
             add(store, PackQuantity(pack.lot, pack.state, pack.inside, pack.shipment, 1))

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from consilium.applications.supply.database.unit_of_work import Inventory
 
 COUNTED: Final = -1
-"""The placeholder for `first` if packs are tracked by quantity."""
+"""The value that a transfer stores in place of its first pack's number if the packs are tracked only by quantity."""
 
 
 class Trade(NamedTuple):

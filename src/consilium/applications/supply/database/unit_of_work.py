@@ -41,7 +41,9 @@ class Records(Generic[_R]):
         self._changed: dict[Key, Numbered[_R] | None] = {}
         self._at_savepoint: dict[Key, Numbered[_R] | None] = {}
         self._indexes: dict[str, dict[object, set[Key]]] = {}
-        """For each queried field, the changed records that have or once had each value."""
+        """In-memory indexes over the uncommitted changes. For each queried field, they map a value to the keys of the
+        changed records that have or once had it.
+        """
         self._hashes: dict[tuple[str, str], bytes] = {}
 
     def get(self, *key: object) -> _R | None:

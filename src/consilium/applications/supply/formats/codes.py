@@ -51,7 +51,9 @@ _IN_CELL: Final = re.compile(r"""=?"(.*)"|'(.*)""", re.DOTALL)
 """Matches the quotes and equals sign that stop a spreadsheet from reading a code as a number."""
 _NUMBER: Final = re.compile(r"[0-9](?:[0-9 \u00a0-]*[0-9])?(?:\.0)?")
 _INVERTED_SYMBOLOGY: Final = ("]D1", "]D2", "]q1", "]q3", "]c1")
-"""The identifiers of DataMatrix, QR Code and GS1-128 as they arrive if Caps Lock is on."""
+"""The symbology identifiers that a scanner sends before a DataMatrix, QR Code or GS1-128 code, with their case inverted
+by Caps Lock.
+"""
 _USUAL: Final = re.compile(r"[A-Za-z0-9./-]*")
 """Matches the characters that manufacturers use in serial and lot numbers."""
 

@@ -29,7 +29,9 @@ _EPCIS_TYPE_PREFIXES: Final = ("epcis:", "https://ref.gs1.org/epcis/", "https://
 _PREFIXED_FIELDS: Final = frozenset(
     {"epcis:bizRules", "epcis:certificationInfo", "epcis:persistentDisposition"}
 )
-"""Standard fields that our export prefixes where the XML schema allows them and the JSON schema does not."""
+"""Standard fields that Consilium exports with an `epcis:` prefix in positions where the XML schema allows them but the
+JSON schema does not.
+"""
 _COMMENT_FIELDS: Final = frozenset({"rdfs:comment", "comment"})
 
 

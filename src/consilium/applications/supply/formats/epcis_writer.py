@@ -77,7 +77,9 @@ def _envelope(document_type: str, context: list[Any], created_ms: int) -> Json:
 
 
 def _shared_context(events: Iterable[ExportedEvent]) -> tuple[list[Any], list[Json]]:
-    """Move the events' prefixes to the document. An event keeps a prefix that an earlier one defines differently."""
+    """Return one JSON-LD `@context` with all events' namespace prefixes, and the events without theirs. An event keeps
+    a prefix if an earlier event defines it differently.
+    """
     shared_prefixes: dict[str, str] = {}
     event_list = []
     for event in events:

@@ -214,7 +214,7 @@ def _measurement(text: str) -> str:
 
 
 _STRUCTURE_CONVERTERS: Final = (_persistent_disposition, _normalise_declaration, _sensor_elements)
-"""The conversions that take objects and lists. The others take text."""
+"""The field converters whose input is an object or a list. All other field converters take a string."""
 
 
 class _Context:

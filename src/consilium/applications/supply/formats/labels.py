@@ -93,7 +93,9 @@ def of_goods(
     event_label: LotAndExpiry,
     master_labels: MasterData,
 ) -> tuple[Label, ...]:
-    """Return a label for each key to which master data or a Digital Link adds a lot number or an expiry date."""
+    """Return the lot number and expiry date of each pack, lot or product for which master data or a GS1 Digital Link
+    adds one to what the event states.
+    """
     link_labels = dict(_labels_in_links(reader, uris))
     if not link_labels and not master_labels:
         return ()

@@ -119,7 +119,9 @@ def _quantity(amount: Amount, labels: dict[gs1_keys.Key, Label]) -> Json:
 
 
 def _class_key(label: Label) -> gs1_keys.Key:
-    """Return the lot if a label gives a product's lot number, and otherwise the label's own key."""
+    """Return the GS1 key that a label describes. If the label gives a product and a lot number, return that
+    lot's key.
+    """
     is_lot = isinstance(label.of, gs1_keys.Product) and label.lot
     return gs1_keys.Lot(getattr(label.of, "gtin", ""), label.lot) if is_lot else label.of
 

@@ -22,7 +22,7 @@ _LAYOUTS: Final = {
     "Spanish": "1234567890'¡qwertyuiop`+asdfghjklñ´zxcvbnm,.-!\"·$%&/()=?¿QWERTYUIOP^*ASDFGHJKLÑ¨ZXCVBNM;:_",
     "Russian": '1234567890-=йцукенгшщзхъфывапролджэячсмитьбю.!"№;%:?*()_+ЙЦУКЕНГШЩЗХЪФЫВАПРОЛДЖЭЯЧСМИТЬБЮ,',
 }
-"""The characters of each layout on the keys of `_US`, first without and then with Shift."""
+"""The characters that each keyboard layout produces for the US keys in `_US`, first without and then with Shift."""
 _LAYOUT_MISMATCHES: Final = [
     (
         f"the scanner is set to {scanner} and the computer to {computer}",

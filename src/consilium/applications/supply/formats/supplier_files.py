@@ -55,7 +55,9 @@ def _may_be_supplier_event(event: Event | ErrorDeclaration, members: Members) ->
 def combined_files(
     files: Sequence[Sequence[Event | ErrorDeclaration]], members: Members, own_id: bytes
 ) -> list[Sequence[Event | ErrorDeclaration]]:
-    """Combine the files that come from suppliers as if they were one, and return the events of each file."""
+    """Treat the events in all supplier files as one sequence, so that a shipment can be described across files. Return
+    the converted events of each file.
+    """
     supplier_flags = [
         any(is_inbound(event, members, own_id) for event in file_events)
         or all(_may_be_supplier_event(event, members) for event in file_events)

@@ -58,12 +58,12 @@ class Common(msgspec.Struct, frozen=True, kw_only=True):
     amounts: tuple[Amount, ...] = ()
     """The quantities that are counted in packs or measured."""
     contents: tuple[Key | Amount, ...] = ()
-    """The contents that the event observed in its only item, which is a case."""
+    """The packs and quantities that were observed inside a case, if that case is the event's only item."""
     lot: str = ""
     last_day: date | None = None
     """The expiry date. It and `lot` apply to all goods that the event creates or receives."""
     labels: tuple[Label, ...] = ()
-    """The labels that differ from `lot` and `last_day`."""
+    """The lot numbers and expiry dates of the goods for which they differ from the event's `lot` and `last_day`."""
     step: str = ""
     """The business step, as a bare CBV term or a custom URI."""
     disposition: str = ""

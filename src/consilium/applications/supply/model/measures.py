@@ -47,7 +47,7 @@ class Step(NamedTuple):
         return int(steps) if steps is not None and steps.denominator == 1 else None
 
     def quantity(self, steps: int) -> int | Decimal:
-        """Return a number of steps as a quantity in `unit`."""
+        """Convert a ledger count to a quantity in `unit`. For example, 1500 steps of 0.001 LTR are 1.5 LTR."""
         return Decimal(f"{Decimal(steps).scaleb(self.exponent).normalize():f}") if self.unit else steps
 
     def text(self, steps: int) -> str:
@@ -61,7 +61,8 @@ def format_quantity(quantity: int | Decimal, unit: str) -> str:
 
 
 def step_for(quantity: int | Decimal, unit: str) -> Step:
-    """Choose the step of a new lot: a thousandth of its unit, unless the quantity is too fine or too large for that.
+    """Choose the increment in which the ledger counts a new lot: a thousandth of its unit, unless the quantity is too
+    precise or too large for that.
 
     Raises Refused `supply.too_precise`.
     """

@@ -57,12 +57,12 @@ class ListedPack(NamedTuple):
 
 
 def name_of(manufacturer_id: bytes, gtin: str, page_number: int) -> bytes:
-    """Derive the ledger id of a page."""
+    """Derive the ledger id of one page of a manufacturer's serial number list."""
     return _PAGE.digest(manufacturer_id, gtin.encode(), page_number.to_bytes(4, "big"))[:ID_BYTES]
 
 
 def key_of(manufacturer_id: bytes, gtin: str, page_number: int) -> SigningKey:
-    """Derive the key that authorises fetching a page from the nodes."""
+    """Derive the key that authorises fetching one page of a manufacturer's serial number list from the nodes."""
     return SigningKey(_PAGE_KEY.digest(manufacturer_id, gtin.encode(), page_number.to_bytes(4, "big")))
 
 

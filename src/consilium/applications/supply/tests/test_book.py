@@ -136,12 +136,14 @@ async def test_a_newer_or_corrupt_inventory_file_is_rejected_and_left_unchanged(
         assert (tmp_path / name).read_bytes() == before
 
 
-async def test_a_separate_database_is_private(tmp_path: Path) -> None:
+async def test_a_separate_inventory_databases_folder_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
     async with InventoryDatabase(tmp_path / "book") as book:
         assert stat.S_IMODE(book.database.folder.stat().st_mode) == 0o700
 
 
-async def test_a_change_holds_no_transaction_and_is_invisible_to_others(database) -> None:
+async def test_an_uncommitted_inventory_change_is_invisible_and_does_not_block_database_writes(
+    database,
+) -> None:
     async with InventoryDatabase(database) as book, InventoryDatabase(database) as other:
         async with book.changing():
             await write(book, laid(1))
@@ -161,7 +163,7 @@ async def test_a_writer_that_lost_the_lock_commits_nothing(database) -> None:
         assert await known(book) == [("1", "held")]
 
 
-async def test_a_rejection_also_undoes_the_changes_that_followed(database) -> None:
+async def test_a_rejected_transaction_also_undoes_the_inventory_changes_made_after_it(database) -> None:
     async with InventoryDatabase(database) as book:
         async with book.changing():
             await write(book, laid(1))

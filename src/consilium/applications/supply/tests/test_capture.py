@@ -69,7 +69,9 @@ async def test_cased_packs_are_tracked_from_manufacturer_to_pharmacy_sale(databa
         assert (lot_here.id, lot_here.origin) == (known.lot, "received")
 
 
-async def test_selling_a_copy_fails_with_the_genuine_packs_ledger_status(database, tmp_path: Path) -> None:
+async def test_selling_a_pack_with_a_copied_serial_number_fails_with_the_genuine_packs_status(
+    database, tmp_path: Path
+) -> None:
     async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 3)), sent(1, MAKER, WHOLESALER, packs(1, 2)))
         assert await here.record(PHARMACY, sold(2, PHARMACY, [pack(1)])) == ["on_its_way"]

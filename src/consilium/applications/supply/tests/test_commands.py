@@ -115,7 +115,7 @@ def test_reverse_undoes_a_sale_and_rejects_an_unsold_pack() -> None:
     assert refused["error"]["code"] == "supply.here_already"
 
 
-def test_repeating_an_action_reports_the_local_state_instead_of_a_copy() -> None:
+def test_scanning_a_pack_twice_reports_its_local_state_and_not_a_suspected_counterfeit() -> None:
     """Who scans twice hears that, and not of copies and other institutions."""
     here = Institution(1)
     for again in (["receive"], ["call-off"], ["reverse"], ["resume", "--why", "suspect"]):

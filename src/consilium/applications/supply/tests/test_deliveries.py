@@ -60,7 +60,7 @@ async def test_an_event_that_an_earlier_release_recorded_is_known_and_can_be_ret
         assert (retracted.refusal, retracted.is_known) == (None, False)
 
 
-def test_the_placeholder_of_an_earlier_release_is_not_an_expiry_date():
+def test_an_earlier_releases_placeholder_date_is_not_reported_as_a_lots_expiry_date():
     placeholder, month_end = date(2037, 1, 1), date(2037, 1, 31)
     assert expiry.last_day_of(expiry.midnight_after(placeholder), is_outside=False) is None
     assert expiry.placeholder_day(expiry.midnight_after(placeholder)) == placeholder

@@ -342,7 +342,7 @@ def test_one_invalid_field_rejects_the_document_and_is_named(place: str, value: 
     assert refusal.value.code == "supply.bad_document"
 
 
-def test_all_faults_are_named_at_once() -> None:
+def test_one_error_lists_all_invalid_fields_of_an_epcis_document_up_to_a_limit() -> None:
     with pytest.raises(NotValid) as refusal:
         read(document(*[shipping(action="REMOVE", bizStep="shiping")] * 20))
     assert len(refusal.value.faults) == 40

@@ -109,7 +109,7 @@ async def test_rollback_records_nothing_and_proceed_records_the_valid_events(sys
     assert await query(system, MATCH_epc=packs[0]) == [one["eventID"] for one in events[:2]]
 
 
-async def test_one_event_in_json_or_xml_has_one_address(system):
+async def test_the_same_event_posted_as_json_and_as_xml_gets_the_same_event_id(system):
     (pack,) = new_packs(1)
     fields = {"@context": papers.CONTEXT, **papers.event(epcList=[pack], bizStep="storing")}
     created = await system.post(f"{EPCIS}/events", fields, content_type="application/ld+json")

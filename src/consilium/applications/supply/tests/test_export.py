@@ -147,7 +147,7 @@ async def test_a_patient_who_is_associated_with_an_implant_is_not_exported(tmp_p
         assert [(one.refusal, one.is_known) for one in again] == [(None, True)] * 2
 
 
-async def test_the_log_has_accepted_events_declarations_and_other_members_events_once(tmp_path):
+async def test_export_lists_each_accepted_event_error_declaration_and_partner_event_once(tmp_path):
     async with market.trade(tmp_path) as there:
         made, destroyed = market.made(1, packs(1, 2)), market.event(2, MAKER, "destroying", packs(1, 1))
         foreign = market.event(4, WHOLESALER, "storing", packs(9, 1))

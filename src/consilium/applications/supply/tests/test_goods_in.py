@@ -195,7 +195,7 @@ async def test_a_suppliers_file_provides_the_names_of_its_delivery(there):
     assert await scan(linden, goods[0]) == ("good", True)
 
 
-async def test_the_hook_sells_a_seeded_pack_from_an_open_database(there):
+async def test_the_dispensing_hook_sells_a_stocked_pack_using_an_already_open_database(there):
     pharmacy = there.harbour
     pack = await shelf_pack(
         there.maker.session, there.maker.session, pharmacy.session, pharmacy.book.database
@@ -209,7 +209,7 @@ async def test_the_hook_sells_a_seeded_pack_from_an_open_database(there):
         assert not again.is_recorded_in(f'"{sale.notes[0]._replace(serial="OTHER")}"')
 
 
-async def test_the_hook_counts_each_scan_of_a_code_without_a_serial_number(there):
+async def test_the_dispensing_hook_sells_one_pack_per_scan_of_a_code_without_a_serial_number(there):
     linden, label = there.linden, f"(01){BANDAGES}(10)Q1"
     await there.maker.record(events.Commissioning, label, transaction_count=50)
     await ship(there, label, count=20)
@@ -241,7 +241,7 @@ async def test_a_pack_that_was_shipped_by_quantity_is_received_by_its_serial_num
     assert (await shelf(linden))["S1"] == ("2", "0", "undated")
 
 
-async def test_a_suspect_pack_is_not_reported_as_released(there):
+async def test_releasing_a_suspect_pack_from_quarantine_is_rejected(there):
     linden = there.linden
     (lot,) = await linden.book.lots(GTIN)
     await linden.record(events.Hold, code(1001), reason="suspect")

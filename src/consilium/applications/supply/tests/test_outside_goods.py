@@ -157,7 +157,7 @@ async def test_measured_quantities_are_summed_exactly_and_can_be_recalled(tmp_pa
         ) == ["ok"]
 
 
-def test_the_step_of_a_lot_fits_its_quantity():
+def test_a_measured_lots_counting_unit_is_chosen_to_fit_its_quantity():
     steps = [measures.step_for(Decimal(one), "KGM").exponent for one in ("40", "0.00025", "250000")]
     assert steps == [-3, -5, -1]
     with pytest.raises(Refused, match=r"supply\.too_precise"):
@@ -166,7 +166,7 @@ def test_the_step_of_a_lot_fits_its_quantity():
     assert (amount.count, amount.unit) == (Decimal("2.5"), "LTR")
 
 
-async def test_no_expiry_date_is_invented(tmp_path):
+async def test_a_pack_commissioned_without_an_expiry_date_is_shown_without_one(tmp_path):
     async with trade(tmp_path) as here:
         dated = event(
             0, MAKER, "commissioning", packs(1, 1), action="ADD", ilmd={"cbvmda:itemExpirationDate": LAST_DAY}
@@ -233,5 +233,5 @@ def test_only_version_2_commissions_an_expired_lot():
         run(contract.CONTRACT)
 
 
-def test_the_placeholder_of_an_earlier_outside_lot_is_not_an_expiry_date():
+def test_an_earlier_releases_placeholder_date_is_not_the_expiry_of_a_non_members_lot():
     assert expiry.last_day_of(expiry.midnight_after(date(2037, 1, 1)), is_outside=True) is None

@@ -122,7 +122,7 @@ async def test_replay_finds_packs_that_were_shipped_by_quantity(tmp_path: Path) 
     assert (found["agree"], found["differ"], found["not_replayable"]) == (1, [], [])
 
 
-async def test_codes_and_documents_are_read(tmp_path: Path) -> None:
+async def test_replay_checks_scan_and_document_cases_against_their_expected_results(tmp_path: Path) -> None:
     scans = [
         {"scan": "010952100112345721A7", "expect": "accept", "gtin": "09521001123457", "serial": "A7"},
         {"scan": "010952100112345821A7", "expect": "refuse", "why": "check-digit"},

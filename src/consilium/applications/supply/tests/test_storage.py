@@ -61,7 +61,7 @@ def records_of(book):
     return book.ask(lambda store: {name: store.collections[name].where() for name in names})
 
 
-async def test_the_released_file_is_imported_with_its_pending_transaction(database):
+async def test_an_earlier_releases_inventory_file_is_imported_with_its_pending_transaction(database):
     before, after = write_released_file(database)
     assert all(after.values())
     async with InventoryDatabase(database) as book:

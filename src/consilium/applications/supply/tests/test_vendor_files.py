@@ -82,7 +82,7 @@ def test_lot_and_expiry_are_found_wherever_they_are_stated(text):
     assert label_in(text) == ("K7", DAY)
 
 
-def test_json_has_master_data_and_typed_values():
+def test_lot_and_expiry_are_read_from_json_master_data_and_typed_values():
     attributes = [{"id": "cbvmda:itemExpirationDate", "attribute": "2029-04-30"}]
     vocabulary = {"type": "EPCClass", "vocabularyElementList": [{"id": LOT, "attributes": attributes}]}
     commissioning = event(action="ADD", epcList=PACKS[:1], ilmd={"gs1:hasBatchLotNumber": {"@value": "K7"}})
@@ -162,7 +162,7 @@ def test_the_hash_follows_the_reference_implementation():
     assert read(ignoring)[0].hash == read(document(shipping()))[0].hash
 
 
-def test_every_field_changes_the_events_or_is_reported_or_harmless():
+def test_no_meaningful_epcis_field_is_ignored_without_a_warning():
     ilmd = {"cbvmda:lotNumber": "K7", "cbvmda:itemExpirationDate": "2029-04-30"}
     order = [{"type": "po", "bizTransaction": "urn:example:order:1"}]
     sensors = [{"sensorReport": [{"type": "Temperature", "value": 31, "uom": "CEL"}]}]

@@ -320,7 +320,8 @@ class Recorder:
 async def finish(
     session: Session, inventory_db: InventoryDatabase, other_nodes: Sequence[RpcClient] = ()
 ) -> None:
-    """Resume the pending transaction, if any, and deliver the lists that the nodes still lack.
+    """Resume the pending transaction, if any, and upload the packing lists and serial number lists that the nodes still
+    lack.
 
     Raises Refused `supply.anothers_book`.
     """
@@ -463,7 +464,9 @@ class _EventBatch:
         return _REGISTRY_BY_VERSION.get(self._version, _REGISTRY_BY_VERSION[contract.CONTRACT.version])
 
     def _dry_run_operations(self, pending_operation: PendingOperation) -> list[Operation]:
-        """Return the operations for a dry run of one move. Each send gets a temporary id, as they are merged later."""
+        """Return the ledger operations with which to dry-run one pending operation. A shipment gets a temporary id,
+        because shipments are merged later.
+        """
         shipments = self._facts.shipments
         if isinstance(pending_operation, Move) and pending_operation.kind == "send":
             temporary_id = new_id()

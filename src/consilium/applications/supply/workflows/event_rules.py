@@ -219,7 +219,9 @@ def _log(store: Inventory, reported: ReportedEvent, record: RecordedEvent | None
 
 
 def _with_cases(store: Inventory, event: Event) -> Event:
-    """Treat a serial number as a case if goods were packed into it, so that the event applies to its contents."""
+    """Return the event with each serialised item treated as a case if goods were packed into it, so that the event
+    applies to its contents.
+    """
     if isinstance(event, Commissioning | Recall | Observation):
         return event
     names = [(str(key),) for key in event.items if isinstance(key, gs1_keys.Pack)]
@@ -243,7 +245,9 @@ def _record_transfers(store: Inventory, effects: EventEffects, facts: Facts) -> 
 
 
 def _adapt_to_tracking_mode(store: Inventory, operation: PendingOperation) -> PendingOperation:
-    """Replace pack numbers with quantities for `sales` lots, whose packs are identified only in a sale."""
+    """Replace pack numbers with quantities for lots in the `sales` tracking mode, which are tracked by quantity until a
+    pack is sold.
+    """
     if not isinstance(operation, Move) or operation.kind in ("sell", "reverse"):
         return operation
     numbers_by_lot, counts_by_lot = (
@@ -257,7 +261,9 @@ def _adapt_to_tracking_mode(store: Inventory, operation: PendingOperation) -> Pe
 
 
 def _find_record(store: Inventory, event: Event) -> RecordedEvent | None:
-    """Return the record with an event's id, or None. Raises Refused `supply.id_conflict` if its content differs."""
+    """Return the previously recorded event with the same id, or None. Raises Refused `supply.id_conflict` if its
+    content differs.
+    """
     for event_id in _hashes(event) if event.id == event.hash else [event.id]:
         if (record := store.events.get(event_id)) is not None:
             if record.hash not in _hashes(event) and not event_logging.is_exported(store, record, event):
@@ -384,7 +390,9 @@ def _commission(
 
 
 def _convert_lots(store: Inventory, amounts: Iterable[Amount], facts: Facts) -> list[PendingOperation]:
-    """Return the operations that convert serialised lots to `sales` mode before their packs are moved by quantity."""
+    """Return the operations that switch serialised lots to tracking by quantity (`sales` mode) before an event moves
+    their packs by quantity.
+    """
     operations: list[PendingOperation] = []
     for lot in lot_transfers.lots_to_convert(store, amounts):
         lot_operations, changed_pages = lot_transfers.convert_to_counted(
@@ -488,7 +496,9 @@ def _counted_packs(
     case_quantities: Sequence[PackQuantity],
     facts: Facts,
 ) -> dict[gs1_keys.Pack, PackQuantity]:
-    """Return the packs that a case holds as part of a quantity. Raises NOT_IN_CASE if it holds too few."""
+    """Map each given pack whose lot is tracked by quantity to a quantity of one from the case's contents. Raises
+    NOT_IN_CASE if the case holds too few.
+    """
     quantities_by_lot = {
         quantity.lot: quantity
         for quantity in case_quantities
@@ -541,7 +551,9 @@ def _refill(store: Inventory, event: Unpacking, facts: Facts) -> EventEffects:
 def _select_from_case(
     store: Inventory, amount: Amount, case_quantities: Sequence[PackQuantity]
 ) -> list[PackQuantity]:
-    """Select a quantity from among the packs in a case."""
+    """Select `amount` of a lot or product from the quantities in a case. Raises NOT_IN_CASE if the case holds too
+    little.
+    """
     if not isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
         return []
     lot_number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
@@ -739,7 +751,9 @@ def _is_coming(store: Inventory, amounts: Iterable[Amount]) -> bool:
 
 
 def _comes_by_count(store: Inventory, key: gs1_keys.Key) -> bool:
-    """Return whether a pack could be part of an incoming quantity, which its manufacturer's list can confirm."""
+    """Return whether a key identifies a serialised pack of a product that has an incoming shipment tracked by quantity.
+    The manufacturer's serial number list can then confirm the pack.
+    """
     return isinstance(key, gs1_keys.Pack) and "sales" in _incoming_modes(store, key.gtin)
 
 
@@ -942,7 +956,9 @@ def _moves_by_shipment(operation_name: str, goods: stock.Goods) -> Iterable[Move
 
 
 def _holder_checks(goods: stock.Goods) -> list[PendingOperation]:
-    """Return operations whose dry run makes the ledger explain why goods are not in stock, or none if they all are."""
+    """Return operations to dry-run for goods that are not in stock, so that the ledger's error explains why. Return an
+    empty list if all the goods are in stock.
+    """
     if goods.states <= {"held"}:
         return []
     selection = selection_of(goods)

@@ -275,7 +275,9 @@ async def _identify_quantity(
 
 
 def _local_state(store: Inventory, key: gs1_keys.Key) -> tuple[str | None, Counter[bytes]]:
-    """Return the state of a pack or case and the quantities in it, or the expected quantities of a lot or product."""
+    """Return the inventory state of a scanned pack or case, and its quantities by lot. For a lot or product code,
+    return the incoming quantities.
+    """
     if isinstance(key, gs1_keys.Lot | gs1_keys.Product):
         lots = stock.lots_of(store, key.gtin, key.lot if isinstance(key, gs1_keys.Lot) else None)
         amounts = [quantity for lot in lots for quantity in tally.quantities(store, lot.id, ("coming",))]

@@ -36,7 +36,7 @@ class Action:
     key: str
 
     async def is_done(self, step: str) -> bool:
-        """Return whether an earlier attempt has recorded a step."""
+        """Return whether an earlier attempt at this request has already recorded the event for `step`."""
         await capture.finish(self.session, self.book)
         return await self.book.ask(lambda store: store.events.get(self._event_id(step))) is not None
 

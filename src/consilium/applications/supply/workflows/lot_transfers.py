@@ -43,7 +43,9 @@ def lots_to_convert(store: Inventory, amounts: Iterable[Amount]) -> list[Lot]:
 def convert_to_counted(
     store: Inventory, lot: Lot, prefix: str
 ) -> tuple[list[PendingOperation], set[tuple[str, int]]]:
-    """Move a lot's unpacked stock to a `sales` lot. Return the ledger operations and the changed pages of the list."""
+    """Move a lot's unpacked stock to a lot that is tracked by quantity until sale. Return the ledger operations and the
+    changed pages of the serial number list.
+    """
     packs = _unpacked_stock(store, lot.id)
     old_numbers = [pack.place for pack in packs]
     counted_lots = lots_of(store, lot.gtin, lot.lot, told="sales", origin="made", until_ms=lot.until_ms)
@@ -88,7 +90,9 @@ def _unpacked_stock(store: Inventory, lot_id: bytes) -> list[Pack]:
 def _update_serial_list(
     store: Inventory, lot_id: bytes, target_lot_id: bytes, new_numbers: Mapping[int, int]
 ) -> set[tuple[str, int]]:
-    """Update the serial number list for converted packs that were shipped and returned. Return the changed pages."""
+    """Update the serial number list for previously shipped and returned packs that have moved to a lot tracked by
+    quantity. Return the list's changed pages.
+    """
     changed_pages = set()
     for listed_range in store.pages.where(lot=lot_id):
         moved_numbers = [

@@ -24,7 +24,8 @@ def lot_for(
     origin: Origin,
     time_ms: int,
 ) -> tuple[Lot, int]:
-    """Find or create this institution's lot for goods with a label. Return it and the amount in the lot's steps.
+    """Find or create this institution's lot for goods with the given lot number and expiry date. Return the lot, and
+    the amount in the units in which the ledger counts that lot.
 
     Goods without an expiry date take the date of an unexpired lot with the same printed number, if there is one. Raises
     Refused `supply.bad_period`, `supply.too_precise`.

@@ -169,5 +169,5 @@ async def _prefetch_state(session: Session, state_keys: Sequence[bytes]) -> Cert
 
 
 def _undated(party: Party) -> Party:
-    """Drop the day of sale, so that a seller counts as one party."""
+    """Return a holder of packs without the day of sale, so that all sales by one seller are counted together."""
     return Party(party.who, party.state)

@@ -51,7 +51,9 @@ async def prepare_pages(
 
 
 async def _pages_of_others(session: Session, changed_pages: Sequence[_Page]) -> set[_PageId]:
-    """Return the pages whose ids another institution has taken, as anyone can derive them from a pack's code."""
+    """Return the pages of the serial number list whose ledger ids another institution has already claimed. That is
+    possible because anyone can derive those ids from a pack's code.
+    """
     state_ids = [serial_lookup.name_of(session.identity, page.gtin, page.number) for page in changed_pages]
     ledger_pages = await session.states(contract.LIST_PAGES, state_ids) if state_ids else []
     return {
@@ -127,7 +129,9 @@ def _listed_numbers(store: Inventory, lot_id: bytes) -> set[int]:
 
 
 def _unlisted_counted_packs(store: Inventory, shipment_id: bytes) -> dict[tuple[str, bytes], list[int]]:
-    """Return the unlisted packs of the `sales` lots from which this shipment takes a quantity."""
+    """Return the packs that the serial number list still lacks, for each lot that is tracked by quantity and is part of
+    this shipment.
+    """
     numbers_by_lot = {}
     for lot in store.lots.get_many(
         {(quantity.lot,): None for quantity in store.amounts.where(shipment=shipment_id)}
@@ -145,7 +149,7 @@ def _unlisted_counted_packs(store: Inventory, shipment_id: bytes) -> dict[tuple[
 def _add_to_pages(
     store: Inventory, gtin: str, lot_id: bytes, span: Span, taken_pages: Collection[_PageId]
 ) -> Iterable[int]:
-    """Add a range of packs to the last page, and to new pages if it is full.
+    """Add a range of packs to the last page of the serial number list, and to new pages if that page is full.
 
     Yield the numbers of the changed pages.
     """

@@ -1,4 +1,4 @@
-"""The lists of the work pages: expected deliveries, the shelf and recalls, with names instead of ids."""
+"""The lists shown on the staff's web pages: expected deliveries, stock and recalls, with names instead of ids."""
 
 from __future__ import annotations
 
@@ -172,7 +172,9 @@ async def lot_details(
 async def lines_of(
     session: Session, inventory_db: InventoryDatabase, counts: Mapping[bytes, int]
 ) -> list[LotLine]:
-    """Return a `LotLine` for each known lot in `counts`, which maps lot ids to quantities in the ledger's steps."""
+    """Return a `LotLine` for each known lot in `counts`, which maps lot ids to quantities in the units that the ledger
+    counts.
+    """
     return _lines(await _describe(session, inventory_db, counts), counts)
 
 

@@ -210,7 +210,9 @@ def write_proofs(targets: Sequence[Target], proofs: Iterable[Proof]) -> None:
     is_large = len(targets) > SYNCED_SINGLY_MAX
 
     def temporary_paths() -> Iterator[str]:
-        """Yield names that a listing ignores. If a crash leaves such a file behind, the next run replaces it."""
+        """Yield a temporary path for each proof, which `find` ignores. If a crash leaves such a file behind, the next
+        run replaces it.
+        """
         for target in targets:
             folder, name = os.path.split(target.proof)
             yield os.path.join(folder, f".{_hash_of_name(name)}{SUFFIX}")

@@ -168,7 +168,7 @@ def _leaf(salt: bytes, digest: bytes) -> bytes:
 
 
 def _node(row: bytes, position: int) -> bytes:
-    """Return a row's hash at a position, or no bytes beyond its end."""
+    """Return the hash at a position in one level of the Merkle tree, or empty bytes if the position is past its end."""
     return row[position * DIGEST_BYTES : (position + 1) * DIGEST_BYTES]
 
 

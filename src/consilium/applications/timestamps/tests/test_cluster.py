@@ -111,7 +111,7 @@ async def test_timestamp_commands_work_on_a_cluster_and_sync_a_large_batch_once(
     assert flushes == ["sync"], "only the batch of five files counts as large"
 
 
-def test_the_demo_shows_a_witness_that_refuses_a_second_history():
+def test_the_demo_shows_a_witness_that_rejects_a_forked_chain():
     done = CliRunner().invoke(app, ["demo", "timestamps"])
     shown = " ".join(done.stdout.split())
     assert done.exit_code == 0, done.output

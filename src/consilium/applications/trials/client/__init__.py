@@ -892,7 +892,9 @@ async def _submit(session: Session, operation_name: str, body: codec.Wire) -> Co
 
 
 async def _deposit(session: Session, site_id: bytes, key: ParticipantKey, contact_details: str) -> str:
-    """Deposit a volunteer's contact details at a site, and return the text that the private data must contain."""
+    """Store a volunteer's contact details at a trial site, and return a pointer to them. If they could not be stored
+    there, return the details themselves.
+    """
     ticket, until_ms = new_id(), await session.tip_ms() + DAY_MS + recruitment.ANSWERED_MS
     deposit = deposits.Deposit(session.identity, "trials", key.participant, ticket, contact_details, until_ms)
     return deposits.pointer(ticket) if await deposits.store(session, site_id, deposit) else contact_details

@@ -31,7 +31,8 @@ async def link(session: Session, site_log: SiteLog, participant_id: bytes, patie
 async def account_for_enrolment(
     session: Session, site_log: SiteLog, participant_id: bytes, requested_account: bytes | None
 ) -> bytes | None:
-    """Return the account whose erasure must destroy the link from a participant's national identifier.
+    """Return the patient account to register with an enrolment, or None. Erasing that account destroys the link between
+    the participant and their national identifier.
 
     If `requested_account` is given, this function links it to the participant and returns it. Otherwise it returns the
     account that is already linked. A site without a validator gets no default, because the institution that stores its

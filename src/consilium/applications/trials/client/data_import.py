@@ -64,7 +64,9 @@ async def take(session: Session, book: SiteLog, items: Iterable[Item]) -> list[I
 
 
 def _with_stored_name(item: Item, names_by_folded: dict[str, str]) -> Item:
-    """Return an item under the name that the log already has for it."""
+    """Return an imported value under the name that the site's log already uses for it, which may differ in case or come
+    from an earlier release.
+    """
     if item.former_name and item.former_name.casefold() in names_by_folded:
         return replace(item, what=item.former_name)
     return (
@@ -124,7 +126,8 @@ def _participant_id(site_log: SiteLog, item: Item) -> bytes | None:
 
 
 def _was_imported(trail: deque[Entry], item: Item, *, is_last: bool) -> bool:
-    """Return whether a value is already in the item's `trail`, and consume the trail up to it.
+    """Return whether an imported value matches an entry in the item's stored history (`trail`). If so, remove that
+    entry and all earlier ones from `trail`.
 
     A file with an audit trail repeats values that have since been corrected, and they must not be restored. The
     file's final value for an item is recognised only by its timestamp.

@@ -19,7 +19,7 @@ from consilium.contracts.api import DAY_MS
 from consilium.formats import OfficialNumber
 
 Tagger = Callable[[bytes], Awaitable[bytes]]
-"""Returns a person's 32-byte tag for a trial."""
+"""An async function that returns a person's 32-byte pseudonymous tag for a trial, which detects duplicate enrolment."""
 
 
 def tagger(
@@ -136,7 +136,8 @@ def _scope(overview: queries.TrialOverview) -> enrolment_tags.Scope:
 
 
 async def _entitling_trial(session: Session, overview: queries.TrialOverview) -> bytes:
-    """Return the trial that entitles the session's institution to ask for this trial's tags.
+    """Return the trial whose open sites include this institution, and which thus entitles it to look up this trial's
+    enrolment tags. That is this trial or one related to it by an exclusion.
 
     If there is none, return this trial, for which the sites will refuse the request.
     """

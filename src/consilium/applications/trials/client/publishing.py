@@ -1,4 +1,6 @@
-"""Publish a sponsor's consent forms, registrations, reports and eligibility criteria, with one name per type."""
+"""Publish a sponsor's consent forms, registrations, reports and eligibility criteria. Each type is published as
+versions of one named document, such as `trials.form`.
+"""
 
 from __future__ import annotations
 

@@ -165,8 +165,8 @@ async def seeds(session: Session, ledger_trial: Trial, trial_id: bytes) -> list[
 async def subjects(
     session: Session, trial_id: bytes | None, event_name: str, subject_index: int
 ) -> list[bytes]:
-    """Return the distinct subjects at `subject_index` in all events named `event_name` about a trial, or about any
-    trial if `trial_id` is None.
+    """Return the distinct ids at `subjects[subject_index]` of a trial's ledger events named `event_name`. If `trial_id`
+    is None, search the events of all trials.
     """
     start_position = await first_position(session.rpc)
     distinct_subjects: dict[bytes, None] = {}

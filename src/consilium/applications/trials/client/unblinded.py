@@ -90,7 +90,9 @@ def allocation_of(arm_list: ArmList, participant_id: bytes, participant: Partici
 
 
 def allocations_so_far(arm_list: ArmList, participants_by_id: dict[bytes, Participant]) -> ArmsText:
-    """Return the arms of all positions used so far."""
+    """Return the treatment arms of the allocation list's positions that participants have been given so far, by
+    stratum.
+    """
     used_counts = [0] * arm_list.design.strata
     for participant in participants_by_id.values():
         if participant.place is not None:

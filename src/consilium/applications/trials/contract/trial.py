@@ -23,7 +23,7 @@ STRATA_MAX: Final = 256
 PLACES_MAX: Final = 16_384
 """The maximum length of the allocation list over all strata."""
 APART_MAX: Final = 8
-"""The maximum number of trials that exclude their participants from this one."""
+"""The maximum number of other trials whose participants a trial can exclude."""
 APART_DAYS_MAX: Final = 3_660
 SEEDERS: Final = 2
 FORMS_MAX: Final = 64
@@ -352,7 +352,9 @@ def _require_institution(context: OperationContext, institution: bytes) -> None:
 
 
 def _require_blind(body: Admit, sponsor_id: bytes, context: OperationContext) -> None:
-    """Keep sites and dispensers separate, because one site's allocations would help to predict those at another."""
+    """Check that neither a site nor the sponsor receives a blinded trial's allocations, and record the dispenser. One
+    site's allocations would help to predict those at another.
+    """
     state = context.state
     if body.dispenser in (body.site, sponsor_id) or SITES.get(state, body.trial, body.dispenser) is not None:
         raise NOT_APART("in a blinded trial, neither a site nor the sponsor may receive allocations")

@@ -35,7 +35,9 @@ def name_of(event: str, field: str, instance: str) -> str:
 
 
 def report(field: str, text: str) -> None:
-    """Report a field that describes the record and is not stored. Do nothing for any other field."""
+    """Tell the user that a REDCap data access group or survey identifier is not imported. Do nothing for any other
+    field.
+    """
     if field == GROUP and text:
         strict.note(
             f"The file has records of the data access group {text}. The group is not stored, and a record is "

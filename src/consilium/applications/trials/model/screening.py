@@ -142,5 +142,5 @@ def _is_within(limits: Limits, measurement: terminology.Measurement) -> Truth:
 
 
 def _common_result(results: Sequence[Truth]) -> Truth:
-    """Return the result on which all sources agree. It is unknown if they differ or if there are none."""
+    """Return the common value of `results`, or UNKNOWN if they differ or the list is empty."""
     return results[0] if len(set(results)) == 1 else Truth.UNKNOWN

@@ -62,7 +62,9 @@ class FirstConsent(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RenewedConsent(Struct, frozen=True, forbid_unknown_fields=True):
-    """A further consent. It needs the participant's `code` or, if they have none, `new_code`."""
+    """A request to record re-consent. It needs the participant's secret `code`, or `new_code` set to issue a
+    replacement.
+    """
 
     form: FormVersion
     code: Text = ""

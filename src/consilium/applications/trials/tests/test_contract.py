@@ -90,7 +90,7 @@ def test_the_list_and_seeds_cannot_be_changed_or_revealed_early(world: ContractH
     assert world.refused(NORTH, cases.revealing()) == "trials.no_plan"
 
 
-def test_arms_are_revealed_with_both_seeds() -> None:
+def test_the_randomisation_counts_as_revealed_only_after_both_seeds_are_revealed() -> None:
     world = lived(*cases.LOCKED)
     go(world, (NORTH, cases.revealing()))
     assert course(world).revealed_ms is None
@@ -101,7 +101,7 @@ def test_arms_are_revealed_with_both_seeds() -> None:
     assert seeds == [cases.SEED, cases.OTHER_SEED]
 
 
-def test_the_plan_is_final_once_one_seed_is_revealed() -> None:
+def test_the_analysis_plan_cannot_be_changed_once_one_randomisation_seed_is_revealed() -> None:
     """The sponsor gave the other one, and so knows all arms."""
     world = lived(*cases.LOCKED, (WEST, cases.revealing(SOUTH, cases.OTHER_SEED)))
     assert world.refused(NORTH, data.Plan(TRIAL, w.some("a better plan", 32))) == "trials.locked"

@@ -162,7 +162,7 @@ async def test_a_registered_patient_sees_the_lookup_and_their_erasure_destroys_t
 
 
 @pytest.mark.parametrize("is_named", [True, False], ids=["named at enrolment", "registered later"])
-async def test_an_erasure_reaches_a_link_that_the_directory_did_not_know_at_enrolment(study, is_named):
+async def test_erasure_unlinks_an_enrolment_even_if_the_identifier_was_registered_only_later(study, is_named):
     three, petra = study.three, study.care.petra
     trial = await study.trial(NORTH, SOUTH)
     await study.enrol(NORTH, trial, study.tagger(NORTH, patient=petra.identity if is_named else None))
@@ -207,7 +207,7 @@ async def test_an_identifier_link_can_name_only_a_patients_account(study):
     assert await code_of(tagger(trial)) == "records.not_a_patient"
 
 
-async def test_only_unused_identifier_links_expire(study):
+async def test_a_national_identifiers_tag_expires_only_if_no_enrolment_uses_it(study):
     trial = await study.trial(NORTH)
     await study.enrol(NORTH, trial)
     unused, desk = await study.tagger(NORTH, BEN)(trial), study.three.desks[NORTH]
@@ -233,7 +233,7 @@ async def test_a_failing_site_stops_enrolment_unless_it_is_skipped(study, monkey
     assert await code_of(study.enrol(SOUTH, trial)) == "trials.enrolled_already"
 
 
-async def test_the_committee_stores_the_links_of_a_site_without_a_validator(study):
+async def test_the_ethics_committee_stores_the_enrolment_tags_of_a_site_without_a_validator(study):
     study.three.validators.remove(study.care.north.identity)
     trial = await study.trial(NORTH, WEST)
     own = await study.enrol(NORTH, trial)

@@ -73,8 +73,8 @@ def issue(
 def attested(
     transaction: DatabaseTransaction, certificate_hash: bytes
 ) -> list[tuple[str, CertificateReference]]:
-    """Return the revocation id of each card that attests the certificate with this keyed hash, and the attested
-    version.
+    """Return the health cards issued for the certificate with this keyed hash, as pairs of the card's revocation id and
+    the certificate version that it covers.
     """
     rows = transaction.execute(ATTESTED.select().where(ATTESTED.c.certificate == certificate_hash)).all()
     return [(row.rid, transaction.unpack(row.reference, CertificateReference)) for row in rows]

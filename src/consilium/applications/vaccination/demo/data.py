@@ -27,7 +27,7 @@ ROLES: Final = (
     ),
 )
 VIAL_GTIN: Final = "09521001000123"
-"""An invented number under GS1's prefix for examples."""
+"""A fictitious GTIN for the demo's vaccine vial, under the prefix that GS1 reserves for examples."""
 
 
 class _Dose(NamedTuple):

@@ -62,7 +62,8 @@ CHECKS: Final[dict[Callable[[str], None], str]] = {
     validity.require_not_historical: "historical|is historical|administered historical",
     validity.require_amount: "amount|administered amount|dose amount|dose volume|volume|dosage|menge",
 }
-"""The columns that decide whether a dose counts. Every such column of a table is checked."""
+"""Maps each validity check to the headings of the columns that it applies to. Every such column of a table is checked.
+"""
 AMBIGUOUS_HEADINGS: Final = frozenset(
     {"date", "datum", "fecha", "day", "patient", "site", "dose", "vaccinated", "administered", "given"}
 )
@@ -80,7 +81,9 @@ _REFUSAL_HEADING: Final = re.compile(r"(?:^|_)(?:refus|declin|not_given|not_admi
 _DEMOGRAPHIC_HEADING: Final = re.compile(
     r"(?:^|_)(?:race|ethnic[a-z]*|sex|gender|language|religion|marital|phone|e_?mail|ssn|insurance|reminders?)(?:_|$)"
 )
-"""Headings under which `Declined` or `Expired` says nothing about the dose."""
+"""Matches the headings of demographic columns, in which a value such as `Declined` or `Expired` says nothing about the
+dose.
+"""
 _EXPIRY_HEADING: Final = re.compile(
     r"(?:(?:vaccine|vax|lot|batch|product|vial|dose)_)*exp(?:ir[a-z]+)?(?:_(?:date|dt|on))?"
 )

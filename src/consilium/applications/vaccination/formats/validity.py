@@ -60,7 +60,9 @@ _ZERO: Final = re.compile(r"0*[.,]?0+ *[^\W\d]*")
 
 
 def is_exclusion(reason: str) -> bool:
-    """Return whether a rejection reason means that the dose does not count, as opposed to a malformed record."""
+    """Return whether a rejection reason means that the dose was not given, invalid, retracted or given by another
+    provider, as opposed to a malformed record.
+    """
     return reason.endswith((NOT_GIVEN, NOT_VALID, RETRACTED, OTHER_PROVIDER))
 
 

@@ -35,7 +35,9 @@ IGNORED_FIELDS: Final = (
     *(f"PID-{number}" for number in (1, 2, 3, 4, 6, *range(8, 29))),
     *("RXA-1", "RXA-2", "RXA-4", "RXA-7", "RXA-10", "RXA-22"),
 )
-"""Routing, demographics, insurance, staff and injection details, none of which a certificate states."""
+"""The HL7 fields that are ignored because a certificate does not state them: routing, demographics, insurance, staff
+and injection details.
+"""
 CHECKS: Final = (
     (21, validity.require_current),
     (20, validity.require_given),
@@ -43,7 +45,7 @@ CHECKS: Final = (
     (9, validity.require_own),
     (6, validity.require_amount),
 )
-"""The fields of RXA that decide whether the dose counts."""
+"""The RXA fields that decide whether a dose can be certified, each with its check."""
 
 _RESULT_STATUSES: Final = ("", "F", "C")
 _NOT_PRODUCTION: Final = ("T", "D")
@@ -306,7 +308,9 @@ def _parse_dose(dose: _Dose) -> ParsedEntry:
 
 
 def _retracted_digest(dose: _Dose) -> bytes:
-    """Return the identity of the vaccination that a rejected RXA deletes or updates, or else empty bytes."""
+    """Return the identity digest of the vaccination that an uncertifiable RXA segment deletes or updates, or else empty
+    bytes.
+    """
     if dose.rxa.text(21).upper() in ("D", "U") and dose.header.text(11) not in _NOT_PRODUCTION:
         with suppress(ValueError):
             vaccination = _vaccination(dose)

@@ -12,7 +12,9 @@ State = Literal["awaiting", "certified", "revoked"]
 
 
 class CertificateReference(msgspec.Struct, frozen=True):
-    """A certificate's key and root on the ledger. A correction can keep the key, but it always changes the root."""
+    """A certificate's state key and Merkle root on the ledger. A correction can keep the key, but it always changes the
+    root.
+    """
 
     key: bytes
     root: bytes
@@ -44,7 +46,7 @@ class Dose(msgspec.Struct, frozen=True):
 
 
 def has_same_facts(report: Vaccination, other_report: Vaccination) -> bool:
-    """Return whether two reports of a dose agree. Their wording may differ, and either may omit a fact."""
+    """Return whether two reports of a dose agree. Their wording may differ, and either may omit a detail."""
     optional_pairs = zip(
         (report.lot, report.dose, report.doses),
         (other_report.lot, other_report.dose, other_report.doses),

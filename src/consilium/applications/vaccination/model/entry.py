@@ -28,7 +28,9 @@ YEARS_MAX: Final = 130
 """The maximum plausible age."""
 FIRST_DAY: Final = date(1900, 1, 1)
 BOOSTER_DISEASE: Final = "COVID-19"
-"""The EU's COVID-19 certificates write a booster after a one-dose series as 2/1, 3/1 and so on."""
+"""The disease whose dose number may exceed the series length. The EU's COVID-19 certificates write a booster after a
+one-dose series as 2/1, 3/1 and so on.
+"""
 
 BirthPrecision = Literal["year", "month", "day"]
 

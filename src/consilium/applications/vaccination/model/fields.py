@@ -22,7 +22,9 @@ NAMES: Final = (
     *("vaccine", "code", "dose", "day"),
     *("product", "lot", "place"),
 )
-"""The fields in leaf order. Fields that are often disclosed together are adjacent, which needs fewer hashes."""
+"""The certificate's fields in the order of the Merkle tree's leaves. Fields that are often disclosed together are
+adjacent, so that their proof needs fewer hashes.
+"""
 ENTRY_CHECK_FIELDS: Final = ("name", "complete")
 """The fields that a venue needs to see before it admits the holder."""
 LEAVES: Final = 16

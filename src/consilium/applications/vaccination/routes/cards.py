@@ -126,7 +126,7 @@ async def revocation_list(context: Context, request: Request) -> Response:
 
 
 async def _synced_registry(context: Context) -> DoseRegistry:
-    """Return a registry after applying the ledger's withdrawals.
+    """Return the dose registry after applying the certificate withdrawals that the ledger has recorded.
 
     If the node is down, skip that step, so that verifiers still get the keys and the last known revocation lists.
     """

@@ -185,7 +185,7 @@ def test_the_command_verifies_scanned_chunks_and_fails_for_a_revoked_card(tmp_pa
     assert "2023-10-01: COVID-19 (207), lot M42" in shown
 
 
-def test_the_file_of_a_link_is_decrypted_and_its_cards_are_verified(tmp_path: Path) -> None:
+def test_a_smart_health_links_file_is_decrypted_and_its_cards_are_verified(tmp_path: Path) -> None:
     key, nonce = os.urandom(32), os.urandom(12)
     header = base64url(b'{"alg":"dir","enc":"A256GCM","zip":"DEF","cty":"application/smart-health-card"}')
     content = json.dumps({"verifiableCredential": [CARD]}).encode() + b" " * 300_000

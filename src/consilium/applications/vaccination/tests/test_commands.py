@@ -247,7 +247,7 @@ def test_a_missing_qr_code_and_a_missing_file_give_different_errors(monkeypatch:
     assert run("show", "ada.vaccination", "--fields", "lott", status=2)["error"]["code"] == "cli.bad_value"
 
 
-def test_an_issuer_lets_an_institution_vaccinate() -> None:
+def test_the_permit_command_reports_a_rejected_permit_as_not_permitted() -> None:
     node = MemoryNode()
     made = node.run(commands.app, "permit", "00" * 16, "--called", "South", "--until", "1y", status=1)
     assert made["error"]["code"] == "vaccination.not_permitted"

@@ -243,7 +243,7 @@ async def test_a_deletion_without_the_permission_to_revoke_goes_to_the_vaccinato
     assert await patient.attested() == [[("208", "2024-03-01", "FF8871")]]
 
 
-async def test_a_replacement_keeps_its_card_if_it_is_repeated_and_undoes_no_revocation(
+async def test_resending_a_dose_replacement_keeps_its_health_card_and_does_not_undo_a_revocation(
     clinic: Clinic,
 ) -> None:
     patient = await clinic.patient()
@@ -299,7 +299,9 @@ async def test_a_withdrawal_on_the_ledger_revokes_the_card(clinic: Clinic, tmp_p
     assert [await clinic.status(one, tmp_path) for one in (cards[0], renewed)] == ["revoked", "valid"]
 
 
-async def test_immunizations_are_certified_only_by_the_operation(clinic: Clinic) -> None:
+async def test_an_immunization_is_certified_by_the_certify_operation_but_not_by_a_plain_create(
+    clinic: Clinic,
+) -> None:
     patient, path = await clinic.patient(), "/fhir/Immunization/$certify"
     filed = await clinic.ehr.post("/fhir/Immunization", patient.immunization())
     assert (filed.status, await patient.cards()) == (201, [])

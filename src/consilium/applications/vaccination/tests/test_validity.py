@@ -188,7 +188,7 @@ def test_an_update_to_not_administered_invalidates_the_earlier_message():
     assert added.vaccination
 
 
-def test_an_ambiguous_heading_is_judged_by_its_values():
+def test_an_ambiguous_column_heading_is_interpreted_from_the_columns_values():
     row = {"Patient": "40711", "First Name": "Ada", "Last Name": "Example", "DOB": "1985-03-02", "CVX": "03"}
     one = read(table({**row, "Date": "2023-11-14", "Dose": "0.5 mL", "Site": "Left Deltoid"}))
     assert (one.name, one.dose, one.place) == ("Ada Example", None, "")

@@ -27,7 +27,9 @@ CHARTS_PER_REQUEST: Final = 20
 CONCURRENT_CHARTS_MAX: Final = 4
 CHANGED_CHARTS_MAX: Final = 500
 SETTLED_MS: Final = 15_000
-"""The time after which every gateway's copy of a chart includes a change. Until then, the chart is read again."""
+"""The delay after which every gateway's cached chart includes a change. Until it has passed, a changed chart is read
+again.
+"""
 UNREADABLE: Final = frozenset({"gateway.denied", "gateway.out_of_scope", "erasure.erased"})
 
 

@@ -27,16 +27,22 @@ from consilium.client import require_not_erased
 from consilium.ledger.api import Refused
 
 LOCKS: Final = 32
-"""Patients share this many locks, because SQLite keeps a file for each."""
+"""The number of locks that all patients share. There is no lock per patient, because each lock needs a file with
+SQLite.
+"""
 LOCK_TIMEOUT_S: Final = 30.0
 NORMAL_CONFIDENTIALITY: Final = {
     "system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality",
     "code": "N",
 }
-"""The security label that puts the cards document in the general category, like the vaccinations in it."""
+"""The security label that puts the document with a patient's health cards in the general (non-sensitive) category, like
+the vaccinations in it.
+"""
 
 Action = Literal["add", "correct", "reinstate"]
-"""`correct` may replace a certificate that has other details, and `reinstate` may also undo a revocation."""
+"""What certifying a dose may do. `add` creates a certificate, `correct` may replace one that has different details, and
+`reinstate` may also undo a revocation.
+"""
 
 
 class DoseRegistry:
@@ -57,7 +63,9 @@ class DoseRegistry:
         return doses.id_of(self.context.database, dose.account, dose.vaccination)
 
     async def catch_up(self) -> None:
-        """Apply the ledger's withdrawals and corrections."""
+        """Update the stored doses and cards with the certificate withdrawals and corrections that the ledger has
+        recorded.
+        """
         await revocation.catch_up(self.session, self.store)
 
     @asynccontextmanager
@@ -113,7 +121,9 @@ class DoseRegistry:
         return matching_doses[0] if len(matching_doses) == 1 else stored_dose
 
     async def require_permit(self) -> str:
-        """Return the institution's name in its permit. Raises `vaccination.not_permitted`."""
+        """Check that the institution has a valid permit to certify vaccinations, and return its name in that permit.
+        Raises `vaccination.not_permitted`.
+        """
         permit = await self.session.state(contract.PERMITS, self.session.identity)
         if permit is None or permit.not_after <= await self.session.tip_ms():
             raise contract.NOT_PERMITTED(self.session.identity.hex())
@@ -207,7 +217,7 @@ class DoseRegistry:
 
 
 def reference_of(full_certificate: certificate.Certificate) -> CertificateReference:
-    """Return the key and root of a complete certificate."""
+    """Return the ledger key and Merkle root of a complete certificate."""
     return CertificateReference(
         certificate.signing_key(full_certificate).public, bytes(fields.root_of(full_certificate.shown) or b"")
     )

@@ -136,7 +136,9 @@ async def _apply(registry: DoseRegistry, batch: Sequence[SubmittedDose], index: 
 
 
 async def _exclude(registry: DoseRegistry, batch: Sequence[SubmittedDose], index: int) -> DoseResult:
-    """Skip a dose. If its sender retracts it without a replacement and it is certified, revoke the certificate."""
+    """Handle a submitted dose that cannot be certified. It is skipped, and its existing certificate is revoked if the
+    sender retracts the dose without a replacement.
+    """
     submitted_dose = batch[index]
     dose = (
         submitted_dose.dose

@@ -276,7 +276,7 @@ async def settle(
 @app.command("clear", epilog=example("consilium visit clear --node demo/node-0"))
 @signed(by=anybody)
 async def clear(session: Session) -> Answer:
-    """Remove your institution's visits and offers from the ledger once they are thirty days past."""
+    """Remove your institution's visits and offers from the ledger if they ended at least thirty days ago."""
     object_ids = dict[bytes, None]()
     async for ledger_event in events_of(
         session.rpc, (contract.HOURS.name, contract.CHANGED.name), session.identity

@@ -29,9 +29,11 @@ from consilium.formats import money
 from consilium.ledger.api import Refused, SigningKey
 
 CLOCK_SKEW_MS_MAX: Final = 2 * MINUTE_MS
-"""The clock difference that triggers a warning. An idle network produces a block every half minute."""
+"""The difference between the local clock and the latest block time that triggers a warning. It allows for an idle
+network, which produces a block only every half minute.
+"""
 NEXT: Final = 0
-"""The sentinel for the next free slot."""
+"""The sentinel time that requests the next free appointment slot."""
 _REGION: Final = re.compile(r"[A-Z]{2}(-[A-Z0-9]{1,3})?")
 _DIGITS: Final = re.compile(r"[0-9a-fA-F…. ]+")
 

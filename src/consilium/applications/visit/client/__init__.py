@@ -618,7 +618,8 @@ async def settle(session: Session, visit: bytes, *, with_: Sequence[Act] = ()) -
 
 
 async def tidy(session: Session) -> list[VisitDetails]:
-    """Settle or refund a clinic's visits of the past two and next six weeks, wherever possible.
+    """Collect or refund the fees of a clinic's visits wherever possible, for visits from two weeks ago to six weeks
+    ahead.
 
     Returns:
         The affected visits in their previous state.
@@ -743,7 +744,9 @@ async def _dry_run_and_submit(session: Session, operations: Sequence[Operation])
 
 
 async def _next_block_ms(session: Session) -> int:
-    """Estimate the next block's time, so that a dry run need not wait for an idle network's half-minute block."""
+    """Estimate the next block's time, so that a dry run need not wait up to half a minute for a block on an idle
+    network.
+    """
     status = await session.rpc.status()
     tip_ms, clock = int(status["tip_time_ms"]), status.get("clock") or {}
     return max(tip_ms, int(clock["time_ms"])) if clock.get("quorum") else tip_ms

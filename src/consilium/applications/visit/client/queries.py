@@ -116,7 +116,7 @@ async def hours(session: Session, clinic: bytes, from_ms: int, until_ms: int) ->
 
 
 async def show(session: Session, visit_id: bytes) -> VisitDetails:
-    """Return a visit by its id. Raises `visit_id.unknown` if it does not exist."""
+    """Return a visit by its id. Raises `visit.unknown` if it does not exist."""
     return (await load_visits(session, [visit_id]))[0]
 
 

@@ -18,7 +18,7 @@ COUNTRIES: Final = ("US", "GB", "DE")
 SLOT_MINUTES: Final = 20
 SLOTS: Final = 12
 LEAD_MS: Final = 10 * contract.MINUTE_MS
-"""The first slot begins so soon that its waiting room is already open."""
+"""The time until the first demo slot begins. It is short enough that the slot's waiting room is already open."""
 REASONS: Final = (
     "Sore throat and fever for three days",
     "Blood pressure review",

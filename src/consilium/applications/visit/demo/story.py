@@ -19,7 +19,9 @@ FEE: Final = "40.00 EUR"
 GIFT: Final = "100.00"
 MINUTES: Final = 20
 AHEAD_MS: Final = 5 * contract.MINUTE_MS
-"""Within the fifteen minutes before the start, so that both sides can join immediately."""
+"""The time until the demo visit starts. It is within the fifteen-minute check-in window, so both sides can join
+immediately.
+"""
 
 
 class Doctor(NamedTuple):

@@ -61,7 +61,7 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SignedJoin(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The hexadecimal body of a `visit.join` that the clinician's key for the offer has signed."""
+    """The hexadecimal body of a `visit.join` operation, signed with the clinician's session key."""
 
     join: staff.Body
 

@@ -174,7 +174,7 @@ def test_an_interrupted_booking_can_be_retried_with_its_booking_code() -> None:
     assert other["error"]["code"] == "visit.bad_letter"
 
 
-def test_the_booking_code_is_shown_after_ctrl_c_but_not_after_a_rejection(
+def test_the_booking_code_is_shown_after_ctrl_c_but_not_after_a_rejected_booking(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     assert "slip" not in node().run(app, "book", NORTH, FIRST, *AT_HOME, "--region", "FR", status=1)

@@ -86,7 +86,7 @@ def nothing_is_owed(world: ContractHarness) -> None:
     assert collect(world) == "accounts.not_pledged"
 
 
-def test_submitting_the_fee_pledge_alone_does_not_block_the_booking() -> None:
+def test_a_booking_succeeds_if_its_escrow_operation_was_already_submitted_separately() -> None:
     """Others see on its way that the money is to wait, and any of them may hand that in alone."""
     world = offered()
     signed = pledging(world)
@@ -294,7 +294,7 @@ def test_a_booking_token_cannot_be_reused_after_its_visit_is_cleared(world: Cont
     assert world.refused(SOUTH, cases.booking(world, label="later")) == "visit.slip_used"
 
 
-def test_a_booking_token_can_use_the_attendance_fact_but_not_the_billing_facts(
+def test_a_booking_token_can_use_the_attendance_attestation_but_not_the_billing_ones(
     world: ContractHarness,
 ) -> None:
     at(joined(world, *BOTH), 20)

@@ -50,7 +50,7 @@ class ApplicationView:
         return self.institutions[site].gateway_url
 
     def staff(self, role: str) -> DemoStaff:
-        """Return the person who has a role."""
+        """Return the fictional staff member who plays a demo role."""
         return self.staff_by_role[role]
 
     async def grant(self, role: str, *staff_roles: str) -> None:
@@ -59,7 +59,7 @@ class ApplicationView:
         await self.institutions[person.site].grant(person.wallet.identity, staff_roles)
 
     async def add_patients(self, site: DemoSite, count: int) -> Sequence[DemoPatient]:
-        """Register more patients."""
+        """Register `count` more fictional patients at a demo institution."""
         return await self.institutions[site].admit(list(islice(self.patient_numbers, count)))
 
     async def configure(self, site: DemoSite, settings: Mapping[str, Any]) -> None:
@@ -90,7 +90,7 @@ class ApplicationView:
         self.state.patient_data[self.application] = value
 
     def show_code(self, role: str, label: Mapping[str, str], code: str) -> None:
-        """Display a code on a role's card, if the demo has that role."""
+        """Show a code that a visitor can copy in a role's entry on the demo's roles page, if the demo has that role."""
         if role in self.state.roles:
             self.state.roles[role].codes.append(Code(dict(label), code))
 

@@ -124,7 +124,7 @@ class Institution:
         return list(await asyncio.gather(*admissions))
 
     async def admit_child(self) -> DemoPatient:
-        """Register the child of the demo's parent."""
+        """Register the demo's child patient, whose mother is his guardian."""
         return await self._admit(family.CHILD, *family.child_chart(await self._prepare_registration()))
 
     async def _prepare_registration(self) -> str:

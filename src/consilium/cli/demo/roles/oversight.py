@@ -47,7 +47,9 @@ ROLES: Final = (
 
 
 async def seed(demo: DemoNetwork) -> None:
-    """Create the proposal, the read and the emergency."""
+    """Create demo data for the operator and the auditor: an open governance proposal, a read without a treatment
+    relationship, and a break-glass emergency.
+    """
     await asyncio.gather(_propose(demo), _read_without_relationship(demo), _declare_emergency(demo))
 
 

@@ -57,9 +57,10 @@ _log = structlog.get_logger("demo")
 
 
 def demo_modules(only: Collection[str] | None = None) -> dict[str, ModuleType]:
-    """Import the `demo_data` modules of all applications, or of `only` some. This call blocks.
+    """Import the `demo_data` modules of all applications, or of those named in `only`. This call blocks.
 
-    The console and the audit workspace count as one application, `audit`, and so do the patient's `uploads`.
+    Two built-in modules count as applications: `audit` for the operator console and the audit workspace, and `uploads`
+    for the patient's own records.
     """
     built_in = {name: module for name, module in BUILT_IN.items() if only is None or name in only}
     applications = {
@@ -97,7 +98,9 @@ async def seed(
 
 
 async def keep_running(demo: ApplicationView, modules: Mapping[str, ModuleType]) -> None:
-    """Run the `run` functions of the seeded applications, such as one that simulates devices."""
+    """Run the background tasks (`run` functions) of the applications that have demo data, such as a
+    device simulator.
+    """
 
     async def run(name: str) -> None:
         try:

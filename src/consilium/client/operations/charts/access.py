@@ -85,8 +85,9 @@ class Asked:
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """A decrypted record. `written` gives the basis for writing it and whether that is confirmed, or None if the
-    network did not yet require one. `evidence` is None unless the request has `with_evidence`.
+    """A decrypted record. `written` gives the author's authorisation to write to this chart and whether that is
+    confirmed, or None if the network did not yet require one. `evidence` is None unless the request has
+    `with_evidence`.
     """
 
     record: bytes
@@ -105,7 +106,7 @@ class Opened:
 class Withheld:
     """An allowed record that could not be fetched or decrypted, with the error.
 
-    `record` is None for a whole verdict.
+    `record` is None if the error applies to all the records of the verdict with the index `verdict`.
     """
 
     verdict: int
@@ -438,7 +439,7 @@ async def _collect(
     *,
     proofs: bool,
 ) -> Fetched:
-    """Ask each custodian at most once.
+    """Fetch and decrypt the records that a decision allows, asking each custodian at most once.
 
     For a decision that lists its records, the first round asks only enough custodians to decrypt them.
     Without `proofs`, this raises _ProofsNeeded as soon as a record does not open.
@@ -813,7 +814,9 @@ async def _with_writing_basis(
     opened_records: Sequence[Opened],
     allowed_records: Mapping[bytes, tuple[records.Record, int]],
 ) -> tuple[Opened, ...]:
-    """Attach each record's basis for writing, and sort unconfirmed records last."""
+    """Attach to each record its author's authorisation to write to the chart, as the ledger stores it. Sort the records
+    whose authorisation is unconfirmed last.
+    """
     bundles = list(
         dict.fromkeys(
             (allowed_records[record.record][0].author, allowed_records[record.record][0].bundle)

@@ -53,9 +53,9 @@ class Decisions(Protocol):
         ...
 
     def ended(self, asked: Asked, refusal: Refused) -> bool:
-        """Report that a custodian considers the decision ended.
+        """Report that a custodian has rejected this access decision as no longer valid.
 
-        Return True if it was reused, so that a new request may succeed.
+        Return True if the decision was reused from an earlier attempt, so that a new request may succeed.
         """
         ...
 
@@ -111,9 +111,9 @@ class _Kept(codec.Wire, frozen=True):
 
 
 class KeptDecisions:
-    """A decision source that stores decisions in `folder` until `forget_all`.
+    """A source of access decisions that stores them in `folder` for reuse, until `forget_all` deletes them.
 
-    `tell` is called when a stored one has ended.
+    The callback `tell` is called if a stored decision is no longer valid.
     """
 
     def __init__(
@@ -172,7 +172,9 @@ class KeptDecisions:
         return access_request
 
     def ended(self, asked: Asked, refusal: Refused) -> bool:
-        """Delete an ended decision. Return True if it came from an earlier attempt."""
+        """Delete a stored access decision that is no longer valid. Return True if it was reused from an earlier
+        attempt.
+        """
         path = self._paths_by_transaction.pop(asked.transaction, None)
         if path is not None:
             path.unlink(missing_ok=True)

@@ -138,7 +138,9 @@ class _Receipts:
 
 
 class _Exporter:
-    """Collects one export in a staging folder. A guardian has no category map."""
+    """Collects one patient's export in a staging folder. `class_map`, the patient's map of sensitivity categories, is
+    None if a guardian exports.
+    """
 
     def __init__(self, session: Session, patient: bytes, folder: Path, class_map: ClassMap | None) -> None:
         self._session = session

@@ -200,7 +200,9 @@ class _Verifier:
         yield from _fault(layout.SIGNATURE_FILE, self._check_signature)
 
     def _prove(self, record_hex: str, omission_code: str | None, facts: dict[bytes, Facts]) -> None:
-        """Add the facts about a listed record to `facts`, if it is the patient's."""
+        """Look up a record that the export lists in the ledger entries that its receipts prove. Add the result to
+        `facts` if the record is the patient's.
+        """
         record_facts = layout.facts_of(self, bytes.fromhex(record_hex))
         if record_facts is not None and record_facts.patient != self._patient:
             raise Refused("export.invalid", "it belongs to another patient")

@@ -61,7 +61,7 @@ class Reading:
     proof: ProvedReading
 
     def is_late(self, now_ms: int) -> bool:
-        """Return whether the ledger commitment was late or is overdue."""
+        """Return whether this log entry was not committed to the ledger within COMMITTED_WITHIN_MS of the read."""
         return (self.committed_ms or now_ms) > self.read_ms + COMMITTED_WITHIN_MS
 
 

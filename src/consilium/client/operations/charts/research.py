@@ -140,13 +140,14 @@ async def record_use(session: Session, disclosure: Disclosure, patients: Sequenc
 async def kept_out(
     session: Session, patients: Sequence[bytes], *, by_objection: bool = False, whole: bool = False
 ) -> dict[bytes, str]:
-    """Return the patients whom `exclusions` excludes, and record the institution's own use of the others' data.
+    """Return the patients whose data the institution may not use for research, and log its research use of all the
+    other patients' data.
 
     Args:
         session: The researching institution's session.
         patients: The patients to check.
-        by_objection: As for `exclusions`.
-        whole: As for `exclusions`.
+        by_objection: Whether to include undecided patients if opt-out use is allowed.
+        whole: Whether to check all sensitivity categories instead of only the general one.
 
     Returns:
         The reason for each excluded patient.
@@ -198,7 +199,9 @@ def _exclusion_reason(
     checks_all_categories: bool,
     state: StateReader,
 ) -> str | None:
-    """Return why the ledger would not permit the use, or None. The reason is SILENT only if there is no other."""
+    """Return why the ledger would not permit research use of a patient's data, or None if it would. SILENT (the patient
+    has not decided) is returned only if no other reason applies.
+    """
     account = records.PATIENTS.get(state, patient)
     compartments_by_id = {
         compartment_id: records.COMPARTMENTS.get(state, compartment_id)

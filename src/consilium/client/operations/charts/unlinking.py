@@ -186,7 +186,9 @@ def _available_wallets(wallet: Wallet, other: Wallet | bytes) -> list[Wallet]:
 async def _links_between(
     session: Session, wallets: Sequence[Wallet], other_account_id: bytes, custodians: Sequence[RpcClient]
 ) -> dict[bytes, list[LinkedAccount]]:
-    """Return the link records that remain in each available account. After a crash, only one account may have one."""
+    """Return, for each account whose wallet is given, the records that still link it to the other account. After a
+    crash, only one of the two accounts may still have such a record.
+    """
     account_ids = {wallets[0].identity, other_account_id}
     links_by_account = {
         wallet.identity: [
@@ -202,8 +204,8 @@ async def _links_between(
 async def _collect_activity(
     session: Session, wallets: Sequence[Wallet], links: Sequence[LinkedAccount]
 ) -> list[Meanwhile]:
-    """Collect each account's reads and new records, excluding records created by linking or by this institution's
-    moves.
+    """Collect the reads and new records of each account since it was linked. Exclude the records that were created by
+    the linking itself, or when this institution moved a misfiled record.
     """
     records_by_account = {
         wallet.identity: await records_of(session.rpc, wallet.identity) for wallet in wallets

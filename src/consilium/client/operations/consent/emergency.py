@@ -221,7 +221,9 @@ def _emergency_id(event_kind: str, event_data: bytes) -> bytes | None:
 def _author_and_bundle(
     event_kind: str, event_data: bytes, subjects: Sequence[bytes]
 ) -> tuple[bytes | None, bytes | None]:
-    """Return the author and bundle from a notification about written records, otherwise two Nones."""
+    """Return the author and bundle id from an event about records that were written without authorisation. Return two
+    Nones for any other event.
+    """
     match event_kind:
         case writing.WITHOUT_REASON.name:
             return subjects[1], codec.decode(event_data, writing.Recorded, EVENT_BYTES_MAX).bundle

@@ -219,7 +219,9 @@ def _copy_id(session: Session, other_first_key: bytes, account_id: bytes, copy_n
 
 
 async def _copy_ids(session: Session, other_account_id: bytes, account_id: bytes) -> list[bytes]:
-    """Return the ids of the consents in `account_id` that are copies from the other account."""
+    """Return the ids of the denial consents that were copied to the account `account_id` from the linked account
+    `other_account_id`.
+    """
     other_first_key = await _first_key(session, other_account_id)
     copy_ids: list[bytes] = []
     while len(copy_ids) < COPIES_MAX:
@@ -269,8 +271,8 @@ def _consent_in_force(state: StateReader, consent_id: bytes) -> Consent | None:
 async def _allowed_regions(
     session: Session, account_id: bytes, own_consents: Iterable[Consent], since_ms: int
 ) -> list[AccessRegion]:
-    """Return the access that the account allowed when it was linked and still allows, by consent, policy or
-    guardianship.
+    """Return the scopes of access that the account already permitted when it was linked to another account, and that it
+    still permits through a consent, the network's policy or a guardianship.
     """
     patient_state = await session.state(records.PATIENTS, account_id)
     all_compartments = frozenset(patient_state.compartments if patient_state is not None else ())
@@ -368,7 +370,9 @@ async def _compartment_mapping(
 
 
 async def _class_map(session: Session, wallet: Wallet) -> ClassMap | None:
-    """Return the wallet's category map, or None if another wallet created the compartments."""
+    """Return the map from sensitivity categories to the patient's compartments, or None if this wallet cannot derive it
+    because another wallet created the compartments.
+    """
     try:
         return await recording.class_map_from(session, wallet)
     except Refused as refusal:
@@ -380,9 +384,9 @@ async def _class_map(session: Session, wallet: Wallet) -> ClassMap | None:
 async def _overlap_predicate(
     session: Session, consents: Sequence[Consent], allowed_regions: Sequence[AccessRegion]
 ) -> denials.ActorsOverlap:
-    """Build a predicate for whether two actor ids overlap.
+    """Build a function that returns whether two grantee ids may cover the same reader.
 
-    An institution overlaps its staff, and a team overlaps everyone.
+    For example, an institution's id also covers its staff. A team is assumed to overlap with every grantee.
     """
     actors = {actor for stored_consent in consents for actor in consent.actors_of(stored_consent.provisions)}
     actors |= {region.actor for region in allowed_regions}

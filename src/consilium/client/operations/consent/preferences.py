@@ -61,8 +61,8 @@ async def set_preferences(
 async def _set_all(
     session: Session, body: preferences.ChangePreferences
 ) -> tuple[preferences.Preferences, Committed]:
-    """Set all preferences together, as protocol versions before 4 require, and restore any concurrent change that this
-    overwrote.
+    """Write all of a patient's preferences in one operation, as protocol versions before 4 require. If that overwrites
+    a concurrent change from another device, write again to restore that change.
     """
     requested_changes = {
         name: value for name, value in msgspec.structs.asdict(body).items() if value is not None

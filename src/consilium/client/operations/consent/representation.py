@@ -200,7 +200,9 @@ async def take_over(
 
 
 async def _recommit_categories(session: Session, new_wallet: Wallet) -> list[bytes]:
-    """Return the new wallet's commitments to the compartments' categories, if the session's wallet knows them."""
+    """Recompute, with the new wallet's secrets, the hash commitment to each compartment's sensitivity category. Return
+    an empty list if the session's wallet does not know the categories.
+    """
     try:
         class_map = await class_map_from(session, session.wallet.speaking_for(session.identity))
     except Refused as refusal:
@@ -211,7 +213,8 @@ async def _recommit_categories(session: Session, new_wallet: Wallet) -> list[byt
 
 
 async def new_key_proof(session: Session, patient: bytes, fresh: Wallet) -> bytes:
-    """Return the new wallet's signature that it accepts the patient's account in its current generation.
+    """Return the new wallet's signature that it agrees to take over the patient's account. The signature is bound to
+    the account's current generation number.
 
     Args:
         patient: The patient's id.

@@ -52,7 +52,9 @@ class Scope:
 
 @dataclass(frozen=True, slots=True)
 class TagReport:
-    """The number of stored links to a person's tag, its lookups (newest first) and the institutions that failed."""
+    """A report on a person's enrolment tag: how many stored links lead from their national identifier to it, who looked
+    it up (newest first), and which institutions failed to respond.
+    """
 
     links: int
     lookups: tuple[LineValue, ...]
@@ -187,7 +189,9 @@ async def institution_of(session: Session) -> bytes:
 
 
 async def can_name_accounts(session: Session) -> bool:
-    """Return whether the session's institution runs a validator, and so may pass a `patient` to `obtain`."""
+    """Return whether the session's institution runs a validator. Only such an institution may pass a patient's account
+    id to `obtain` when it requests an enrolment tag.
+    """
     own_institution = await institution_of(session)
     return any(member.institution == own_institution for member in await patients.all_members(session))
 
@@ -232,8 +236,8 @@ async def _at_current_height(
 
 
 async def _tag_stores(session: Session, scope: Scope, members: Sequence[Member]) -> dict[bytes, Member]:
-    """Map each enrolling institution to the institution that stores its tags. Only institutions with a validator store
-    tags, because all callers must choose the same one.
+    """Map each institution that enrols people in the trial or programme to the institution that stores its enrolment
+    tags. Only institutions with a validator store tags, because all callers must choose the same store.
     """
     direct_members = {member.institution: member for member in members}
     members_by_id = {

@@ -83,7 +83,8 @@ def restoration(chain_id: bytes, renewed: Wallet) -> ballot.RestoreKeys:
 async def begin_epochs(
     session: Session, institution: bytes, patient: bytes, epochs: Sequence[renewal.NextEpoch]
 ) -> Committed:
-    """Start new epochs for a patient's exposed compartments, as the renewer that a vote has named.
+    """Rotate the keys of a patient's compartments whose complete secret `institution` once held, by starting new key
+    epochs. The caller must be the institution that a governance vote has appointed to renew those keys.
 
     Args:
         institution: The institution that held the compartments' secrets.

@@ -30,12 +30,16 @@ from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 
 FINDING: Final = "patients"
-"""The tag use for patient directories. Other uses yield unrelated tags (see `tag`)."""
+"""The label for deriving a national identifier's OPRF tag for the patient directories. Other labels yield unrelated
+tags (see `tag`).
+"""
 
 SILENCE_S: Final = 2.0
 """If a member has not responded within this time, another is asked as well."""
 LATE_S: Final = 5.0
-"""The timeout for each further response after the first. These requests are quick."""
+"""How long a request to all institutions waits for each further response once the first has arrived. These requests are
+normally quick.
+"""
 
 _LOCATOR: Final = Tag("consilium/patient-locator/1")
 _SEAL: Final = Tag("consilium/patient-seal/1")
@@ -182,7 +186,8 @@ async def install(session: Session, deals: Sequence[Deal], *, replace: bool = Fa
 async def tag(
     session: Session, number: OfficialNumber, members: Sequence[Member], use: str
 ) -> tuple[bytes, tuple[Fault, ...]]:
-    """Compute a national identifier's tag for one use.
+    """Compute a national identifier's tag, which is a pseudonym that several institutions derive jointly with an OPRF.
+    Each `use` gives a different tag.
 
     Any member can compute the tag for any use, so never publish one: see `enrolment_tags`. Only as many members as
     needed are asked; others are added if one fails or is slow.

@@ -318,7 +318,9 @@ def _with_chains_joined(
     corrections_by_record: Mapping[bytes, bytes],
     records_by_patient: Mapping[bytes, Sequence[bytes]],
 ) -> list[RecordLine]:
-    """Link the last record of each version chain that has reached its size limit to the record that continues it."""
+    """Link the versions of a record across version chains. The ledger limits the length of a chain, so the last record
+    of a full chain gets the first record of the next chain as its `later` version.
+    """
     summaries_by_id = {record_summary.record: record_summary for record_summary in record_summaries}
     owners = {
         record_id: (patient, summaries_by_id[record_id].author)
@@ -335,8 +337,8 @@ def _with_chains_joined(
 
 
 def _record_write_basis(event: Event, reasons_by_bundle: dict[tuple[bytes, bytes], writing.Written]) -> None:
-    """Update `reasons_by_bundle` from an event about a bundle's basis for writing, or about its confirmation or
-    hiding.
+    """Update `reasons_by_bundle` from an event that says on what authority a bundle of records was written, or that the
+    bundle was confirmed or hidden.
     """
     if event.kind in (writing.RECORDED.name, writing.WITHOUT_REASON.name):
         payload = codec.decode(event.data, writing.Recorded, EVENT_BYTES_MAX)

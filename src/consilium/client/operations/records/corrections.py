@@ -159,7 +159,11 @@ def newest_of(shown: Mapping[bytes, int], later: Mapping[bytes, bytes | None]) -
 
 
 def _newest(state: StateReader, record_id: bytes) -> bytes:
-    """Return a record's newest visible version with the same or a better confirmation rank."""
+    """Return the id of a record's newest visible version, skipping versions that are less trusted than the record
+    itself.
+
+    A confirmed version is trusted most, then an unconfirmed one, and then one that the patient has hidden.
+    """
     version_ids = corrections.versions_of(state, record_id)
     while (next_chain_start := next_chain(state, version_ids[-1], version_ids)) is not None:
         version_ids += corrections.versions_of(state, next_chain_start)

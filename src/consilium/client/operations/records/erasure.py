@@ -102,7 +102,11 @@ async def request(
 async def _further_chains(
     session: Session, erasure_id: bytes, patient: bytes, record_ids: Sequence[bytes] | None
 ) -> dict[bytes, bytes]:
-    """Return an erasure id and a record for each chain of the records' versions that contains none of `record_ids`."""
+    """Return the additional erasures that are needed to cover all versions of these records.
+
+    The ledger splits a long version history into several chains, and an erasure covers only the chains that it names.
+    For each chain that contains none of `record_ids`, the result maps a derived erasure id to the chain's first record.
+    """
     if not record_ids or not any(
         await session.states(VERSIONS, [*record_ids, *map(counterpart, record_ids)])
     ):
@@ -126,7 +130,9 @@ async def _further_chains(
 
 
 async def _further_pending(session: Session, erasure_id: bytes) -> list[bytes]:
-    """Return the pending erasures that `request` created for the further version chains of this erasure's records."""
+    """Return the ids of the additional erasures that `request` created together with this one and that are still
+    pending. They cover the record versions that one erasure could not include.
+    """
     erasure_state = await session.state(erasure_types.ERASURES, erasure_id)
     further_ids = (
         []
@@ -179,7 +185,8 @@ async def carry_out(session: Session, erasure: bytes) -> tuple[erasure_types.Era
 
 
 async def departed(session: Session, holders: Sequence[bytes]) -> list[bytes]:
-    """Return those of an erasure's holders that no longer run a validator, and so may never attest.
+    """Return those of the institutions holding erased data that no longer run a validator, and so may never attest that
+    they destroyed it.
 
     Args:
         holders: The institutions' ids.
@@ -466,7 +473,9 @@ async def _affected_compartments(
 
 
 async def _epoch_state_keys(session: Session, erasure_state: erasure_types.Erasure) -> list[bytes]:
-    """Return the state keys of the epochs whose key shares the erasure destroys, and of their former custodians."""
+    """Return the state keys of the ledger entries for each key epoch that the erasure destroys, and for the list of
+    that epoch's former custodians.
+    """
     if erasure_state.carried_out_ms is None:
         return []
     state_keys = []

@@ -132,7 +132,7 @@ class Certified:
 
     @property
     def missing(self) -> tuple[bytes, ...]:
-        """The holders that have not attested."""
+        """The institutions that held the erased data and have not yet attested that they destroyed it."""
         return tuple(holder for holder in self.holders if holder not in self.attested)
 
     @property

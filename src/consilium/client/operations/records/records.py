@@ -59,8 +59,8 @@ ANCHORING_MAX: Final = 4
 SIGNED_ENROLMENT_FIELDS: Final = ("key", "encryption_key", "proof")
 """The fields of an enrolment request that was signed elsewhere."""
 UNSORTED_PER_TRANSACTION: Final = 100
-"""The maximum number of records per transaction that are filed under all sensitive categories. Each lists all sensitive
-compartments, so it adds more weight.
+"""The maximum number of records in one transaction if their sensitivity category is unknown. Such a record lists all of
+the patient's sensitive compartments, so it costs more of the transaction's weight limit.
 """
 DELIVERIES_AT_ONCE: Final = 2 * DEPOSITS_PER_CALL_MAX
 """The number of patients whose key shares one client delivers concurrently. A higher number could make a healthy
@@ -70,8 +70,8 @@ _deliveries: Final[WeakValueDictionary[int, asyncio.Semaphore]] = WeakValueDicti
 SHARED_PAYLOADS_MAX: Final = 32
 SHARED_BYTES_MAX: Final = 32 * 1024
 IMPORTS_TOGETHER_MAX: Final = 128
-"""Concurrent imports within these limits are encrypted in one call to a worker thread, because a thread switch costs as
-much as encrypting one of them.
+"""The maximum number of small concurrent imports that are encrypted in one call to a worker thread. They share the call
+because a thread switch costs as much as encrypting one import.
 """
 _sealers: Final[WeakValueDictionary[asyncio.AbstractEventLoop, SharedThread]] = WeakValueDictionary()
 _NO_CUSTODIANS: Final[Mapping[bytes, RpcClient]] = {}

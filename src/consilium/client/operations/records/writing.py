@@ -19,14 +19,16 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 
 SHARED_VERSION_MIN: Final = 3
-"""The protocol version from which writing to a chart needs a basis."""
+"""The protocol version from which writing to a chart needs a basis, which is an authorisation such as an order or the
+patient's invitation.
+"""
 INVITED_MS: Final = DAY_MS
 """How long a patient's invitation to write lasts, which suffices for a large import."""
 
 
 class UnfoundedLine(NamedTuple):
-    """An institution's counts of records written without a basis in the current period, and when its write ban ends
-    (0 if none).
+    """An institution's counts of records that it wrote without authorisation in the current period, and when its ban on
+    such writes ends (0 if it has none).
     """
 
     institution: bytes
@@ -77,7 +79,8 @@ async def invite(patient: Session, author: bytes) -> None:
 
 
 async def lacks_reason(session: Session, author: bytes, patient: bytes) -> bool:
-    """Return whether records that `author` wrote for the patient now would be unconfirmed for lack of a basis.
+    """Return whether `author` lacks authorisation to write to the patient's chart, so that records written now would be
+    marked as unconfirmed.
 
     Args:
         author: The authoring institution's id.
@@ -97,7 +100,8 @@ async def lacks_reason(session: Session, author: bytes, patient: bytes) -> bool:
 
 
 async def confirm(session: Session, record: bytes) -> Committed:
-    """Confirm the bundle of a record that was written without a basis, as the patient or a representative.
+    """Confirm a record that was written without authorisation, together with the rest of its bundle, as the patient or
+    a representative.
 
     Args:
         record: The id of any record in the bundle.
@@ -114,7 +118,8 @@ async def confirm(session: Session, record: bytes) -> Committed:
 
 
 async def hide(session: Session, record: bytes) -> Committed:
-    """Hide the bundle of a record that was written without a basis. Nothing is deleted, and `confirm` restores it.
+    """Hide a record that was written without authorisation, together with the rest of its bundle. Nothing is deleted,
+    and `confirm` restores the records.
 
     Args:
         record: The id of any record in the bundle.
@@ -131,7 +136,8 @@ async def hide(session: Session, record: bytes) -> Committed:
 
 
 async def stop(session: Session, author: bytes) -> Committed:
-    """Vote, as an institution that runs a validator, to temporarily ban `author` from writing without a basis.
+    """Vote, as an institution that runs a validator, to temporarily ban `author` from writing to charts for which it
+    has no authorisation.
 
     Args:
         author: The authoring institution's id.
@@ -147,7 +153,8 @@ async def stop(session: Session, author: bytes) -> Committed:
 
 
 async def unfounded(rpc: RpcClient) -> list[UnfoundedLine]:
-    """List the institutions that wrote without a basis in the current period or are banned, most writes first.
+    """List the institutions that wrote to charts without authorisation in the current period or are banned from doing
+    so, most writes first.
 
     Args:
         rpc: The client for a node.

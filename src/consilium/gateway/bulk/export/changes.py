@@ -28,7 +28,9 @@ from consilium.gateway.shared import rows
 TRANSACTION_TIMES_MAX: Final = 10_000
 """The number of `transactionTime` values that a series keeps. An older one is treated as any other time."""
 READINGS_MAX: Final = 256
-"""The number of exports that are remembered for each chart. Any older export is assumed to have covered the chart."""
+"""The number of past exports that are remembered for each chart. Any older export is assumed to have included the
+chart.
+"""
 DIGEST_BYTES: Final = 12
 
 
@@ -79,7 +81,8 @@ class ExportSeries:
     async def baseline(
         self, patient: bytes, current_copies: Sequence[ExportableEntry], since_ms: int, transaction_ms: int
     ) -> Baseline:
-        """Store a chart's current versions, and return the baseline for comparing them with the export at `since_ms`.
+        """Store a chart's current resource versions, and return the `Baseline` that shows which of them have changed
+        since the export at `since_ms`.
 
         A version may be absent from this export although it should have been included. The next export that finds it
         counts it as new.

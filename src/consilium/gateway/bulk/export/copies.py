@@ -28,7 +28,9 @@ BY_CONSENT: Final = "consent"
 
 @dataclass(frozen=True, slots=True)
 class ExportableEntry:
-    """An exportable entry and the time when it became available. `delete_by_ms` is None for the institution's own."""
+    """A chart entry that may be exported, and the time when it became available. `delete_by_ms` is the deadline for
+    deleting the copy, or None for the institution's own records.
+    """
 
     entry: Entry
     since_ms: int

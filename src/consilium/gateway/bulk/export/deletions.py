@@ -32,14 +32,16 @@ IN_ERROR: Final = "entered-in-error"
 
 
 class _Copy(NamedTuple):
-    """An exported version, and the time at which an export first found the resource gone, or 0."""
+    """An exported version of a resource, and the time at which a later export first found that the resource was removed
+    (0 if it was not).
+    """
 
     record: bytes
     gone_ms: int = 0
 
 
 class DeletionTracker:
-    """Tracks the resources of one export, which began at `begun_ms`."""
+    """Tracks which previously exported resources one export must list as deleted. The export began at `begun_ms`."""
 
     def __init__(self, database: Database, requester: FhirRequester, begun_ms: int) -> None:
         self._database = database

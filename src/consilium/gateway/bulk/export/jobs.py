@@ -46,7 +46,9 @@ CONCURRENT_EXPORTS_MAX: Final = 2
 """The number of exports that one gateway runs concurrently. Others wait."""
 ID_BYTES: Final = 16
 PENDING_EVICTIONS_MAX: Final = 10_000
-"""If more evictions than this await the database, the gateway removes other institutions' records from all exports."""
+"""The limit on chart cache evictions that wait to be written to the database. Above it, the gateway removes other
+institutions' records from all exports.
+"""
 RELEASE_TIMEOUT_S: Final = 2.0
 
 _log = structlog.get_logger("gateway")
@@ -89,7 +91,9 @@ class Exports:
         self._run_slots = asyncio.Semaphore(CONCURRENT_EXPORTS_MAX)
         self._has_stored_external = False
         self._evicted_ids: set[bytes] = set()
-        """The patients and readers whose evictions are not yet stored in the database."""
+        """The ids of the patients and readers whose charts were evicted from the cache, until the database has recorded
+        those evictions.
+        """
         self._erased_patients: set[bytes] = set()
         self._eviction_lock = asyncio.Lock()
 
@@ -164,7 +168,9 @@ class Exports:
                 task.cancel()
 
     async def renew(self) -> None:
-        """Renew the leases of this gateway's runs, and end those whose job is gone. Call this every second or two."""
+        """Renew the leases of the export jobs that this gateway is running, and stop those that were deleted. Call this
+        every second or two.
+        """
         for run, task in list(self._runs.items()):
             try:
                 await self._database.run(self._store.renew, run.id)
@@ -174,7 +180,9 @@ class Exports:
                 task.cancel()
 
     async def sweep(self) -> None:
-        """Apply the evictions, and delete expired and discarded files. Call this every second."""
+        """Apply the pending chart cache evictions to the exports, and delete expired and discarded files. Call this
+        every second.
+        """
         await self._save_evictions()
         await self._database.run(self._store.expire)
         self._has_stored_external = any(
@@ -184,7 +192,7 @@ class Exports:
             await self._save_evictions()
 
     async def close(self) -> None:
-        """Stop this gateway's runs, and leave their jobs to the other gateways."""
+        """Stop the export jobs that this gateway is running, so that another gateway can restart them."""
         runs = dict(self._runs)
         for task in runs.values():
             task.cancel()
@@ -340,7 +348,7 @@ class Exports:
 
 
 def _register_external(run: _Run, chart: OpenChart) -> bool:
-    """Register a chart that has other institutions' records, and return whether it has any."""
+    """If a chart has other institutions' records, add its patient and expiry to the export run and return True."""
     if not any(chart_entry.decision is not None for chart_entry in chart):
         return False
     run.external_patients.add(chart.patient)

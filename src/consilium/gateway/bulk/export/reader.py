@@ -98,7 +98,9 @@ class ExportReader:
         return [copy for copy in current_copies if not since_ms or copy.since_ms > since_ms]
 
     def _derive_entries(self, patient: bytes, targets: list[ExportableEntry]) -> list[ExportableEntry]:
-        """Return the selected Provenances and Organizations. A Provenance has its target's file and deadline."""
+        """Return the requested Provenances and Organizations for exported resources. A Provenance inherits the deletion
+        deadline of its target, and whether it goes into the file of other institutions' records.
+        """
 
         def select_readable(copies: list[ExportableEntry]) -> list[ExportableEntry]:
             copies = [

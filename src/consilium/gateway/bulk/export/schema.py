@@ -17,7 +17,8 @@ JOBS: Final = SCHEMA.table(
     sa.Column("state", sa.LargeBinary, nullable=False),
     backed_up=False,
 )
-"""A *run* is one gateway's attempt at a job. There are at most `store.EXPORTS_MAX` jobs."""
+"""The table of export jobs, of which there are at most `store.EXPORTS_MAX`. A *run* is one gateway's attempt at a job.
+"""
 PATIENTS: Final = SCHEMA.table(
     "patients",
     sa.Column("job", sa.Text, primary_key=True),
@@ -42,7 +43,9 @@ DISCARDED: Final = SCHEMA.table(
     sa.Column("only_others", sa.Boolean, nullable=False),
     backed_up=False,
 )
-"""The runs whose chunks are no longer served. They are deleted a few at a time, to keep transactions short."""
+"""The export attempts (runs) whose file chunks are no longer served. The chunks are deleted a few at a time, to keep
+transactions short.
+"""
 EXPORTED: Final = SCHEMA.table(
     "exported",
     sa.Column("requester", sa.LargeBinary, primary_key=True),

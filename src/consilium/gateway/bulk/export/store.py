@@ -30,7 +30,7 @@ RETENTION_MS: Final = 60 * 60 * 1000
 EXPORTS_MAX: Final = 32
 """The maximum number of waiting, running and finished exports."""
 RUNS_MAX: Final = 5
-"""An export fails if it has been interrupted this many times."""
+"""The maximum number of attempts at an export. It fails once it has been interrupted this many times."""
 CHUNKS_PER_TRANSACTION: Final = 32
 
 
@@ -196,7 +196,7 @@ class ExportStore:
         external_patients: Collection[bytes],
         others_until_ms: int | None,
     ) -> bool:
-        """Record a run's progress, and the patients whose charts have other institutions' records.
+        """Record the progress of an export attempt, and the patients whose charts have other institutions' records.
 
         Return whether such records may still be added.
         """

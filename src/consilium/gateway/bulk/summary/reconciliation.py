@@ -119,7 +119,7 @@ def is_in_effect(record: Record) -> bool:
 
 
 def is_past_problem(record: Record) -> bool:
-    """Return whether a Condition is over."""
+    """Return whether a Condition is a past problem rather than a current one."""
     has_abated = any(
         name.startswith("abatement") and value is not None for name, value in record.resource.items()
     )

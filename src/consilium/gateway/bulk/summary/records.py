@@ -97,7 +97,7 @@ _NUMBER: Final = re.compile(r"(?<![^\W_])\d")
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Record:
-    """A chart entry with what the lists need to know about it.
+    """A chart entry with the name, dates and statuses that the patient summary's lists need.
 
     Attributes:
         name: The name of its subject, or an empty string.
@@ -296,7 +296,9 @@ def _status(status_element: Any) -> str:
 
 
 def _period_limits(entry: Entry, boundary: str) -> list[ClinicalDate]:
-    """Return the starts or ends of a resource's period. A dosage has a limit only if each of its steps has one."""
+    """Return the start or end dates of a resource's period, or else of its dosage steps. The result is empty unless
+    every step has such a date.
+    """
     own_limits = (
         select(entry.resource, f"{_OWN_PERIODS[entry.type]}.{boundary}") if entry.type in _OWN_PERIODS else []
     )

@@ -42,7 +42,7 @@ class KnownPatients(Protocol):
     """A lookup of imported patients, implemented by the import journal. It blocks on disk I/O."""
 
     def known_by(self, person: PatientKey) -> Sequence[Person]:
-        """Return the patients with this medical record number key."""
+        """Return the imported patients whose medical record number has this lookup key."""
         ...
 
 

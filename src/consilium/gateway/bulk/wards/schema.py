@@ -25,7 +25,9 @@ MEMBERS: Final = SCHEMA.table(
     sa.Column("record_number", sa.LargeBinary, index=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
 )
-"""A member whose record number has no account yet has no patient, and is encrypted under the institution's key."""
+"""The table of list members. If a member's record number matches no account yet, the row has no patient and is
+encrypted under the institution's key.
+"""
 
 
 @SCHEMA.before_erasure

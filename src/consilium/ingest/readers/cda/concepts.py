@@ -84,7 +84,7 @@ def _with_translations(node: Node) -> list[Node]:
 
 
 def codes(node: Node) -> set[str]:
-    """Return an element's code and its translations without using them."""
+    """Return an element's code and its translations, without marking them as converted."""
     return {code_node.peek("code") for code_node in _with_translations(node)} - {"", node.peek("nullFlavor")}
 
 

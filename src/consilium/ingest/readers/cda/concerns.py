@@ -190,7 +190,9 @@ def _substance(node: Node) -> Json:
 
 
 def _reactions(builder: Builder, node: Node) -> tuple[list[Json], str]:
-    """Return the reactions, and the allergy's own severity as text if no reaction can carry it."""
+    """Return an allergy's reactions, and its overall severity as text if that severity is not stored in
+    any reaction.
+    """
     overall_severity, overall_text = _severity(node)
     reactions = []
     is_severity_in_reaction = False

@@ -68,7 +68,7 @@ class Source:
         return self._indexes[element].get(name, [])
 
     def forget_since(self, count: int) -> None:
-        """Undo all marks of use except the first `count`, so that the later values count as unused again."""
+        """Mark values as unconverted again, except the first `count` that the conversion used."""
         while len(self.used) > count:
             self.used.popitem()
 
@@ -115,7 +115,7 @@ class Node:
         return next(iter(self.children(path)), Node(self.source, None))
 
     def peek(self, attribute: str) -> str:
-        """Return an attribute without using it, or an empty string."""
+        """Return an attribute's value without marking it as converted, or an empty string if it is absent."""
         return "" if self.element is None else self.element.get(attribute, "").strip()
 
     def take(self, attribute: str) -> str:

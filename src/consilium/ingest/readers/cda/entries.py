@@ -149,7 +149,7 @@ def _observation(
 
 
 def _wrapped(builder: Builder, node: Node, suggested_kind: str | None) -> list[Json]:
-    """Convert the problems, allergies or medications that an act only groups."""
+    """Convert the problems, allergies or medications inside a CDA `act` element that serves only as their container."""
     statements.require_event(node)
     if node.peek("negationInd") == "true":
         raise NotConvertedError("the whole group is negated")

@@ -30,7 +30,7 @@ from consilium.ingest.readers.hl7v2.syntax.times import time_ms
 
 _SUPERSEDED: Final = "a later message in the file replaces it"
 _REPORTED: Final = frozenset("FCPAR")
-"""The values of OBR-25 that show that an order in another type of message has results."""
+"""The values of OBR-25 that show that an order has results, even if its message is not a result message."""
 
 
 class Conversion:
@@ -163,7 +163,7 @@ class Conversion:
             yield from self._request(order, obr)
 
     def _unordered(self, order: Order) -> Iterator[Draft]:
-        """Yield the specimens and observations that belong to no request."""
+        """Yield the specimens and observations that belong to no OBR segment."""
         header = self._message.header
         is_of_visit = order.common is None and self._message.kind not in message_types.RESULTS
         key = ResourceKey(("measured", *self._visit_key)) if is_of_visit else identity.report(header, order)

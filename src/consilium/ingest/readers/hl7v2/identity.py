@@ -97,7 +97,9 @@ def request(header: Segment, order: Order) -> KeyParts:
 
 
 def request_alias(order: Order) -> KeyParts:
-    """Return the key that an order with both numbers has in a message with only the filler's, or else nothing."""
+    """Return an order's alternative key, which uses the filler's number. It is empty unless the order has both a
+    placer's and a filler's number.
+    """
     placer, filler = (_number(field_number, order.common, order.request) for field_number in (2, 3))
     return ("request 3", *filler) if placer and filler else ()
 
@@ -117,7 +119,7 @@ def treatment(segment: Segment, topic: KeyParts) -> ResourceKey:
 
 
 def diagnoses(visit_key: KeyParts, application: str) -> KeyParts:
-    """Return the topic of one application's list of a visit's diagnoses."""
+    """Return the key of the diagnosis list that one sending application keeps for a visit."""
     return ("diagnoses", *visit_key, application)
 
 

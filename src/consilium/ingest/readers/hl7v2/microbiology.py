@@ -55,7 +55,7 @@ class Isolates:
         self._parents_by_level: dict[str, Parent] = {}
 
     def begin(self, order: Order) -> Parent | None:
-        """Start the next order, and return the parent of all its results, if it has one."""
+        """Start processing the next order. Return the parent result that its OBR-26 or OBR-29 refers to, or None."""
         self._parents_by_level, self._untested_count, self._preceding = {}, 0, []
         obr = order.request
         if obr is None or not _names_parent(obr):

@@ -28,7 +28,9 @@ def of_message(message: ParsedMessage) -> list[tuple[Order, str]]:
 
 
 def new_status(order: Order) -> str | None:
-    """Return the status of a numbered order that names no service or medication, or else None."""
+    """Return an order's new status if the message changes only the status: it has an order number but no service or
+    medication. Otherwise return None.
+    """
     orc, obr = order.common, order.request
     if orc is None or orc.peek(1).upper() in _NEEDS_CONTENT or not identity.order_number(order):
         return None

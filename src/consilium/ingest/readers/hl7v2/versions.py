@@ -34,13 +34,13 @@ def resource_version(message: ParsedMessage, resource_type: str, key: ResourceKe
 
 
 def message_version(message: ParsedMessage) -> SourceVersion:
-    """Return the version of the message as a whole.
+    """Return a message's version metadata: its times, its order status changes and the resource groups that it
+    replaces.
 
-    The version names the groups that the message replaces: the lists that it carries, even empty ones, and the topics
-    that it retracts.
+    A message replaces the allergy and diagnosis lists that it contains, even empty ones, and anything that it retracts,
+    such as a visit or document.
 
-    Raises:
-        Refused: as `retractions.retracted_topics`.
+    Raises: Refused: as `retractions.retracted_topics`.
     """
     topics = {**retractions.list_keys(message), **retractions.retracted_topics(message)}
     groups = tuple(_group(message, topic) for topic in topics)

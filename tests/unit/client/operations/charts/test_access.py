@@ -499,7 +499,7 @@ async def test_a_read_does_not_wait_for_an_unresponsive_custodian_it_does_not_ne
     assert frozen.given_up == 4
 
 
-async def test_the_first_release_callback_fires_once_before_slow_custodians_answer(
+async def test_the_callback_for_the_first_released_record_fires_once_before_slow_custodians_answer(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.client.operations.charts.access.COPIED_S", 0.0)

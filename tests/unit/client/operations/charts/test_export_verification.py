@@ -154,7 +154,7 @@ def test_a_changed_record_is_detected_even_if_the_patient_signs_again(package, c
         ({"file": "../outside.json"}, "../outside.json is missing"),
     ],
 )
-def test_the_index_must_agree_with_the_evidence(package, change, fault):
+def test_an_export_whose_index_contradicts_the_record_proofs_fails_verification(package, change, fault):
     package.edit(layout.INDEX_FILE, lambda index: index["records"][0].update(change))
     package.repair(package.wallet)
     assert fault in package.faults()
@@ -384,7 +384,9 @@ async def test_preferences_and_representatives_are_exported_proved_and_reported_
     assert await code_of(refused) == "consent.not_the_patient"
 
 
-async def test_an_import_warns_first_and_last_of_denials_but_not_of_permits(care, tmp_path, monkeypatch):
+async def test_importing_an_export_warns_that_its_denials_do_not_apply_but_not_about_permits(
+    care, tmp_path, monkeypatch
+):
     await write(care, care.petra.identity, observation(b"1"))
     monkeypatch.setattr(import_report.ceremony, "read_genesis", lambda path: care.harness.genesis)
     for effect, expected in (("permit", False), ("deny", True)):
@@ -437,7 +439,9 @@ async def test_a_guardians_export_has_only_general_records(care, tmp_path):
     assert "the key is not the patient's" in package.faults()
 
 
-async def test_a_selection_has_only_its_records_and_their_corrections(care, chart, tmp_path):
+async def test_an_export_of_selected_records_has_only_those_records_and_their_corrections(
+    care, chart, tmp_path
+):
     (corrected,) = await write(care, care.petra.identity, observation(b"1.55"))
     await corrections.correct(care.north, {corrected: chart[0]})
     await care.tick()

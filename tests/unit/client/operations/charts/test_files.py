@@ -370,7 +370,9 @@ async def test_a_chart_lists_the_records_that_are_too_large_for_memory(
     assert [(one.record, one.refusal.code) for one in chart.withheld] == [(done.record, "vault.oversized")]
 
 
-async def test_a_read_with_files_works_with_a_node_of_an_earlier_release(hospital: Hospital) -> None:
+async def test_a_read_with_large_file_listing_works_with_a_node_that_lacks_that_option(
+    hospital: Hospital,
+) -> None:
     notes = await hospital.care.import_notes(2)
     await hospital.permit()
 

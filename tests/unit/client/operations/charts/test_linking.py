@@ -128,7 +128,7 @@ async def test_a_reader_of_one_chart_learns_of_the_linked_account(two: Two) -> N
         assert [linked.account for linked in await linking.links_of(two.care.north, one)] == [other.identity]
 
 
-async def test_link_records_are_confirmed(two: Two) -> None:
+async def test_the_records_that_link_two_accounts_have_a_confirmed_write_authorisation(two: Two) -> None:
     """The north has no reason to write into a chart of the south's, but that the patient is there."""
     await two.link()
     for wallet in (two.ada, two.eve):

@@ -72,7 +72,7 @@ async def test_a_denial_of_some_records_excludes_a_patient_from_opt_out_use():
         assert await research.exclusions(care.north, [petra], by_objection=True) == {petra: "conditional"}
 
 
-async def test_kept_out_logs_the_institutions_research_use_as_a_disclosure():
+async def test_filtering_a_research_cohort_logs_the_use_of_included_patients_as_a_disclosure():
     async with network() as care:
         petra = care.petra.identity
         await consent.grant(care.patient, care.north.identity, [RESEARCH], not_after_ms=FOREVER)

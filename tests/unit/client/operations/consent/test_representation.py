@@ -83,7 +83,7 @@ async def test_an_identity_that_is_not_a_patient_has_no_manager() -> None:
         assert await code_of(representation.account_of(care.south, bytes(16))) == "identity.unknown"
 
 
-async def test_consecutive_appointments_use_the_current_change_count() -> None:
+async def test_each_appointment_of_a_delegate_states_the_accounts_current_change_counter() -> None:
     """The second appointment names the count that the first made."""
     async with network() as care:
         for name in ("paul", "pia"):

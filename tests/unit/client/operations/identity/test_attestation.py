@@ -67,7 +67,7 @@ async def test_local_and_draft_co_signing_submit_the_same_operation() -> None:
     assert verify(second.key, digest, second.signature)
 
 
-async def test_a_draft_needs_a_co_signature_and_its_own_sender_and_network() -> None:
+async def test_a_draft_is_rejected_if_unsigned_or_for_another_sender_or_network() -> None:
     session = Told(SENDER)
     draft = attestation.drafted(session, "emergency.declare", BODY)
     with pytest.raises(Refused, match=r"attestation\.missing"):

@@ -136,7 +136,9 @@ async def test_a_national_identifier_has_a_different_tag_for_each_use(three: Fou
     assert one == again != trial
 
 
-async def test_patients_are_still_found_after_the_key_members_change(three: Founders) -> None:
+async def test_patients_are_still_found_after_the_oprf_key_is_reshared_among_other_institutions(
+    three: Founders,
+) -> None:
     patient = await registered(three)
     staying = [three.members[index].institution for index in (SOUTH, WEST)]
     deals = [await patients.deal(three.sessions[index], staying, 2) for index in (NORTH, SOUTH)]

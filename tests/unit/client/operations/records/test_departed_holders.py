@@ -4,7 +4,7 @@ from consilium.client.operations.records import erasure as erasing
 from consilium.testkit.memory.network import code_of, empty_network
 
 
-async def test_only_a_departed_holder_can_attest_manually(monkeypatch):
+async def test_only_an_institution_that_left_the_network_can_attest_an_erasure_manually(monkeypatch):
     async with empty_network() as care:
         await care.admit_petra()
         await care.import_notes(1)

@@ -35,7 +35,9 @@ async def read(care: MemoryNetwork, by: Session, **more: bool) -> list[tuple[byt
     return found
 
 
-async def test_records_without_a_basis_are_listed_last_and_omitted_when_hidden(care: MemoryNetwork) -> None:
+async def test_records_written_without_authorisation_are_listed_last_and_omitted_when_hidden(
+    care: MemoryNetwork,
+) -> None:
     patient = care.petra.identity
     strange = await records.deliver(care.south, patient, [note("none known")])
     await records.import_records(care.north, patient, [note("penicillin")])
@@ -98,7 +100,7 @@ async def test_sensitive_records_without_a_class_map_go_to_all_sensitive_compart
     assert len(asked.decision.verdicts[0].also) == 7
 
 
-async def test_a_first_release_network_requires_no_basis_for_writing() -> None:
+async def test_a_first_release_network_requires_no_authorisation_to_write_to_a_chart() -> None:
     async with network(by_first_release=True) as care:
         await records.import_records(care.south, care.petra.identity, [note("none known")])
         await care.tick()

@@ -218,7 +218,7 @@ def test_a_ccd_1_0_allergy_is_converted():
     assert (first_code(reaction["manifestation"][0]), reaction["severity"]) == ("39579001", "severe")
 
 
-def test_the_section_decides_if_an_entry_has_no_known_template():
+def test_an_entry_without_a_known_template_gets_its_resource_type_from_its_section():
     unknown = f"{ROOT}.10.20.22.", "1.2.3."
     assert only("Immunization", vaccine(4).replace(*unknown), "11369-6")["lotNumber"] == "L-7"
     assert first_code(only("Condition", PROBLEM.replace(*unknown))["code"]) == "38341003"

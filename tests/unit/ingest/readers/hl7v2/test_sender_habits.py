@@ -15,7 +15,7 @@ def test_a_vaccine_amount_of_999_is_treated_as_unknown_even_with_a_unit():
     assert "doseQuantity" not in found.one("Immunization")
 
 
-def test_a_deleted_vaccination_may_repeat_its_completion_status():
+def test_a_deleted_vaccination_that_still_has_the_status_complete_needs_no_review():
     found = Converted(
         message("VXU^V04", segment("RXA", {3: "20200201", 5: "08^HepB^CVX", 20: "CP", 21: "D"}))
     )
@@ -61,7 +61,7 @@ def test_a_comment_in_the_wrong_field_is_kept():
     assert found.one("Observation")["note"] == [{"text": "Sample was clotted."}]
 
 
-def test_a_report_that_may_be_retracted_needs_review():
+def test_a_report_with_the_result_status_d_needs_review():
     obr = segment("OBR", {3: "F1", 4: "x", 25: "D"})
     assert Converted(message("ORU^R01", obr, "OBX|1|NM|x||1||||||F")).for_review == {"OBR[1]-25": "D"}
 

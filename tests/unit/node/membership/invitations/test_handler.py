@@ -156,7 +156,7 @@ def test_issuing_an_invitation_removes_expired_unused_invitations(host: Config) 
     assert [one.name for one in book.visitors()] == ["St. Anna"]
 
 
-async def test_a_replaced_key_is_proposed_exactly_as_the_invitee_submitted_it(
+async def test_an_invitee_with_a_previously_replaced_key_becomes_a_candidate_with_that_key(
     tmp_path: Path, host: Config
 ) -> None:
     """An institution that has only an old backup left joins with the key of that, and not with the one it lost."""

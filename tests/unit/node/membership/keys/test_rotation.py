@@ -111,7 +111,7 @@ async def test_before_protocol_version_five_only_the_signing_key_is_replaced(
 
 
 @pytest.mark.parametrize("written", [False, True])
-async def test_a_key_is_replaced_however_often_the_command_is_killed(
+async def test_signing_key_rotation_completes_after_repeated_interruptions(
     folder: NodeFolder, written: bool
 ) -> None:
     async with started(folder) as (running, rpc):

@@ -25,7 +25,7 @@ def texts(database, now_ms=0):
         return [deposits.text_of(transaction, one.ticket, now_ms) for one in (ADA, BEA)]
 
 
-def test_a_backup_of_the_categories_outlasts_other_deposits(database):
+def test_a_sensitivity_category_backup_is_retained_longer_than_other_deposits(database):
     forever = 1 << 53
     put(database, replace(ADA, application="recovery", until_ms=forever), replace(BEA, until_ms=forever))
     assert texts(database, 40 * 366 * DAY_MS) == [ADA.text, None]

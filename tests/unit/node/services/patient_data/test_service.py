@@ -100,7 +100,7 @@ def test_disclosures_are_numbered_for_each_patient_and_share_the_log_of_reads(no
     assert not any(PAUL.id in value or NORTH.id in value for _, value in node.store.iterate(b""))
 
 
-def test_an_entry_whose_leaf_is_lost_is_still_listed(node):
+def test_a_disclosure_is_still_listed_after_its_signed_log_entry_is_lost(node):
     node.disclose(sale(1), [PETRA.id])
     node.store = MemoryKV()
     node.start()

@@ -183,7 +183,9 @@ async def test_a_node_without_a_wallet_refuses_patient_discovery(tmp_path: Path)
     assert (await desk.key(), desk.expire()) == ([], None)
 
 
-async def test_only_patients_can_leave_a_card_and_each_has_one_at_a_time(three: Founders) -> None:
+async def test_only_patients_can_store_a_patient_card_and_a_new_card_replaces_the_old(
+    three: Founders,
+) -> None:
     desk, petra, chain_id = three.desks[NORTH], three.ward.petra, three.ward.harness.chain_id
     now_ms = three.ward.node.clock.now_ms()
 

@@ -90,7 +90,7 @@ async def test_concurrent_passcode_guesses_do_not_exceed_the_limit(node: Any) ->
     assert (await told(fetch(node, RIGHT))).startswith("letters.locked")
 
 
-async def test_guarded_data_cannot_be_fetched_through_another_state_object(node: Any) -> None:
+async def test_passcode_protected_data_cannot_be_fetched_through_another_state_object(node: Any) -> None:
     """The digest is on the chain: who has the link and an account could else fetch the letter, and guess at leisure."""
     await leave(node)
     thief = actor("another guest")
@@ -135,7 +135,7 @@ async def test_another_patients_reference_neither_deletes_nor_retains_private_da
     assert await node.sweep.round() == dropped
 
 
-async def test_a_dismissed_guests_data_stays_readable_by_the_patient_for_a_while(node: Any) -> None:
+async def test_the_patient_can_read_shared_data_for_a_while_after_revoking_the_share_link(node: Any) -> None:
     await leave(node)
     node.world.ok(PETRA, guests.Dismiss(care.GUEST.id))
     assert (await told(fetch(node, RIGHT))).startswith("letters.not_yours")

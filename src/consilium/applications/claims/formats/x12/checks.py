@@ -26,7 +26,7 @@ _WHOLE_NUMBER: Final = re.compile(r"-?[0-9]+")
 _TIME: Final = re.compile(r"(?:[01][0-9]|2[0-3])[0-5][0-9](?:[0-5][0-9][0-9]{0,2})?")
 _PERIOD_ELEMENT: Final = "1251"
 _QUALIFIED: Final = frozenset({"REF", "DTP", "AMT", "QTY", "NTE"})
-"""Segments that the model holds with any qualifier."""
+"""The ids of the X12 segments that the typed model stores whatever their qualifier code is."""
 _OFTEN_OMITTED: Final = frozenset(
     {
         "Payer Technical Contact Information",

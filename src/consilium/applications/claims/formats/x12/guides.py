@@ -27,7 +27,9 @@ _DICTIONARY_SOURCES: Final = (
     "271.4010.X092.A1.xml",
     "278.4010.X094.27.A1.xml",
 )
-"""The maps that define the segments of the kinds without a guide. The first definition of a segment applies."""
+"""The pyx12 map files that supply segment definitions for transaction types without an implementation guide. The first
+definition of a segment applies.
+"""
 UNLIMITED: Final = 1 << 30
 
 

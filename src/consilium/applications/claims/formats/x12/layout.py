@@ -26,10 +26,10 @@ class Slot:
     required: bool
     element: int
     last_element: int
-    """If it is not 0, the field is a tuple of the elements up to this one."""
+    """The last element of a range, if the field is a tuple of several X12 elements, and otherwise 0."""
     component: int
     last_component: int
-    """If it is not 0, the field is a tuple of the components up to this one."""
+    """The last component of a range, if the field is a tuple of several components, and otherwise 0."""
     repeats: bool
 
 

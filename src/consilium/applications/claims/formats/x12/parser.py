@@ -41,7 +41,9 @@ _PARENTS: Final[dict[str, dict[str, tuple[str, ...]]]] = {
     "277CA": {"20": ("",), "21": ("20",), "19": ("21",), "PT": ("19",)},
     "278": {**_COMMON_PARENTS, "22": ("21",), "EV": ("22", "23"), "SS": ("EV",)},
 }
-"""The levels of each kind, and the levels that can be their parents."""
+"""For each transaction type, the allowed hierarchical level codes (HL03) and the codes that each level's parent may
+have.
+"""
 
 
 class Parser:
@@ -132,7 +134,9 @@ class Parser:
 
     @property
     def _has_guide(self) -> bool:
-        """Whether the transaction has a guide. If so, the guide check reports missing segments more precisely."""
+        """Whether pyx12 has an implementation guide for this transaction type. If so, the check against it reports
+        missing segments more precisely.
+        """
         return self._kind in GUIDES
 
     def _read_child(

@@ -107,7 +107,9 @@ class Serializer:
         return any(getattr(loop, layout_field.name) not in _EMPTY for layout_field in fields)
 
     def _form(self, loop: Loop, layout: Layout) -> str:
-        """Return the segment that carries a service, or an empty string if the loop is not a service."""
+        """Return the id of the segment (SV1, SV2 or SV3) in which a service is written, or an empty string if the loop
+        is not a service.
+        """
         if not isinstance(loop, Service):
             return ""
         form = loop.form or SERVICE_SEGMENTS.get(self._kind, "SV1")

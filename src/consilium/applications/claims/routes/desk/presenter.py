@@ -44,7 +44,9 @@ class Presenter:
         return cls(context, claims_context, await institution_names(claims_context.session))
 
     def response(self, view: object) -> Response:
-        """Wrap a view, naming its patients for the authorization gate and the audit log."""
+        """Return the HTTP response for a JSON view, listing its patients for the authorisation check and the
+        audit log.
+        """
         return Response(view, patients=sorted(self.patients))
 
     def name(self, institution: bytes) -> str:

@@ -95,9 +95,9 @@ def control_of(encoded_content: bytes) -> str:
 
 
 def attached_x12_claim(bill: Bill) -> KeptClaim | None:
-    """Return the X12 claim that a Claim was made from, or None.
+    """Return the original X12 claim that is attached to a FHIR Claim, or None.
 
-    The payer decides the Claim's items, so an attachment that bills something else does not count.
+    The payer adjudicates the FHIR Claim's items, so an attachment that bills different items is ignored.
     """
     resource = original(bill) if x12_names.SOURCE.encode() in bill.document else {}
     for info in parts(resource.get("supportingInfo")):

@@ -56,7 +56,9 @@ def member_rejection(error: Refused, *, is_dependent: bool) -> x12.Rejection:
 
 
 def _patient(path: Path) -> Member | None:
-    """Return the patient that a level asks about, or None for a subscriber who only introduces a dependent."""
+    """Return the patient that a hierarchical level (HL) of a 270 asks about, or None if the level has no inquiry of its
+    own and only contains other levels, such as a dependent's.
+    """
     level, subscriber = path[-1], x12.level_in(path, "22")
     if subscriber is None or (level.children and not level.inquiries):
         return None

@@ -50,7 +50,7 @@ class Exchange:
     async def stamp(self, subject: bytes, count: int = 1) -> tuple[int, datetime]:
         """Reserve `count` X12 control numbers, and return the first one with a local timestamp.
 
-        A second call with the same subject returns the same number and timestamp.
+        `subject` is an idempotency key: a second call with the same value returns the same number and timestamp.
         """
         now_ms = self.office.session.clock_ms
         control_number, time_ms = await self.office.book.change(

@@ -43,7 +43,8 @@ class Directory(NamedTuple):
     names: Mapping[bytes, str]
 
     def details(self, institution: bytes, stated: x12.Party | None, *required: str) -> PartySettings:
-        """Return an institution's details from the settings, completed with what a claim `stated` about it.
+        """Return an institution's X12 identifiers and address from the settings, and take any missing field from
+        `stated`, the party as a claim describes it.
 
         Raises Refused `claims.missing_details` if a required field is in neither.
         """

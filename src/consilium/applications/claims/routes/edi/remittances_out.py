@@ -99,7 +99,7 @@ def remittance_advice(
 def _stated_adjustments(
     transfer: Transfer, claims: Sequence[SettledClaim]
 ) -> Iterator[x12.ProviderAdjustment]:
-    """Yield the provider-level adjustments of the payer's own 835 for this payment."""
+    """Yield the provider-level adjustments (PLB) from the 835 in which the payer's own system reported this payment."""
     for settled_claim in claims:
         payment = (
             None

@@ -32,7 +32,9 @@ if TYPE_CHECKING:
 
 Path = tuple[x12.ReviewLevel, ...]
 Result = ClaimStatus | Refused | None
-"""An event's authorisation, or why it was rejected, or None if it is still in the queue."""
+"""The outcome of one patient event in a 278: the status of its prior authorisation request, the error that rejected it,
+or None if it is still queued.
+"""
 
 _ACTIONS: Final[dict[str, Action]] = {
     "": "new",
@@ -222,7 +224,7 @@ def _with_rejection(level: x12.ReviewLevel, rejection: x12.Rejection) -> x12.Rev
 
 
 def _answers(path: Path, result: Result) -> dict[Path, x12.ReviewLevel]:
-    """Return the response's levels for an event and its services."""
+    """Return the hierarchical levels (HL) of the 278 response for one patient event and its services."""
     event = replace(path[-1], messages=())
     if isinstance(result, Refused):
         rejection = x12.Rejection("N", _ERRORS.get(result.code, "33"), "C")

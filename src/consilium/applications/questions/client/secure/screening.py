@@ -21,7 +21,9 @@ _CHANGE_WORDS: Final = 6
 
 @dataclass(frozen=True, slots=True)
 class EarlierRows:
-    """An institution's rows in an earlier aggregation. The rows of `erased` more patients no longer exist."""
+    """The patient rows that an institution used in an earlier aggregation. `erased` counts the further patients whose
+    rows have been erased since.
+    """
 
     rows: Mapping[bytes, UsedRow]
     erased: int
@@ -31,7 +33,8 @@ class EarlierRows:
 def vector(
     analysis: Analysis, rows: Mapping[bytes, UsedRow], history: Sequence[EarlierRows | None]
 ) -> list[int]:
-    """Return an institution's counts for round 0, each capped at the study's minimum group size.
+    """Return an institution's counts for the privacy screening (round 0 of an aggregation), each capped at the study's
+    minimum group size.
 
     `history` has the rows of each earlier aggregation, or None for one that released nothing.
     """

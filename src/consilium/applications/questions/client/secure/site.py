@@ -33,7 +33,9 @@ from consilium.client import Session, boxes, letter_digest, private_data
 from consilium.ledger.api import Refused, codec
 
 DELIVERY_MS: Final = 60 * 60_000
-"""How long after its commitment a vector may be unavailable before the others stop and name its sender."""
+"""How long an institution's masked vector may be unavailable after its digest is on the ledger. The other institutions
+then stop the aggregation and name that institution as the cause.
+"""
 POLLING: Final = Retry(first_s=0.05, max_s=2.0)
 
 Submit = Callable[[codec.Wire], Awaitable[object]]

@@ -65,7 +65,9 @@ async def save(
 async def dissolved_partners(
     session: Session, store: AnswerStore, table_id: bytes, aggregation: version_2.Aggregation
 ) -> set[bytes]:
-    """Return the earlier sets of institutions that no longer bind a table's patients, because some did not respond."""
+    """Return the sets of institutions with which a table's patients were aggregated before, but to which later
+    aggregations are no longer restricted, because some of those institutions never responded.
+    """
     cohorts = await store.aggregations(lambda tables: tables.overlapping(table_id))
     state, time_ms = CertifiedState(session.rpc), await session.tip_ms()
     may_drop = partial(version_2.may_drop_silent, aggregation=aggregation, time_ms=time_ms)
@@ -83,9 +85,11 @@ def check_earlier(
     aggregation: version_2.Aggregation,
     dissolved_sets: Collection[bytes],
 ) -> None:
-    """Raise StopAggregation if the table's patients have been aggregated with other institutions or another list.
+    """Raise StopAggregation if the table's patients were aggregated before with a different set of institutions, or
+    were counted for a different study's questions.
 
-    The ledger binds only a table to its partners. This check also covers a second table of the same patients.
+    The ledger restricts only the table itself to the institutions of its first aggregation. This check also covers a
+    second table of the same patients.
     """
     for earlier_cohort in tables.overlapping(table_id):
         if earlier_cohort.partners in dissolved_sets:

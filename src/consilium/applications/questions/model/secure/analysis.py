@@ -18,7 +18,9 @@ from consilium.applications.questions.model.secure.values import Missing, Values
 
 SCREENING_BYTES: Final = 2
 SMALLEST_MAX: Final = 2_000
-"""The largest threshold at which the capped counts of 16 institutions fit into SCREENING_BYTES."""
+"""The upper limit of a study's minimum group size. Counts are capped at that size, and the sum over 16 institutions
+must fit into SCREENING_BYTES.
+"""
 SUM_BYTES: Final = 32
 GROUPS_MAX: Final = 64
 
@@ -67,7 +69,9 @@ class Analysis(Protocol):
         """Count the missing values in the columns that the analysis uses."""
 
     def screening(self, rows: Sequence[Values]) -> list[int]:
-        """Return an institution's uncapped counts for round 0."""
+        """Return an institution's patient counts for the privacy screening (round 0), before they are capped at the
+        minimum group size.
+        """
 
     def step(
         self, rows: Sequence[Values], missing: Sequence[Missing], totals: Sequence[Sequence[int]]

@@ -56,7 +56,9 @@ class Variable:
         return number if isinstance(number, int) else None
 
     def scale(self, study: Design) -> int:
-        """Return the factor by which `value` exceeds the value in the column's unit."""
+        """Return the power of ten by which `value` multiplies a number in order to store it as an integer. It is 1 for
+        an indicator.
+        """
         return 1 if self.is_indicator else int(10 ** study.columns[self.condition.column].digits)
 
 

@@ -33,7 +33,9 @@ UNIT: Final = 1 << 96
 """The fixed-point representation of 1."""
 PATIENTS_PER_COEFFICIENT_MIN: Final = 3
 LEVERAGE_MAX: Final = 0.99
-"""The model reproduces the outcome of a patient with a higher leverage almost exactly."""
+"""The highest statistical leverage that a patient may have. Above it, the model would reproduce that patient's outcome
+almost exactly.
+"""
 STEP_TOLERANCE: Final = 1e-7
 """A fit has converged if no term's step changes the linear predictor by more than this."""
 _PREDICTOR_MAX: Final = 40.0

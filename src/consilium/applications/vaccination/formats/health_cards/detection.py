@@ -12,7 +12,9 @@ HEAD_BYTES: Final = 4_096
 _TEXT_START: Final = re.compile(
     rb"\s*(?:(?i:(?:\]Q[0-9]|QR-Code:)?shc:)|eyJ[\w-]+\.|(?:https?://[^\s#]*#)?shlink:/|[\w:/]{0,12}5676[0-9]{100})"
 )
-"""The last alternative is a numerically encoded JWS with a wrong prefix, which deserves a precise error."""
+"""Matches the start of a health card's QR text, JWS or link. The last alternative matches a numerically encoded JWS
+with a wrong prefix, so that it gets a precise error.
+"""
 _CREDENTIAL: Final = re.compile(rb'"verifiableCredential"')
 
 

@@ -22,7 +22,9 @@ from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 
 
 class DoseFields(NamedTuple):
-    """The fields in which RXO and RXE hold the same facts. The maximum and the unit follow `minimum`."""
+    """The field numbers of the dosage in an RXO or RXE segment. The maximum dose and the unit are the two fields after
+    `minimum`.
+    """
 
     minimum: int
     instructions: int
@@ -87,7 +89,9 @@ def _dose(order: Segment, field: int) -> Json:
 
 
 def _dose_each_time(dose: Json, timing: Schedule) -> Json:
-    """Return the dose for one timing. Its own quantity is a dose only if it has a unit and the order has no dose."""
+    """Return the dose for one timing of an order. The timing's quantity is used as the dose only if it has a unit and
+    the order has no dose.
+    """
     amount = timing.amount
     if amount is None or dose == {"doseQuantity": amount}:
         return dose
@@ -102,7 +106,9 @@ def _dose_each_time(dose: Json, timing: Schedule) -> Json:
 
 
 def _is_followed(timing: Schedule) -> bool:
-    """Return whether the conjunction says that the next timing starts after this one."""
+    """Return whether a timing's conjunction field is `S` (sequential), so that the next timing starts after
+    this one.
+    """
     conjunction_position = (12, 1) if timing.segment.name == "TQ1" else (timing.field, 9)
     return timing.segment.peek(*conjunction_position).upper() == "S" and bool(
         timing.segment.text(*conjunction_position)

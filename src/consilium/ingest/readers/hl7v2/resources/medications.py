@@ -35,7 +35,9 @@ UNKNOWN_AMOUNT: Final = "999"
 
 
 class _Product(NamedTuple):
-    """The fields that describe the product. A unit follows its number, and the expiry date follows the lot."""
+    """The field numbers that describe the product in a pharmacy segment. Each unit is in the field after its amount,
+    and the expiry date is in the field after the lot.
+    """
 
     code: int
     form: int
@@ -45,7 +47,7 @@ class _Product(NamedTuple):
 
 
 class _Request(NamedTuple):
-    """The fields in which RXO and RXE hold the same facts."""
+    """The field numbers of an order's dose, amount, refills, indication and remarks in an RXO or RXE segment."""
 
     dose: DoseFields
     amount: int

@@ -37,7 +37,9 @@ _AS_NEEDED: Final = "PRN"
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """One timing of an order. `amount` is the quantity for each occurrence, which `segment` has in `field`."""
+    """One timing of an order. `amount` is the quantity for each occurrence, and `segment` and `field` say where the
+    message states it.
+    """
 
     timing: Json
     segment: Segment

@@ -129,7 +129,9 @@ def _continued(raw_segments: Sequence[bytes]) -> Iterator[bytes]:
 
 
 def _repeated_values(segment: Segment) -> int:
-    """Check each field's repetitions, and return the number of those that are not lines of a text."""
+    """Check that no field repeats too often. Return the segment's number of extra repetitions, not counting those that
+    are lines of free text.
+    """
     total = 0
     for field in range(1, len(segment) + 1):
         count = len(segment.repetitions(field))

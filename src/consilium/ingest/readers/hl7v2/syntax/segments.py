@@ -58,7 +58,9 @@ class Conventions:
 
 
 class Leftover(NamedTuple):
-    """An unconverted value. `repetition` is 0 if the field does not repeat, and `component` is 0 for a whole one."""
+    """An unconverted value. `repetition` is 0 if the field does not repeat, and `component` is 0 if the value includes
+    all components.
+    """
 
     field: int
     repetition: int

@@ -43,7 +43,7 @@ class Header(Loop, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, kind: str, reference: str, now: datetime) -> Self:
-        """Return the usual header of a kind. For a 278, the kind is `278` or `278 response`."""
+        """Return the usual BHT header for a transaction type. For a 278, `kind` is `278` or `278 response`."""
         structure, purpose, type_code = _HEADERS[kind]
         return cls(
             structure=structure,
