@@ -194,7 +194,7 @@ class Checker:
         self._batches: deque[_VerifyRequest] = deque()
         self._client_requests: deque[_VerifyRequest] = deque()
         self._batch_budget, self._client_budget = _DecodeBudget(), _DecodeBudget()
-        self._ahead = 0
+        self._batch_claims_ahead = 0
         """The number of batch claims served ahead of waiting client claims, net of the clients' share."""
 
     @property
@@ -303,12 +303,14 @@ class Checker:
 
     def _next(self) -> _VerifyRequest:
         """Return the next queued request, preferring batches unless clients are due their share."""
-        if self._client_requests and (not self._batches or self._ahead >= BATCHES_SHARE * CLAIMS_MAX):
+        if self._client_requests and (
+            not self._batches or self._batch_claims_ahead >= BATCHES_SHARE * CLAIMS_MAX
+        ):
             request = self._client_requests.popleft()
-            self._ahead = max(0, self._ahead - BATCHES_SHARE * request.size)
+            self._batch_claims_ahead = max(0, self._batch_claims_ahead - BATCHES_SHARE * request.size)
             return request
         request = self._batches.popleft()
-        self._ahead = self._ahead + request.size if self._client_requests else 0
+        self._batch_claims_ahead = self._batch_claims_ahead + request.size if self._client_requests else 0
         return request
 
     async def _supervise_process(self) -> None:

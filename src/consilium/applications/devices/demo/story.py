@@ -153,7 +153,7 @@ async def _show(teller: Teller, ward: Ward, patient_id: bytes) -> None:
 
     stored_readings, reading_gaps = await ward.store.ask(load_readings)
     if [gap.first for gap in reading_gaps] != [4]:
-        raise Refused("demo.failed", "the missing reading does not show")
+        raise Refused("demo.failed", "the gap for the lost reading was not reported")
     for stored_reading in stored_readings:
         preceding_gap = next((gap for gap in reading_gaps if gap.last + 1 == stored_reading.number), None)
         if preceding_gap is not None:

@@ -197,7 +197,8 @@ async def _links_between(
         for wallet in wallets
     }
     if not any(links_by_account.values()):
-        raise Refused("links.unknown", " and ".join(sorted(account.hex() for account in account_ids)))
+        accounts = " and ".join(sorted(account.hex() for account in account_ids))
+        raise Refused("links.unknown", f"the accounts {accounts} are not linked")
     return links_by_account
 
 
