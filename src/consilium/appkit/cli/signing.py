@@ -120,11 +120,11 @@ def signed(
             function.
     """
 
-    def decorate(function: Callable[Concatenate[Session, _P], Awaitable[Answer]]) -> Callable[..., None]:
-        perform: Callable[..., Awaitable[Answer]] = function
-        own_parameters, signer_parameters = _parameters_after_first(function), _parameters_after_first(by)
+    def decorate(act: Callable[Concatenate[Session, _P], Awaitable[Answer]]) -> Callable[..., None]:
+        perform: Callable[..., Awaitable[Answer]] = act
+        own_parameters, signer_parameters = _parameters_after_first(act), _parameters_after_first(by)
 
-        @wraps(function)
+        @wraps(act)
         def command(context: typer.Context, node: str, as_json: bool, **arguments: Any) -> None:
             with reporting(as_json, is_look_up=by in READ_ONLY_SIGNERS) as report:
                 selected_node = find_node(context, node)

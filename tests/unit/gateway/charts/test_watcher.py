@@ -98,7 +98,7 @@ async def test_each_event_evicts_or_outdates_the_affected_charts(watched: tuple[
     assert node.after == [Cursor(8, -1)]
     for kind, told in (
         (consent.REVOKED, ("close_of", PATIENT)),
-        (records.COMPLETED, ("note_news", PATIENT)),
+        (records.COMPLETED, ("mark_outdated", PATIENT)),
         (settings.CHANGED, ("close_all",)),
     ):
         node.events.put_nowait(Event(kind.name))
@@ -114,7 +114,7 @@ async def test_a_cached_chart_is_marked_stale_again_once_its_new_records_are_cer
     assert await heard(charts) == ("close_of", PATIENT)
     assert charts.told.empty()
     node.certified.set()
-    assert await heard(charts) == ("note_news", PATIENT)
+    assert await heard(charts) == ("mark_outdated", PATIENT)
 
 
 async def test_losing_the_event_stream_evicts_external_records(watched: tuple[Node, Charts]) -> None:

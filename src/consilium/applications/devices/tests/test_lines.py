@@ -26,7 +26,7 @@ def read(**said: object) -> Reading:
 
 
 def test_a_json_line_is_parsed_as_a_reading() -> None:
-    found = read(run_id=1, number=41, taken="2026-03-02T08:00:00Z", value=5.4, unit="mmol/L")
+    found = read(run=1, number=41, taken="2026-03-02T08:00:00Z", value=5.4, unit="mmol/L")
     assert (found.run, found.number, found.taken_ms, found.arrived_ms) == (1, 41, NOW_MS, NOW_MS)
     assert (kind_of(found.values[0].kind), str(found.values[0].number)) == (GLUCOSE, "5.4")
     assert kind_of(read(value=91, unit="%").values[0].kind) is OXYGEN

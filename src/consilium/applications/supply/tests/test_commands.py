@@ -209,7 +209,7 @@ async def counted(there: Trade) -> None:
     """Three packs with serial numbers leave by count."""
     await there.maker.make(1004, 1005)
     gln = await gln_of(there.maker.book, there.harbour.session.identity)
-    await there.maker.record(Shipping, THE_LOT, transaction_count=3, receiver=gln)
+    await there.maker.record(Shipping, THE_LOT, count=3, receiver=gln)
 
 
 async def arrived(there: Trade) -> None:

@@ -112,7 +112,7 @@ async def test_a_case_is_received_and_unpacked_so_that_its_packs_can_be_dispense
 
 async def test_goods_without_serial_numbers_need_a_quantity_which_a_retry_does_not_repeat(there):
     linden, label = there.linden, f"(01){BANDAGES}(10)Q1"
-    await there.maker.record(events.Commissioning, label, transaction_count=50, last_day=there.maker.day(30))
+    await there.maker.record(events.Commissioning, label, count=50, last_day=there.maker.day(30))
     await ship(there, label, count=20)
     assert await scan(linden, label) == ("needs_quantity", False)
     assert await scan(linden, label, quantity=Decimal(21)) == ("not_expected", False)
@@ -147,8 +147,8 @@ async def test_a_recalled_lot_is_quarantined_reported_and_returned(there):
 
 async def test_a_whole_delivery_is_received_with_its_recalled_quantity_in_quarantine(there):
     linden, label = there.linden, f"(01){BANDAGES}(10)Q1"
-    await there.maker.record(events.Commissioning, label, transaction_count=50)
-    await there.maker.record(events.Packing, code(1003), label, transaction_count=20, case=CASE)
+    await there.maker.record(events.Commissioning, label, count=50)
+    await there.maker.record(events.Packing, code(1003), label, count=20, case=CASE)
     await ship(there, f"(00){CASE.sscc}")
     made = await recall(there, BANDAGES)
     (delivery,) = await worklists.deliveries(linden.session, linden.book)
@@ -211,7 +211,7 @@ async def test_the_dispensing_hook_sells_a_stocked_pack_using_an_already_open_da
 
 async def test_the_dispensing_hook_sells_one_pack_per_scan_of_a_code_without_a_serial_number(there):
     linden, label = there.linden, f"(01){BANDAGES}(10)Q1"
-    await there.maker.record(events.Commissioning, label, transaction_count=50)
+    await there.maker.record(events.Commissioning, label, count=50)
     await ship(there, label, count=20)
     await linden.receive()
     async with hooks.packs(linden.session, linden.book.database, [BANDAGES[1:]] * 2) as sale:
@@ -263,7 +263,7 @@ async def test_a_pack_of_a_quarantined_lot_that_is_tracked_by_quantity_is_blocke
 
 async def test_goods_whose_label_has_expired_go_into_quarantine_although_their_lot_has_not(there):
     linden, label, pack = there.linden, f"(01){BANDAGES}(10)Q1", f"(01){GTIN}(21)7(10)S1"
-    await there.maker.record(events.Commissioning, label, transaction_count=50)
+    await there.maker.record(events.Commissioning, label, count=50)
     await there.maker.record(events.Commissioning, pack, by_count=True)
     await ship(there, label, count=20)
     await ship(there, f"(01){GTIN}(10)S1", count=1)
