@@ -73,7 +73,7 @@ CHAIN_KINDS: Final = {
 }
 """The key prefixes of the chain store, grouped by the categories in disk usage reports."""
 
-# --- keys of formats 1 and 2 (storage.migration) ----------------------------------------------------------------------
+# --- keys of formats 1 and 2 (node.stores.migration) ------------------------------------------------------------------
 OLD_NODE: Final = b"n"  # version:u64 + depth:u8 + packed nibbles -> node of the trie
 OLD_STALE: Final = b"x"  # height:u64 -> [node keys] that this height replaced
 

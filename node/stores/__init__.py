@@ -1,1 +1,1 @@
-"""A node's stores on disk: opening, pruning, backup and receipt building."""
+"""A node's stores on disk: opening, migration, verification, pruning, backup and receipt building."""

@@ -25,7 +25,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.genesis import Genesis, genesis_block
-from consilium.node.stores import disk
+from consilium.node.stores import disk, verify
 from consilium.node.stores.backup_format import (
     STORES,
     BackupReader,
@@ -34,15 +34,15 @@ from consilium.node.stores.backup_format import (
     write_backup,
 )
 from consilium.node.stores.disk import Stores
+from consilium.node.stores.migration import KINDS, OLD_TIP_FORMAT, OldTip
 from consilium.node.stores.promises import promise_owner
 from consilium.runtime import disk_errors
 from consilium.runtime.files import NAMES_OF_DISKS, load_node_key, names_in, sync_folder
-from consilium.storage import schema, verify
+from consilium.storage import schema
 from consilium.storage.chain import ChainStore
 from consilium.storage.height import TIP_BYTES_MAX, Tip
 from consilium.storage.kv import KeyValue, KeyValueReader, Write
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.migration import KINDS, OLD_TIP_FORMAT, OldTip
 from consilium.storage.promise import PromiseStore
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.port import check_all

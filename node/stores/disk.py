@@ -23,6 +23,8 @@ from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.execution import Outcome, execute_genesis
 from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_block, genesis_from_json
 from consilium.ledger.state import MemoryState
+from consilium.node.stores import verify
+from consilium.node.stores.migration import Progress, migrate
 from consilium.node.stores.promises import promise_owner
 from consilium.runtime import disk_errors
 from consilium.runtime.clock import wall_ms
@@ -36,11 +38,10 @@ from consilium.runtime.files import (
     write_atomically,
 )
 from consilium.runtime.locks import folder_lock
-from consilium.storage import schema, verify
+from consilium.storage import schema
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import KeyValue
 from consilium.storage.leveldb import DAMAGED_FILE, LevelKV
-from consilium.storage.migration import Progress, migrate
 from consilium.storage.promise import Promises, PromiseStore
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault

@@ -11,13 +11,13 @@ from consilium.ledger.genesis import genesis_block
 from consilium.ledger.snapshot import (
     check_manifest,
 )
+from consilium.node.stores.verify import check_chain
 from consilium.node.sync.snapshot_server import make_manifest
 from consilium.storage import schema
 from consilium.storage.chain import ChainStore, Place
 from consilium.storage.kv import KeyValue, MemoryKV
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.staging import Staging
-from consilium.storage.verify import check_chain
 from tests.unit.storage.chain_fixtures import CHAIN, GENESIS, PROOF_HEIGHTS, Run, outcome_of, refusal
 from tests.unit.storage.staging_fixtures import (
     Source,

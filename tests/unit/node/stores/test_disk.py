@@ -33,7 +33,7 @@ from consilium.storage.vault.disk import Vault
 from consilium.storage.vault.object_store import BucketAddress
 from consilium.storage.vault.s3 import S3Vault
 from consilium.testkit.cluster import folder as cluster
-from tests.unit.storage.migration_fixtures import as_format_1
+from tests.unit.node.stores.migration_fixtures import as_format_1
 
 pytestmark = pytest.mark.integration
 

@@ -1,7 +1,7 @@
 """The first change of a store's format, tried before there is one: stores are migrated, and old backups restored.
 
 `next_format` raises a format by one and says how to get there, as whoever changes a store does in `storage.schema` and
-`storage.migration`.
+`node.stores.migration`.
 """
 
 from __future__ import annotations
@@ -19,17 +19,18 @@ from typer.testing import CliRunner
 from consilium.cli.main import app
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
+from consilium.node.stores import migration
 from consilium.node.stores.backup import backup_stopped, check_stores, restore
 from consilium.node.stores.disk import open_stores, read_genesis
+from consilium.node.stores.migration import Batch, StoreKind, migrate
 from consilium.node.stores.promises import promise_owner
 from consilium.runtime.files import load_node_key
-from consilium.storage import migration, schema
+from consilium.storage import schema
 from consilium.storage.kv import KeyValueReader, MemoryKV
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.migration import Batch, StoreKind, migrate
 from consilium.storage.shares import ShareVault
 from consilium.testkit.cluster import folder
-from tests.unit.storage.migration_fixtures import as_format_2
+from tests.unit.node.stores.migration_fixtures import as_format_2
 
 pytestmark = pytest.mark.integration
 

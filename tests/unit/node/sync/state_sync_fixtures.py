@@ -16,6 +16,7 @@ from consilium.ledger.genesis import genesis_block
 from consilium.ledger.state import MemoryState
 from consilium.node.consensus.executor import Commit, Executor
 from consilium.node.peers.messages import LIMITS, Send
+from consilium.node.stores.verify import check_chain
 from consilium.node.sync import requests
 from consilium.node.sync.read_throttle import ReadThrottle
 from consilium.node.sync.requests import Requests
@@ -23,7 +24,6 @@ from consilium.node.sync.snapshot_server import SnapshotServer
 from consilium.node.sync.state_sync import StateSync
 from consilium.storage.kv import MemoryKV
 from consilium.storage.staging import Staging
-from consilium.storage.verify import check_chain
 from consilium.testkit.memory.chain import ChainHarness, FakePeers, enrolment, wallet_of
 
 Treatment = Callable[[int, bytes], list[bytes]]

@@ -91,7 +91,9 @@ def test_a_line_is_its_price_times_its_units_as_far_as_rounding_goes() -> None:
 
 
 def test_a_claim_without_lines_or_amounts_is_rejected() -> None:
-    assert "claims.nothing_asked: the claim has no lines" in refused(require_bill, bill(item=None, total=money(5)))
+    assert "claims.nothing_asked: the claim has no lines" in refused(
+        require_bill, bill(item=None, total=money(5))
+    )
     silent = bill(item(net=None, unitPrice=None), use="preauthorization")
     require_bill(silent)
     assert "claims.nothing_asked: the claim has no amounts" in refused(

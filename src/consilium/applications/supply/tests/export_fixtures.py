@@ -44,9 +44,7 @@ async def every_manual_event(folder):
     async with traders.trade(folder) as there:
         maker, linden = there.maker, there.linden
         await maker.record(events.Commissioning, f"{code(7)}(10)A", f"{code(8)}(10)B", last_day=maker.day(90))
-        await maker.record(
-            events.Commissioning, "09521001555555", count=40, lot="Q1", last_day=maker.day(90)
-        )
+        await maker.record(events.Commissioning, "09521001555555", count=40, lot="Q1", last_day=maker.day(90))
         await maker.record(events.Packing, code(7), case=CASE)
         await maker.record(events.Unpacking, case=CASE)
         await maker.record(events.Correction, code(8), of="making")

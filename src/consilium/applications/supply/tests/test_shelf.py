@@ -35,9 +35,7 @@ async def test_recall_all_completes_a_partial_recall_of_several_lots(tmp_path: P
     """One number may stand for several lots: packs with serial numbers, and others."""
     async with trade(tmp_path) as there:
         maker = there.maker
-        await maker.record(
-            Commissioning, f"(01){GTIN}(10){LOT}", count=5, lot=LOT, last_day=maker.day(400)
-        )
+        await maker.record(Commissioning, f"(01){GTIN}(10){LOT}", count=5, lot=LOT, last_day=maker.day(400))
         lots = [one.id for one in await maker.book.lots(GTIN, LOT)]
         assert len(lots) == 2
         await client.recall(maker.session, lots[0], "patients")

@@ -66,9 +66,7 @@ async def test_a_code_without_a_serial_number_is_verified_by_its_lots_status(tmp
     async with trade(tmp_path) as there:
         assert await reason(there.linden, GTIN) == "supply.no_serial"
         vials = f"(01){GTIN}(10)V1"
-        await there.maker.record(
-            Commissioning, vials, count=10, lot="V1", last_day=there.maker.day(30)
-        )
+        await there.maker.record(Commissioning, vials, count=10, lot="V1", last_day=there.maker.day(30))
         found = await asked(there.maker, vials)
         assert (found.against, found.place) == (None, None)
         assert "copy" in output.sentence(found)

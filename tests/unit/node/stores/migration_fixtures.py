@@ -6,7 +6,8 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Tag
 from consilium.ledger.trie_nodes import node_key
 from consilium.ledger.trie_proof import value_hash
-from consilium.storage import migration, schema
+from consilium.node.stores import migration
+from consilium.storage import schema
 from consilium.storage.chain import ChainStore, Place
 from consilium.storage.kv import KeyValue
 from tests.unit.storage.chain_fixtures import CHAIN, PROOF_HEIGHTS

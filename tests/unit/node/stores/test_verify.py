@@ -10,9 +10,9 @@ from hypothesis import given, strategies as st
 from consilium.ledger import trie
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import genesis_block
+from consilium.node.stores.verify import check_chain, state_root
 from consilium.storage import schema
 from consilium.storage.kv import MemoryKV
-from consilium.storage.verify import check_chain, state_root
 from tests.unit.storage.chain_fixtures import GENESIS, Run
 
 FIRST = genesis_block(GENESIS).header

@@ -11,13 +11,14 @@ from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.trie_nodes import BRANCH_HEAD
 from consilium.ledger.trie_parts import build
 from consilium.ledger.trie_proof import verify_state
-from consilium.storage import migration, schema
+from consilium.node.stores import migration
+from consilium.node.stores.migration import migrate
+from consilium.storage import schema
 from consilium.storage.chain import ChainStore
 from consilium.storage.kv import KeyValue, KeyValueReader, MemoryKV, Write
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.migration import migrate
+from tests.unit.node.stores.migration_fixtures import as_format_1, as_format_2, pairs_in, rows
 from tests.unit.storage.chain_fixtures import CHAIN, PROOF_HEIGHTS, Run
-from tests.unit.storage.migration_fixtures import as_format_1, as_format_2, pairs_in, rows
 
 HEIGHTS = 40
 
