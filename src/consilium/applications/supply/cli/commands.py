@@ -215,8 +215,9 @@ async def capture_(
             outcomes_by_file[path] = outcomes
             interim_answer = output.captured(outcomes_by_file)
             report.stands(
-                interim_answer.value, lambda console, rendering=interim_answer.shown: console.print(rendering)
-            )  # type: ignore[misc]
+                interim_answer.value,
+                lambda console, rendering=interim_answer.shown: console.print(rendering),  # type: ignore[misc]
+            )
     return output.captured(outcomes_by_file)
 
 

@@ -33,10 +33,10 @@ async def remove_cancelled(session: Session, inventory_db: InventoryDatabase) ->
     ):
         if ledger_shipment is None:
             await inventory_db.ask(
-                lambda store, shipment_id=shipment, cancelled_packs=listed_packs: _remove_cancelled_packs(
+                lambda store, shipment_id=shipment, cancelled_packs=listed_packs: _remove_cancelled_packs(  # type: ignore[misc]
                     store, shipment_id, cancelled_packs, is_closed=True
                 )
-            )  # type: ignore[misc]
+            )
         elif ledger_shipment.left < len(listed_packs) + sum(incoming_counts.get(shipment, {}).values()):
             for lot_id, count in incoming_counts.get(shipment, {}).items():
                 surplus = count - await _quantity_in_transit(state, lot_id, shipment)
@@ -45,10 +45,10 @@ async def remove_cancelled(session: Session, inventory_db: InventoryDatabase) ->
                 )
             cancelled_packs = [pack for pack in listed_packs if not await _is_in_transit(state, pack)]
             await inventory_db.ask(
-                lambda store, shipment_id=shipment, cancelled_packs=cancelled_packs: _remove_cancelled_packs(
+                lambda store, shipment_id=shipment, cancelled_packs=cancelled_packs: _remove_cancelled_packs(  # type: ignore[misc]
                     store, shipment_id, cancelled_packs, is_closed=False
                 )
-            )  # type: ignore[misc]
+            )
 
 
 async def _is_in_transit(state: CertifiedState, pack: Pack) -> bool:
