@@ -162,7 +162,7 @@ class OpenIdProvider:
 
     async def validate_logout(self, token: str) -> LogoutEvent:
         """Validate a back-channel logout token and return its contents."""
-        claims = (await self._verify_token(token)).claims
+        claims = (await self._verify_token(token, "logout token")).claims
         claim_rules = JWTClaimsRegistry(
             leeway=LEEWAY_S,
             iss={"essential": True, "value": self._issuer},
@@ -274,7 +274,7 @@ class OpenIdProvider:
         if not isinstance(id_token, str):
             raise Refused("smart.login_failed", "the provider sent no id token")
         try:
-            token = await self._verify_token(id_token)
+            token = await self._verify_token(id_token, "id token")
             claims = CodeIDToken(
                 token.claims,
                 token.header,
@@ -294,7 +294,7 @@ class OpenIdProvider:
             raise Refused("smart.login_failed", f"the id token is invalid: {error}") from None
         return dict(claims)
 
-    async def _verify_token(self, encoded_token: str) -> jwt.Token:
+    async def _verify_token(self, encoded_token: str, token_name: str) -> jwt.Token:
         """Verify a token's signature with the provider's keys, and decode it."""
         metadata = await self._provider_metadata()
         try:
@@ -302,7 +302,7 @@ class OpenIdProvider:
             keys = await self._fetcher.keys(metadata["jwks_uri"], key_id if isinstance(key_id, str) else None)
             return jwt.decode(encoded_token, keys, algorithms=ALGORITHMS)
         except (JoseError, ValueError, TypeError) as error:
-            raise Refused("smart.login_failed", f"the token is invalid: {error}") from None
+            raise Refused("smart.login_failed", f"the {token_name} is invalid: {error}") from None
 
 
 def _text(value: Any) -> str:

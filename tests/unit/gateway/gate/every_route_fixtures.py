@@ -29,7 +29,9 @@ async def complete_gateway(database, tmp_path, tokens, applications=None):
         await asyncio.Event().wait()
 
     built, build = [], server.application
-    listener = SimpleNamespace(open=lambda: None, close=mock.AsyncMock(), heard=lambda protocol: None)
+    listener = SimpleNamespace(
+        open=lambda: None, close=mock.AsyncMock(), record_request=lambda protocol: None
+    )
     listening, stop = asyncio.Event(), asyncio.Event()
     with (
         mock.patch.object(TokenAskers, "asker", resolve),

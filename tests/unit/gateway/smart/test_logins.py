@@ -288,7 +288,7 @@ async def test_user_info_must_describe_the_same_user_with_a_verified_claim(datab
     async with hospital(database, person_claim="email") as north:
         valid = {"sub": "grace", "email": "grace@north.example"}
         for changed, reason in (
-            ({"sub": "mallory"}, "another user"),
+            ({"sub": "mallory"}, "different users"),
             ({"email": None}, "the claim email"),
             ({"email_verified": False}, "not verified"),
             ({"email_verified": "false"}, "not verified"),
