@@ -93,7 +93,9 @@ async def open_gateway(folder: Path) -> AsyncIterator[Gateway]:
     config = load_config(folder / "consilium.toml", {})
     config.data_dir.mkdir()
     apps, build = [], server.application
-    listener = SimpleNamespace(open=lambda: None, close=mock.AsyncMock(), heard=lambda protocol: None)
+    listener = SimpleNamespace(
+        open=lambda: None, close=mock.AsyncMock(), record_request=lambda protocol: None
+    )
     listening, stop = asyncio.Event(), asyncio.Event()
     async with AsyncExitStack() as stack:
         for owner, name, value in (

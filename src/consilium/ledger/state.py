@@ -86,17 +86,17 @@ class Overlay:
         return value
 
     def recall(
-        self, query: Callable[[StateReader, *_Arguments], _Result], *arguments: *_Arguments
+        self, question: Callable[[StateReader, *_Arguments], _Result], *arguments: *_Arguments
     ) -> _Result:
-        """Return `query(self, *arguments)`, memoised until a key that it read changes.
+        """Return `question(self, *arguments)`, memoised until a key that it read changes.
 
         This pays off because a block's transactions usually involve few senders and patients. The function must
         depend only on state and its arguments, and callers must not mutate its result. Exceptions are not cached.
         """
-        call = (query, arguments)
+        call = (question, arguments)
         query_result: _Result = self._memoised_results.get(call, _UNREAD)
         if query_result is _UNREAD:
-            query_result = self._memoised_results[call] = query(
+            query_result = self._memoised_results[call] = question(
                 _TrackingReader(self, self._calls_by_key, call), *arguments
             )
         return query_result

@@ -88,7 +88,7 @@ def test_a_contract_can_pass_arguments_by_name(create):
     overlay = create(MemoryState())
     overlay.put(key=b"a", value=b"1")
     assert overlay.get(key=b"a") == b"1"
-    assert overlay.recall(query=lambda state: state.get(key=b"a")) == b"1"
+    assert overlay.recall(question=lambda state: state.get(key=b"a")) == b"1"
     overlay.delete(key=b"a")
     assert overlay.changes() == []
 
