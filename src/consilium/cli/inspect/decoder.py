@@ -104,7 +104,7 @@ def decode_fields(type_name: str, value: Any) -> dict[str, Any]:
     if type_name in IDENTIFIERS:
         id_field, compute_id = IDENTIFIERS[type_name]
         decoded_fields = {id_field: compute_id(value), **decoded_fields}
-    if decode_dependent := OPENED.get(type_name):
+    if decode_dependent := DEPENDENT_DECODERS.get(type_name):
         decode_dependent(decoded_fields, dict(zip(fields, value, strict=True)))
     return decoded_fields
 
@@ -235,7 +235,7 @@ def verdict(leaf: bytes, transaction: Mapping[str, Any]) -> dict[str, Any]:
     return {**decode_as("ReceiptLeaf", leaf), "results": results}
 
 
-OPENED: Final[Mapping[str, Callable[[dict[str, Any], Mapping[str, Any]], None]]] = {
+DEPENDENT_DECODERS: Final[Mapping[str, Callable[[dict[str, Any], Mapping[str, Any]], None]]] = {
     "Event": _decode_event_data,
     "Operation": _decode_operation_body,
     "StateRow": _decode_state_value,

@@ -124,7 +124,7 @@ def test_a_redacted_log_keeps_events_and_code_locations(node: Path) -> None:
         ("[Errno 28] No space left on device: '/srv/Öttinger'", "[Errno 28] No space left on device"),
         ("/srv/Öttinger/chain: IO error: No space left on device", "…: …: No space left on device"),
         ("store.full", "store.full"),
-        ("the disk of /srv/Öttinger can only be read", "the disk of … can only be read"),
+        ("the disk of /srv/Öttinger is read-only", "the disk of … is read-only"),
         ("Öttinger", "…"),
         ("rose", "…"),
         ("9434765919", "…"),
