@@ -81,7 +81,7 @@ async def exports_of(serve, database):
             return [*bulk_export.routes(parts, lists, made.exports), *patient_lists.routes(parts, lists)]
 
         made.askers = askers
-        made.client = await serve(charts, routes, token_resolver=askers)
+        made.client = await serve(charts, routes, askers=askers)
         return made
 
     yield start

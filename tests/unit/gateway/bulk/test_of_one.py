@@ -118,7 +118,7 @@ async def test_token_scopes_limit_summary_and_docref(serve):
     client = await serve(
         FakeCharts(a_chart(LETTER)),
         patient_documents.routes,
-        token_resolver=FakeAskers(scopes=Only("DocumentReference")),
+        askers=FakeAskers(scopes=Only("DocumentReference")),
     )
     async with client.get(SUMMARY) as answer:
         assert answer.status == 403

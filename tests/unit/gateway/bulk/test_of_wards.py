@@ -126,7 +126,7 @@ async def test_writing_a_list_requires_an_explicit_write_scope(serve, lists):
         client = await serve(
             FakeCharts(),
             partial(patient_lists.routes, lists=lists),
-            token_resolver=FakeAskers(scopes=granted),
+            askers=FakeAskers(scopes=granted),
         )
         async with client.put(WARD, json=a_ward(ADA)) as answer:
             assert answer.status == status
