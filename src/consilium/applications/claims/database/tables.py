@@ -57,6 +57,63 @@ OPEN_STATES: Final = frozenset(("denied", "failed", "granted", "open", "pended")
 
 _W = TypeVar("_W", bound=codec.Wire)
 
+# The frequent statements are constants, because building one costs more than SQLite needs to execute it.
+_KEY: Final = sa.bindparam("object_key", type_=sa.LargeBinary)
+_PATIENT: Final = sa.bindparam("patient_ref", type_=sa.LargeBinary)
+_HASHES: Final = sa.bindparam("hashes", expanding=True, type_=sa.LargeBinary)
+_SETTING: Final = SETTINGS.select().where(SETTINGS.c.name == sa.bindparam("name"))
+_COVERAGE: Final = COVERAGES.select().where(COVERAGES.c.key == _KEY)
+_COVERAGES_OF_PATIENT: Final = COVERAGES.select().where(COVERAGES.c.patient == _PATIENT)
+_COVERAGES_BY_NAME: Final = (
+    COVERAGES.select()
+    .where(COVERAGES.c.key.in_(sa.select(COVERAGE_NAMES.c.key).where(COVERAGE_NAMES.c.name.in_(_HASHES))))
+    .limit(NAMED_MAX)
+)
+_PATIENT_OF_COVERAGE: Final = sa.select(COVERAGES.c.patient).where(COVERAGES.c.key == _KEY)
+_PATIENT_OF_CLAIM: Final = sa.select(CLAIMS.c.patient).where(CLAIMS.c.key == _KEY)
+_STAGE: Final = STAGES.select().where(STAGES.c.key == _KEY)
+_UPDATE_CLAIM: Final = CLAIMS.update().where(CLAIMS.c.key == _KEY)
+_UPDATE_PAYMENT: Final = PAYMENTS.update().where(PAYMENTS.c.key == _KEY)
+_DELETE_UNREAD: Final = UNREAD.delete().where(UNREAD.c.key == _KEY)
+_DELETE_OUTBOX_ENTRY: Final = OUTBOX.delete().where(OUTBOX.c.key == _KEY)
+_OUTBOX_ENTRIES: Final = OUTBOX.select().order_by(OUTBOX.c.sequence)
+_OUTBOX_ENTRY: Final = _OUTBOX_ENTRIES.where(OUTBOX.c.key == _KEY)
+_HISTORIES: Final = HISTORIES.select().where(HISTORIES.c.coverage == _KEY)
+_PAID_PARTS: Final = (
+    sa.select(PARTS.c.part)
+    .join(PAYMENTS, PAYMENTS.c.key == PARTS.c.payment)
+    .where(PARTS.c.claim == _KEY, PAYMENTS.c.is_committed)
+)
+_PARTS_OF_PAYMENT: Final = sa.select(PARTS.c.part).where(PARTS.c.payment == _KEY).order_by(PARTS.c.place)
+_CLAIMS: Final = (
+    sa.select(CLAIMS.c.claim, CLAIMS.c.reply).where(CLAIMS.c.is_committed).order_by(CLAIMS.c.sequence)
+)
+_CLAIM: Final = _CLAIMS.where(CLAIMS.c.key == _KEY)
+_CLAIMS_ON_COVERAGES: Final = _CLAIMS.where(CLAIMS.c.coverage.in_(_HASHES))
+_CLAIMS_OF_PATIENT: Final = _CLAIMS.where(CLAIMS.c.patient == _PATIENT)
+_CLAIMS_BY_NAME: Final = _CLAIMS.where(
+    CLAIMS.c.key.in_(sa.select(NAMES.c.key).where(NAMES.c.name.in_(_HASHES)))
+)
+_FIRST_CLAIMS_BY_NAME: Final = _CLAIMS_BY_NAME.limit(NAMED_MAX)
+_FIRST_PROVIDER_CLAIMS_BY_NAME: Final = _FIRST_CLAIMS_BY_NAME.where(CLAIMS.c.provider == _KEY)
+_CLAIM_KEYS: Final = sa.select(CLAIMS.c.key).where(CLAIMS.c.coverage == _KEY)
+_ROWS_TO_REASSIGN: Final = tuple(
+    (table, table.select().where(condition, table.c.patient != _PATIENT), encrypted_columns)
+    for table, condition, encrypted_columns in (
+        (COVERAGE_NAMES, COVERAGE_NAMES.c.key == _KEY, ()),
+        (OUTBOX, OUTBOX.c.key == _KEY, ("entry",)),
+        (OUTBOX, OUTBOX.c.key.in_(_CLAIM_KEYS), ("entry",)),
+        (NAMES, NAMES.c.key.in_(_CLAIM_KEYS), ()),
+        (PART_NAMES, PART_NAMES.c.claim.in_(_CLAIM_KEYS), ("names",)),
+        (STAGES, STAGES.c.key.in_(_CLAIM_KEYS), ("reply",)),
+        (UNREAD, UNREAD.c.key.in_(_CLAIM_KEYS), ("error",)),
+        (HISTORIES, HISTORIES.c.coverage == _KEY, ("history",)),
+        (QUEUE, QUEUE.c.coverage == _KEY, ("entry",)),
+        (CLAIMS, CLAIMS.c.coverage == _KEY, ("id", "claim", "reply")),
+    )
+)
+"""Each table with rows of a coverage, the query for those of another patient, and the table's encrypted columns."""
+
 
 class ClaimsTables:
     """The claims store within one transaction."""
@@ -78,7 +135,7 @@ class ClaimsTables:
 
     def setting(self, name: str) -> bytes | None:
         """Return a setting's value, or None."""
-        row = self._first(SETTINGS.select().where(SETTINGS.c.name == name))
+        row = self._first(_SETTING, name=name)
         return None if row is None else self._transaction.decrypt(row.value)
 
     def set(self, name: str, value: bytes | None) -> None:
@@ -133,7 +190,7 @@ class ClaimsTables:
 
     def cover(self, card_code: bytes) -> KnownCover | None:
         """Return the coverage with this provider-facing card code, or None."""
-        row = self._first(COVERAGES.select().where(COVERAGES.c.key == self._key(card_code)))
+        row = self._first(_COVERAGE, object_key=self._key(card_code))
         return None if row is None else self._decode_cover(row)
 
     def hinted_cover(self, coverage_reference: bytes) -> KnownCover | None:
@@ -147,8 +204,7 @@ class ClaimsTables:
         identifier.
         """
         hashes = [name_hash for kind in kinds for name_hash in self._hashes(kind, names)]
-        matching_keys = sa.select(COVERAGE_NAMES.c.key).where(COVERAGE_NAMES.c.name.in_(hashes))
-        rows = self._all(COVERAGES.select().where(COVERAGES.c.key.in_(matching_keys)).limit(NAMED_MAX))
+        rows = self._all(_COVERAGES_BY_NAME, hashes=hashes)
         return sorted(map(self._decode_cover, rows), key=lambda known_cover: known_cover.view.look)
 
     def covers_of_member(self, member: str) -> list[KnownCover]:
@@ -183,7 +239,7 @@ class ClaimsTables:
 
     def cards_of(self, card_code: bytes) -> list[KnownCover]:
         """Return the stored coverage for this card, and for each card that it replaces or that replaces it."""
-        rows = self._all(COVERAGES.select().where(COVERAGES.c.patient == self._patient_of_cover(card_code)))
+        rows = self._all(_COVERAGES_OF_PATIENT, patient_ref=self._patient_of_cover(card_code))
         patient_covers = [self._decode_cover(row) for row in rows]
         card_cover = next(
             (known_cover for known_cover in patient_covers if known_cover.view.look == card_code), None
@@ -211,20 +267,9 @@ class ClaimsTables:
         """Re-encrypt all of a coverage's rows for the patient whom it now names, so that erasing that patient covers
         them.
         """
-        claim_keys = sa.select(CLAIMS.c.key).where(CLAIMS.c.coverage == self._key(card_code))
-        for table, condition, encrypted_columns in (
-            (COVERAGE_NAMES, COVERAGE_NAMES.c.key == self._key(card_code), ()),
-            (OUTBOX, OUTBOX.c.key == self._key(card_code), ("entry",)),
-            (OUTBOX, OUTBOX.c.key.in_(claim_keys), ("entry",)),
-            (NAMES, NAMES.c.key.in_(claim_keys), ()),
-            (PART_NAMES, PART_NAMES.c.claim.in_(claim_keys), ("names",)),
-            (STAGES, STAGES.c.key.in_(claim_keys), ("reply",)),
-            (UNREAD, UNREAD.c.key.in_(claim_keys), ("error",)),
-            (HISTORIES, HISTORIES.c.coverage == self._key(card_code), ("history",)),
-            (QUEUE, QUEUE.c.coverage == self._key(card_code), ("entry",)),
-            (CLAIMS, CLAIMS.c.coverage == self._key(card_code), ("id", "claim", "reply")),
-        ):
-            for old_row in self._all(table.select().where(condition, table.c.patient != patient)):
+        key = self._key(card_code)
+        for table, query, encrypted_columns in _ROWS_TO_REASSIGN:
+            for old_row in self._all(query, object_key=key, patient_ref=patient):
                 row = {**old_row._asdict(), "patient": patient}
                 for column in filter(row.get, encrypted_columns):
                     row[column] = self._transaction.encrypt(patient, self._transaction.decrypt(row[column]))
@@ -240,8 +285,8 @@ class ClaimsTables:
             if known_claim.reply is None
             else self._transaction.encrypt(patient, codec.encode(known_claim.reply))
         )
-        if self._first(sa.select(CLAIMS.c.key).where(CLAIMS.c.key == key)) is None:
-            stage = self._first(sa.select(STAGES.c.is_open).where(STAGES.c.key == key))
+        if self._first(_PATIENT_OF_CLAIM, object_key=key) is None:
+            stage = self._first(_STAGE, object_key=key)
             row = {
                 "key": key,
                 "patient": patient,
@@ -258,9 +303,7 @@ class ClaimsTables:
             }
             self._transaction.insert(CLAIMS, row)
         elif encrypted_reply is not None:
-            self._transaction.execute(
-                CLAIMS.update().where(CLAIMS.c.key == key).values(reply=encrypted_reply)
-            )
+            self._transaction.execute(_UPDATE_CLAIM, {"object_key": key, "reply": encrypted_reply})
         bill, answer = known_claim.text.bill, None if known_claim.reply is None else known_claim.reply.reply
         names: dict[str, Sequence[str]] = {
             "id": (known_claim.id.hex()[:ID_PREFIX_DIGITS],),
@@ -273,29 +316,33 @@ class ClaimsTables:
 
     def claim(self, claim_id: bytes) -> KnownClaim | None:
         """Return a committed claim, or None."""
-        return next(iter(self._select_claims(CLAIMS.c.key == self._key(claim_id))), None)
+        return next(iter(self._select_claims(_CLAIM, object_key=self._key(claim_id))), None)
 
     def claims(self, names: Sequence[str], kind: str, provider: bytes | None = None) -> list[KnownClaim]:
         """Return the committed claims that have one of these identifiers. If `provider` is given, return only that
         provider's claims.
         """
-        conditions = [] if provider is None else [CLAIMS.c.provider == self._key(provider)]
+        hashes = self._hashes(kind, names)
+        if provider is None:
+            return self._select_claims(_FIRST_CLAIMS_BY_NAME, hashes=hashes)
         return self._select_claims(
-            CLAIMS.c.key.in_(self._keys_by_name(kind, names)), *conditions, limit=NAMED_MAX
+            _FIRST_PROVIDER_CLAIMS_BY_NAME, hashes=hashes, object_key=self._key(provider)
         )
 
     def on_cover(self, *card_codes: bytes) -> list[KnownClaim]:
         """Return the committed claims on the coverages with these provider card codes."""
-        return self._select_claims(CLAIMS.c.coverage.in_([self._key(card_code) for card_code in card_codes]))
+        return self._select_claims(
+            _CLAIMS_ON_COVERAGES, hashes=[self._key(card_code) for card_code in card_codes]
+        )
 
     def of_same_patient(self, card_code: bytes) -> list[KnownClaim]:
         """Return the committed claims on all coverages of the patient whom a coverage names."""
-        return self._select_claims(CLAIMS.c.patient == self._patient_of_cover(card_code))
+        return self._select_claims(_CLAIMS_OF_PATIENT, patient_ref=self._patient_of_cover(card_code))
 
     def claims_by_prefix(self, id_prefix: str) -> list[KnownClaim]:
         """Return the committed claims whose ids start with these digits."""
         candidate_claims = self._select_claims(
-            CLAIMS.c.key.in_(self._keys_by_name("id", [id_prefix[:ID_PREFIX_DIGITS]]))
+            _CLAIMS_BY_NAME, hashes=self._hashes("id", [id_prefix[:ID_PREFIX_DIGITS]])
         )
         return [
             known_claim for known_claim in candidate_claims if known_claim.id.hex().startswith(id_prefix)
@@ -330,11 +377,11 @@ class ClaimsTables:
         self._transaction.upsert(
             STAGES, {"key": key, "patient": patient, "is_open": is_open, "reply": encrypted_digest}
         )
-        self._transaction.execute(CLAIMS.update().where(CLAIMS.c.key == key).values(is_open=is_open))
+        self._transaction.execute(_UPDATE_CLAIM, {"object_key": key, "is_open": is_open})
 
     def reply_seen(self, claim_id: bytes) -> bytes | None:
         """Return the digest of the last response that was seen for a claim."""
-        row = self._first(sa.select(STAGES.c.reply).where(STAGES.c.key == self._key(claim_id)))
+        row = self._first(_STAGE, object_key=self._key(claim_id))
         return None if row is None or row.reply is None else self._transaction.decrypt(row.reply)
 
     def save_read_error(self, object_id: bytes, code: str, detail: str) -> None:
@@ -343,7 +390,7 @@ class ClaimsTables:
 
     def mark_read(self, object_id: bytes) -> None:
         """Delete the error of a claim or payment that has now been read."""
-        self._transaction.execute(UNREAD.delete().where(UNREAD.c.key == self._key(object_id)))
+        self._transaction.execute(_DELETE_UNREAD, {"object_key": self._key(object_id)})
 
     def unread(self) -> list[tuple[bytes, str, str]]:
         """Return the id, the error code and the detail of everything that could not be read."""
@@ -419,16 +466,12 @@ class ClaimsTables:
 
     def paid(self, claim_id: bytes) -> int | None:
         """Return the total that committed payments have paid for a claim, in minor units, or None if there are none."""
-        query = sa.select(PARTS.c.part).join(PAYMENTS, PAYMENTS.c.key == PARTS.c.payment)
-        parts = self._select_parts(query.where(PARTS.c.claim == self._key(claim_id), PAYMENTS.c.is_committed))
+        parts = self._select_parts(_PAID_PARTS, claim_id)
         return sum(amount for _, amount in parts) if parts else None
 
     def claims_of(self, payment_id: bytes) -> tuple[bytes, ...]:
         """Return the ids of a payment's claims in order."""
-        query = (
-            sa.select(PARTS.c.part).where(PARTS.c.payment == self._key(payment_id)).order_by(PARTS.c.place)
-        )
-        return tuple(claim_id for claim_id, _ in self._select_parts(query))
+        return tuple(claim_id for claim_id, _ in self._select_parts(_PARTS_OF_PAYMENT, payment_id))
 
     # --- histories from previous payers -------------------------------------------------------------------------------
 
@@ -445,7 +488,7 @@ class ClaimsTables:
 
     def imported_histories(self, card_code: bytes) -> list[ImportedHistory]:
         """Return the imported histories for a coverage."""
-        rows = self._all(HISTORIES.select().where(HISTORIES.c.coverage == self._key(card_code)))
+        rows = self._all(_HISTORIES, object_key=self._key(card_code))
         return sorted(self._transaction.unpack(row.history, ImportedHistory) for row in rows)
 
     # --- outbox -------------------------------------------------------------------------------------------------------
@@ -457,21 +500,19 @@ class ClaimsTables:
 
     def waiting(self, object_id: bytes | None) -> list[PendingEntry]:
         """Return the outbox entry of one object, or all entries if `object_id` is None."""
-        query = (
-            OUTBOX.select()
-            if object_id is None
-            else OUTBOX.select().where(OUTBOX.c.key == self._key(object_id))
-        )
-        rows = self._all(query.order_by(OUTBOX.c.sequence))
+        if object_id is None:
+            rows = self._all(_OUTBOX_ENTRIES)
+        else:
+            rows = self._all(_OUTBOX_ENTRY, object_key=self._key(object_id))
         entries = (self._transaction.unpack(row.entry, tuple[bytes, bytes]) for row in rows)
         return [PendingEntry(entry_id, decoded(raw_entry, Unfinished)) for entry_id, raw_entry in entries]
 
     def commit(self, object_id: bytes) -> None:
         """Delete an object's outbox entry, and make the object visible."""
         key = self._key(object_id)
-        for table in (CLAIMS, PAYMENTS):
-            self._transaction.execute(table.update().where(table.c.key == key).values(is_committed=True))
-        self._transaction.execute(OUTBOX.delete().where(OUTBOX.c.key == key))
+        for update in (_UPDATE_CLAIM, _UPDATE_PAYMENT):
+            self._transaction.execute(update, {"object_key": key, "is_committed": True})
+        self._transaction.execute(_DELETE_OUTBOX_ENTRY, {"object_key": key})
 
     def reject(self, object_id: bytes) -> None:
         """Delete an object's outbox entry, and the object if it has never been committed."""
@@ -483,7 +524,7 @@ class ClaimsTables:
                 self._transaction.execute(NAMES.delete().where(NAMES.c.key == key))
                 for parts_table in (PARTS, PART_NAMES):
                     self._transaction.execute(parts_table.delete().where(parts_table.c.payment == key))
-        self._transaction.execute(OUTBOX.delete().where(OUTBOX.c.key == key))
+        self._transaction.execute(_DELETE_OUTBOX_ENTRY, {"object_key": key})
 
     # --- names and keys -----------------------------------------------------------------------------------------------
 
@@ -520,8 +561,8 @@ class ClaimsTables:
     def _patient_of(self, object_id: bytes) -> PatientRef | None:
         """Return the patient of a stored claim or coverage, or None for any other id."""
         key = self._key(object_id)
-        for table in (CLAIMS, COVERAGES):
-            if row := self._first(sa.select(table.c.patient).where(table.c.key == key)):
+        for query in (_PATIENT_OF_CLAIM, _PATIENT_OF_COVERAGE):
+            if row := self._first(query, object_key=key):
                 return PatientRef(row.patient)
         return None
 
@@ -529,7 +570,7 @@ class ClaimsTables:
         """Return the reference of a coverage's patient. Until the coverage is stored, it is derived from the card
         code.
         """
-        row = self._first(sa.select(COVERAGES.c.patient).where(COVERAGES.c.key == self._key(card_code)))
+        row = self._first(_PATIENT_OF_COVERAGE, object_key=self._key(card_code))
         return self._database.patient_ref(card_code) if row is None else PatientRef(row.patient)
 
     def _key(self, object_id: bytes) -> bytes:
@@ -554,25 +595,22 @@ class ClaimsTables:
         row = {"key": self._key(object_id), "patient": patient, "sequence": self._next_in_sequence()}
         self._transaction.upsert(table, {**row, column: self._transaction.pack(patient, value)})
 
-    def _first(self, query: sa.Executable) -> sa.Row[Any] | None:
-        return self._transaction.execute(query).first()
+    def _first(self, query: sa.Executable, **values: object) -> sa.Row[Any] | None:
+        return self._transaction.execute(query, values).first()
 
-    def _all(self, query: sa.Executable) -> Sequence[sa.Row[Any]]:
-        return self._transaction.execute(query).all()
+    def _all(self, query: sa.Executable, **values: object) -> Sequence[sa.Row[Any]]:
+        return self._transaction.execute(query, values).all()
 
     def _decode_cover(self, row: sa.Row[Any]) -> KnownCover:
         return cover_of(*self._transaction.unpack(row.coverage, tuple[Any, ...]))
 
-    def _select_claims(
-        self, *conditions: sa.ColumnElement[bool], limit: int | None = None
-    ) -> list[KnownClaim]:
-        query = sa.select(CLAIMS.c.claim, CLAIMS.c.reply).where(CLAIMS.c.is_committed, *conditions)
+    def _select_claims(self, query: sa.Executable, **values: object) -> list[KnownClaim]:
         return [
             claim_of(
                 self._transaction.unpack(row.claim, tuple[Any, ...]),
                 None if row.reply is None else self._transaction.decrypt(row.reply),
             )
-            for row in self._all(query.order_by(CLAIMS.c.sequence).limit(limit))
+            for row in self._all(query, **values)
         ]
 
     def _select_payments(self, condition: sa.ColumnElement[bool]) -> list[KnownPayment]:
@@ -602,8 +640,9 @@ class ClaimsTables:
             parts[row.place] = replace(parts[row.place], claim=claim_names, answer=response_names)
         return PaymentText(replace(redacted_payment.remittance, parts=tuple(parts)))
 
-    def _select_parts(self, query: sa.Executable) -> list[tuple[bytes, int]]:
-        return [self._transaction.unpack(row.part, tuple[bytes, int]) for row in self._all(query)]
+    def _select_parts(self, query: sa.Executable, object_id: bytes) -> list[tuple[bytes, int]]:
+        rows = self._all(query, object_key=self._key(object_id))
+        return [self._transaction.unpack(row.part, tuple[bytes, int]) for row in rows]
 
 
 def cover_of(

@@ -61,6 +61,7 @@ class Collection(Generic[_R]):
         )
         self.select = sa.select(self.table.c.record)
         self.select_one = self.select.where(self.table.c.key == sa.bindparam("key"))
+        self.select_many = self.select.where(self.table.c.key.in_(sa.bindparam("keys", expanding=True)))
 
 
 LOTS: Final = Collection(

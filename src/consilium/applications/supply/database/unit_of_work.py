@@ -10,7 +10,8 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from functools import cache
+from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar
 
 import msgspec
 import sqlalchemy as sa
@@ -21,9 +22,14 @@ from consilium.ledger.api import Refused
 
 KEYS_PER_QUERY: Final = 1_000
 
+_OWNER: Final = sa.select(schema.OWNER.c.who)
+_PENDING: Final = sa.select(schema.PENDING.c.id)
+_REVISION: Final = sa.select(schema.REVISION.c.number)
+
 _R = TypeVar("_R")
 _T = TypeVar("_T")
 Key: TypeAlias = tuple[Any, ...]
+Comparison: TypeAlias = Literal["equal", "between", "null"]
 Numbered: TypeAlias = tuple[int, _R]
 """A record and the serial number that it received when it was first stored."""
 
@@ -64,11 +70,7 @@ class Records(Generic[_R]):
         if len(unread_keys) > 1:
             for start in range(0, len(unread_keys), KEYS_PER_QUERY):
                 batch = unread_keys[start : start + KEYS_PER_QUERY]
-                self._read(
-                    self.collection.select.where(
-                        self.collection.table.c.key.in_([self.key_hash(key) for key in batch])
-                    )
-                )
+                self._read(self.collection.select_many, {"keys": [self.key_hash(key) for key in batch]})
                 for key in batch:
                     self._stored.setdefault(key, None)
         return [
@@ -81,9 +83,7 @@ class Records(Generic[_R]):
         """Return the records whose fields have these values, or lie in these ranges. Name the most selective first."""
         query = tuple(conditions.items())
         if query not in self._results:
-            self._results[query] = self._read(
-                self.collection.select.where(*(self._sql(*condition) for condition in query))
-            )
+            self._results[query] = self._search(query)
         keys = {*self._results[query], *self._changed_candidates(query)}
         matches = [
             numbered_record
@@ -211,11 +211,19 @@ class Records(Generic[_R]):
                     index[getattr(numbered_record[1], field)].add(key)
         return self._indexes[field].get(value, ())
 
-    def _sql(self, field: str, value: Any) -> sa.ColumnElement[bool]:
-        column = self.collection.table.c[field]
-        if isinstance(value, range):
-            return column.between(value.start, value.stop - 1)
-        return sa.and_(column == (self._hash(field, value) if field in self.collection.hashed else value))
+    def _search(self, query: Key) -> list[Key]:
+        comparisons: list[tuple[str, Comparison]] = []
+        values: dict[str, Any] = {}
+        for field, value in query:
+            if isinstance(value, range):
+                comparisons.append((field, "between"))
+                values |= {f"{field}_min": value.start, f"{field}_max": value.stop - 1}
+            elif field in self.collection.hashed or value is not None:
+                comparisons.append((field, "equal"))
+                values[field] = self._hash(field, value) if field in self.collection.hashed else value
+            else:
+                comparisons.append((field, "null"))
+        return self._read(_search_statement(self.collection, tuple(comparisons)), values)
 
     def _hash(self, field: str, value: str) -> bytes:
         if (field, value) not in self._hashes:
@@ -223,6 +231,25 @@ class Records(Generic[_R]):
                 f"supply.{self.collection.name}.{field}", value
             )
         return self._hashes[field, value]
+
+
+@cache
+def _search_statement(
+    collection: schema.Collection[Any], comparisons: tuple[tuple[str, Comparison], ...]
+) -> sa.Executable:
+    """Return a search's statement. It is cached, because building it costs more than SQLite needs to execute it."""
+    statement = collection.select
+    for field, comparison in comparisons:
+        column = collection.table.c[field]
+        if comparison == "between":
+            statement = statement.where(
+                column.between(sa.bindparam(f"{field}_min"), sa.bindparam(f"{field}_max"))
+            )
+        else:
+            statement = statement.where(
+                column == sa.bindparam(field) if comparison == "equal" else column.is_(None)
+            )
+    return statement
 
 
 def _matches(record: object, query: Key) -> bool:
@@ -281,7 +308,7 @@ class Inventory:
 
     def owner(self) -> bytes | None:
         """Return the institution that owns the store, or None if the store is new."""
-        return self.transaction().execute(sa.select(schema.OWNER.c.who)).scalar()
+        return self.transaction().execute(_OWNER).scalar()
 
     def next_number(self) -> int:
         """Return the serial number for a new record."""
@@ -322,7 +349,7 @@ class Inventory:
                 extra_writes(transaction)
             revision = stored_revision + self._numbers_used + 1
             transaction.upsert(schema.REVISION, {"id": 1, "number": revision})
-            is_pending = transaction.execute(sa.select(schema.PENDING.c.id)).first() is not None
+            is_pending = transaction.execute(_PENDING).first() is not None
             for records, rows_to_write, keys_to_delete in changes:
                 table = records.collection.table
                 transaction.upsert(table, rows_to_write)
@@ -347,4 +374,4 @@ def save_undo(transaction: DatabaseTransaction, revision: int, collection: str, 
 
 
 def _revision(transaction: DatabaseTransaction) -> int:
-    return transaction.execute(sa.select(schema.REVISION.c.number)).scalar() or 0
+    return transaction.execute(_REVISION).scalar() or 0
