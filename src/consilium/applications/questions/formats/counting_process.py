@@ -372,26 +372,29 @@ def _suggest_alternative(
     return ""
 
 
+def evaluate(task: Task) -> Counted | Alike:
+    """Answer one task."""
+    counter = Counter(task.design, task.values)
+    if task.what == "alike":
+        return counter.alike(task.design.alike, task.design.k)
+    if smallest_group := anonymity_violation(task.design, counter):
+        own_questions = task.design.questions[task.before :]
+        withheld_cells = [
+            Cell(None, REASON_NOT_ANONYMOUS, about=smallest_group)
+            for question in own_questions
+            for _ in question.cells
+        ]
+        return Counted(withheld_cells, [None for _ in own_questions])
+    if task.what == "exact":
+        return exact(task.design, counter, task.told, task.before)
+    return noisy(task.design, counter, task.cost)
+
+
 def main() -> int:
     """Run one task and return the exit code."""
     task = msgspec.json.decode(sys.stdin.buffer.read(), type=Task)
     try:
-        counter = Counter(task.design, task.values)
-        answer: Counted | Alike
-        if task.what == "alike":
-            answer = counter.alike(task.design.alike, task.design.k)
-        elif smallest_group := anonymity_violation(task.design, counter):
-            own_questions = task.design.questions[task.before :]
-            withheld_cells = [
-                Cell(None, REASON_NOT_ANONYMOUS, about=smallest_group)
-                for question in own_questions
-                for _ in question.cells
-            ]
-            answer = Counted(withheld_cells, [None for _ in own_questions])
-        elif task.what == "exact":
-            answer = exact(task.design, counter, task.told, task.before)
-        else:
-            answer = noisy(task.design, counter, task.cost)
+        answer = evaluate(task)
     except ImportError as import_error:
         print(import_error, file=sys.stderr)
         return EXIT_NOT_INSTALLED

@@ -46,6 +46,7 @@ HEART = {
         "num": {"from": 0, "to": 4},
     },
 }
+ENROLMENTS_AT_ONCE = 64
 HOSPITALS = ("cleveland", "hungarian", "switzerland", "va")
 
 
@@ -144,9 +145,16 @@ class Consortium:
     async def of(cls, sessions, folder, people, study=STUDY):
         made = cls(sessions, [AnswerStore(folder / str(at)) for at in range(len(sessions))])
         made.study, parsed = await client.publish(sessions[0], raw(study)), design.read(raw(study))
-        for session, some in zip(sessions, people, strict=True):
-            patients = await asyncio.gather(*(made.patient(session) for _ in some))
-            made.rows.append([rows.row(parsed, *pair) for pair in zip(patients, some, strict=True)])
+        in_flight = asyncio.Semaphore(ENROLMENTS_AT_ONCE)
+
+        async def row(session, values):
+            async with in_flight:
+                return rows.row(parsed, await made.patient(session), values)
+
+        async def site_rows(session, site_people):
+            return await asyncio.gather(*(row(session, values) for values in site_people))
+
+        made.rows = await asyncio.gather(*(site_rows(*site) for site in zip(sessions, people, strict=True)))
         made.tables = await made.open()
         return made
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
@@ -55,17 +56,21 @@ class Study:
 
     async def patients(self, hospital: Session, said: Sequence[dict[str, Any]]) -> None:
         has = design.design_of({"columns": COLUMNS})
-        for one in said:
-            wallet = Wallet.create("somebody", "patient")
-            await records.enrol(hospital, "patient", wallet)
-            session = self.care.session(wallet)
-            await self.care.tick()
+        wallets = [Wallet.create("somebody", "patient") for _ in said]
+        await asyncio.gather(*(records.enrol(hospital, "patient", wallet) for wallet in wallets))
+        await self.care.tick()
+
+        async def permit_research(wallet: Wallet) -> None:
+            session = self.sessions[wallet.identity] = self.care.session(wallet)
             await records.open_compartments(session, wallet, self.care.north.identity, lambda _: None)
-            made, _ = await consent.grant(
+            self.consents[wallet.identity], _ = await consent.grant(
                 session, hospital.identity, ["HRESCH"], not_after_ms=consent.FOREVER
             )
-            self.consents[session.identity], self.sessions[session.identity] = made, session
-            self.people[hospital.identity].append(row(has, session.identity, one))
+
+        await asyncio.gather(*map(permit_research, wallets))
+        self.people[hospital.identity] += [
+            row(has, wallet.identity, values) for wallet, values in zip(wallets, said, strict=True)
+        ]
         await self.care.tick()
 
     async def withdraw(self, patient: bytes) -> None:

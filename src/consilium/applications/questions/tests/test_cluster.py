@@ -3,6 +3,7 @@ departs is named."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -38,12 +39,13 @@ def lay_out(folder: Path, walk: str, patients: list[list[str]]) -> None:
         Path(f"patients-{place}").write_text("\n".join(some))
 
 
+@pytest.mark.usefixtures("counting_subprocess")
 async def test_the_readme_walkthrough_runs_on_a_cluster(
     consilium_cluster: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     walk = README.read_text().partition("\n### Walkthrough\n")[2].partition("\n##")[0]
-    people = [await demo.patients(consilium_cluster.session(place)) for place in range(2)]
+    people = await asyncio.gather(*(demo.patients(consilium_cluster.session(place)) for place in range(2)))
     lay_out(consilium_cluster.folder, walk, [[one.patient.hex() for one in some] for some in people])
     desk = Desk(consilium_cluster, tmp_path)
     told: dict[str, str] = {}

@@ -31,6 +31,7 @@ async def counts(*questions: dict[str, Any], smallest: int = 2, **more: Any) -> 
     return [one.count for one in found.cells] + [one for one in found.sums if one is not None]
 
 
+@pytest.mark.usefixtures("counting_subprocess")
 async def test_text_values_are_treated_literally_and_unknown_values_match_no_condition() -> None:
     assert await counts(
         {"count": {"site": NASTY}},
@@ -63,6 +64,7 @@ def test_duckdb_file_access_is_disabled_and_cannot_be_enabled() -> None:
             base.execute(said)
 
 
+@pytest.mark.usefixtures("counting_subprocess")
 async def test_a_missing_duckdb_raises_not_installed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     (tmp_path / "duckdb.py").write_text("raise ImportError(\"No module named 'duckdb'\")")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
@@ -71,6 +73,7 @@ async def test_a_missing_duckdb_raises_not_installed(monkeypatch: pytest.MonkeyP
     assert refused.value.code == "questions.not_installed"
 
 
+@pytest.mark.usefixtures("counting_subprocess")
 async def test_a_count_that_exceeds_the_time_limit_is_aborted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine, "COUNT_S_MAX", 0.0)
     with pytest.raises(Refused) as refused:
