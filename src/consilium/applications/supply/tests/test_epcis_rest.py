@@ -11,7 +11,9 @@ from consilium.applications.supply import client
 from consilium.applications.supply.formats import documents
 from consilium.applications.supply.tests import market, papers
 from consilium.applications.supply.tests.export_fixtures import valid_files
+from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.testkit.cases import admit
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import gateway_of
 from tests.conftest import test_data as test_data
@@ -19,15 +21,16 @@ from tests.conftest import test_data as test_data
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]
 
 EPCIS = "/apps/supply/epcis"
-MAKER, PRODUCT, ISSUER = "9521048", "9521048.012345", 1
+MAKER, PRODUCT = "9521048", "9521048.012345"
 PROCEED = {"GS1-Capture-Error-Behaviour": "proceed"}
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def gateway():
-    async with LocalCluster(2) as cluster:
+    async with LocalCluster(1) as cluster:
         maker = cluster.session(0)
-        await client.accredit(cluster.session(ISSUER), MAKER, maker.identity, maker.clock_ms + 400 * DAY_MS)
+        issuer = await admit(cluster, Wallet.create("issuer", "institution"), ["issuer"])
+        await client.accredit(issuer, MAKER, maker.identity, maker.clock_ms + 400 * DAY_MS)
         await cluster.wait_level()
         async with gateway_of(cluster, 0) as started:
             yield started

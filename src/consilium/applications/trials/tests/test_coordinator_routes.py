@@ -11,6 +11,9 @@ from consilium.applications.trials.contract.trial import Design, Drawing
 from consilium.applications.trials.database.store import SiteLog
 from consilium.applications.trials.model import participant_key
 from consilium.client.events import wait_until_visible
+from consilium.client.wallet import Wallet
+from consilium.testkit.cases import admit
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import gateway_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -26,31 +29,41 @@ SETTINGS = {
 ROW_FIELDS = {"id", "trial", "name", "patient", "status", "since", "form", "consent", "consent_by", "task"}
 
 
-async def approve(cluster, kind, content):
-    version, _ = await client.submit(cluster.session(1), TRIAL, kind, content)
-    await wait_until_visible(*cluster.clients)
-    await client.approve(cluster.session(2), TRIAL, kind, version)
-    await wait_until_visible(*cluster.clients)
+@pytest.fixture
+async def cluster():
+    """The site has the only node, and the trial's other institutions use it."""
+    async with LocalCluster(1) as started:
+        yield started
+
+
+async def approve(sponsor, committee, kind, content):
+    version, _ = await client.submit(sponsor, TRIAL, kind, content)
+    await client.approve(committee, TRIAL, kind, version)
 
 
 async def begin(cluster):
-    site, sponsor, committee, keeper = (cluster.session(place) for place in range(4))
+    """Set up the trial, and return the sessions of its sponsor and its ethics committee."""
+    site = cluster.session(0)
+    sponsor, committee, keeper = [
+        await admit(cluster, Wallet.create(name, "institution"))
+        for name in ("sponsor", "committee", "pharmacy")
+    ]
     who = keeper.identity
     drawing = Drawing(Design([1, 1], [2], 2, 8), [sponsor.identity, committee.identity], who, who, who, True)
     await client.begin(sponsor, committee.identity, drawing, numbered=False, identifier=TRIAL)
     await client.admit(sponsor, TRIAL, site.identity, who)
-    await approve(cluster, "protocol", b"Two arms.")
-    await approve(cluster, "form", b"I take part.")
+    await approve(sponsor, committee, "protocol", b"Two arms.")
+    await approve(sponsor, committee, "form", b"I take part.")
     await asyncio.gather(client.commit(sponsor, TRIAL), client.commit(committee, TRIAL))
     await wait_until_visible(*cluster.clients)
     await client.draw(keeper, TRIAL)
     await wait_until_visible(*cluster.clients)
+    return sponsor, committee
 
 
-async def test_coordinator_routes_take_a_participant_from_consent_to_withdrawal(consilium_cluster):
-    cluster = consilium_cluster
+async def test_coordinator_routes_take_a_participant_from_consent_to_withdrawal(cluster):
     log_path = cluster.nodes[0].path / "trials" / f"{TRIAL.hex()}.book"  # The commands use this log.
-    await begin(cluster)
+    sponsor, committee = await begin(cluster)
     async with gateway_of(cluster, 0, settings=SETTINGS) as gateway:
         coordinator = await gateway.person("Hana Novak", "trials.coordinator")
         reader = await gateway.service("trials.read")
@@ -103,8 +116,7 @@ async def test_coordinator_routes_take_a_participant_from_consent_to_withdrawal(
         await post(f"{own}/corrections", {"entry": 1, "value": "5", "reason": "from an old screen"}, 409)
         assert (await row())["task"] is None
 
-        await approve(cluster, "form", b"I take part, and know of the new risk.")
-        sponsor = cluster.session(1)
+        await approve(sponsor, committee, "form", b"I take part, and know of the new risk.")
         await client.enforce(sponsor, TRIAL, 2, again_by_ms=await sponsor.tip_ms() + 10**9)
         await wait_until_visible(*cluster.clients)
         assert (await row())["consent"] == "due"

@@ -22,8 +22,10 @@ from consilium.applications.vaccination.model import certificate
 from consilium.applications.vaccination.tests.card_issuer import ISS, OtherIssuer, claims
 from consilium.applications.vaccination.tests.clinic import CALLED, YEAR_MS, ada
 from consilium.applications.vaccination.tests.messages import AUTHORITY, rxa, verdict, vxu
+from consilium.client.wallet import Wallet
 from consilium.ledger.api import SigningKey
 from consilium.runtime.net.ports import LOOPBACK, reserve_port
+from consilium.testkit.cases import admit
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL, Caller, Gateway, gateway_of
 from tests.cluster.database_faults_fixtures import acknowledgement
@@ -130,13 +132,13 @@ class Patient:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def cluster(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[LocalCluster]:
-    async with LocalCluster(2, tmp_path_factory.mktemp("vaccination") / "town") as started:
+    async with LocalCluster(1, tmp_path_factory.mktemp("vaccination") / "town") as started:
         yield started
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def clinic(cluster: LocalCluster, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Clinic]:
-    office = cluster.session(1)
+    office = await admit(cluster, Wallet.create("health office", "institution"), ["issuer"])
     await client.permit(office, cluster.session(0).identity, CALLED, await office.tip_ms() + YEAR_MS)
     await cluster.wait_level()
     trusted = OTHER.write_trust_list(tmp_path_factory.mktemp("trust") / "list.json", "gone")
