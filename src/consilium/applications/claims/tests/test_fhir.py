@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import string
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import date
@@ -415,7 +416,14 @@ def test_any_value_in_any_fhir_element_is_parsed_or_rejected_with_its_path(
 
 DAYS = st.dates(date(1971, 1, 1), date(2200, 12, 31))
 NAMES = st.lists(
-    st.from_regex(r"[a-z]{1,8}\|[A-Z0-9]{1,8}", fullmatch=True), min_size=1, max_size=3, unique=True
+    st.builds(
+        "{}|{}".format,
+        st.text(string.ascii_lowercase, min_size=1, max_size=8),
+        st.text(string.ascii_uppercase + string.digits, min_size=1, max_size=8),
+    ),
+    min_size=1,
+    max_size=3,
+    unique=True,
 ).map(tuple)
 UNITS = st.decimals(0, 10**6, places=2)
 SUMS = st.integers(0, 10**12)

@@ -102,7 +102,7 @@ def shown(who: Who) -> Iterator[tuple[bytes, ProviderView]]:
     for patient in lived().patients:
         for card in patient.cards:
             if who.clinic is not None and (card.secret, who.clinic.identity) in patient.claims:
-                yield patient.person, card.at(who.clinic.point)
+                yield patient.person, view_at(card, who.clinic.point)
 
 
 @functools.cache
@@ -112,24 +112,41 @@ def worked_out(who: Who) -> frozenset[bytes]:
     views = [view for _, view in shown(who)]
     for person, card in cards(who):
         persons[person] = None
-        views += [card.at(one.point) for one in (*CLINICS, *PAYERS)]
-        slips = (card.slip_key(one.identity, day, 0).public for one in CLINICS for day in OPEN)
-        found |= {value for key in slips for value in (key, contract.confirmed_by(key))}
+        views += [view_at(card, institution.point) for institution in (*CLINICS, *PAYERS)]
+        found |= slip_values(card)
     persons |= dict.fromkeys(person for person, _ in shown(who))
     secrets = {secret for view in views for secret in (view.look, view.own)} | {*persons}
     views += [ProviderView(b"", secret, secret, b"") for secret in secrets]
+    known_powers = powers(who)
     views += [
-        _view(one, power, one.point)
-        for one in {view.look: view for view in views}.values()
-        for power in powers(who)
+        _view(view, power, view.point)
+        for view in {view.look: view for view in views}.values()
+        for power in known_powers
     ]
-    for view in views:
+    for view in {view.look: view for view in views}.values():
         found |= {view.place(number) for number in range(VERSIONS)}
-        # The id of a claim follows from its name, which everybody sees.
-        found |= {one for number in range(CLAIMS) for one in (view.name(number), view.claim(number))}
+    for view in views:
+        found |= claim_values(view)
+    clinic_secret = None if who.clinic is None else who.clinic.point_secret
     for person, code, day in itertools.product(persons, CODES, OPEN):
-        found |= tried(person, code, day.toordinal(), who.clinic)
+        found |= tried(person, code, day.toordinal(), clinic_secret)
     return frozenset(found)
+
+
+view_at = functools.cache(Card.at)
+
+
+@functools.cache
+def slip_values(card: Card) -> set[bytes]:
+    """Return the public keys and the ledger marks of a card's first confirmation at each clinic on each day."""
+    keys = (card.slip_key(clinic.identity, day, 0).public for clinic in CLINICS for day in OPEN)
+    return {value for key in keys for value in (key, contract.confirmed_by(key))}
+
+
+@functools.cache
+def claim_values(view: ProviderView) -> set[bytes]:
+    """Return the names and ids of a view's claims. The id follows from the name, which everybody sees."""
+    return {value for number in range(CLAIMS) for value in (view.name(number), view.claim(number))}
 
 
 def powers(who: Who) -> list[bytes]:
@@ -148,10 +165,11 @@ def point_of(person: bytes, code: str, day: int) -> bytes:
     return group.hash_to_point(nullifiers._LINE, said)
 
 
-def tried(person: bytes, code: str, day: int, clinic: Wallet | None) -> set[bytes]:
+@functools.cache
+def tried(person: bytes, code: str, day: int, clinic_secret: bytes | None) -> set[bytes]:
     """The marks of a service without any secret, and with the clinic's own."""
     point = point_of(person, code, day)
-    powers = [point] if clinic is None else [point, group.multiply(clinic.point_secret, point)]
+    powers = [point] if clinic_secret is None else [point, group.multiply(clinic_secret, point)]
     return {mark_of(Proof(power, bytes(64))) for power in powers}
 
 
@@ -311,11 +329,17 @@ def as_habits_say(pair: Pair) -> Hashable:
     return one.body.payer == other.body.payer, abs(one.time_ms - other.time_ms) // (28 * DAY_MS)
 
 
+@functools.cache
+def claim_contents() -> dict[bytes, set[bytes]]:
+    """Return the values in each claim's first operation, by the claim's id."""
+    return {thread.submit.body.claim: set(values_of(thread.submit.body)) for thread in seen()}
+
+
 def as_all_says(pair: Pair) -> Hashable:
     """And whatever else the chain has: what is alike in shape, the hour of the day, and how much is equal."""
     one, other = (thread.submit for thread in pair)
     hours = abs(one.time_ms - other.time_ms) % DAY_MS // HOUR_MS
-    equal = set(values_of(one.body)) & set(values_of(other.body))
+    equal = claim_contents()[one.body.claim] & claim_contents()[other.body.claim]
     return as_habits_say(pair), pair[0].shape == pair[1].shape, min(hours, 24 - hours) < 2, len(equal)
 
 

@@ -99,7 +99,7 @@ class Replay(Adapter):
     async def end(self) -> None:
         """Drop the sites' books."""
         if hasattr(self, "_parties"):
-            self._parties.close()
+            await self._parties.close()
 
     async def act(self, step: Step) -> Mapping[str, Any] | str | None:
         """What is a step of a course, the course does."""

@@ -7,6 +7,7 @@ import asyncio
 import re
 import tempfile
 from collections.abc import Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from pathlib import Path
@@ -58,6 +59,7 @@ class Parties:
     folder: tempfile.TemporaryDirectory[str] = field(default_factory=tempfile.TemporaryDirectory)
     publishing: asyncio.Lock = field(default_factory=asyncio.Lock)
     """The sponsor of all cases publishes one thing after the other."""
+    open_logs: AsyncExitStack = field(default_factory=AsyncExitStack)
 
     async def heard(self) -> None:
         """What one of them did, the nodes of the others know."""
@@ -65,8 +67,9 @@ class Parties:
             *[one.rpc for one in (self.sponsor, self.committee, self.keeper, *self.sites.values())]
         )
 
-    def close(self) -> None:
-        """Drop the books."""
+    async def close(self) -> None:
+        """Close and delete the sites' logs."""
+        await self.open_logs.aclose()
         self.folder.cleanup()
 
 
@@ -90,6 +93,8 @@ class Course:
     """None for those that have no due time."""
     is_waiting: bool = False
     """Whether data was taken that is not handed in."""
+    import_logs: dict[bytes, SiteLog] = field(default_factory=dict)
+    """The sites' logs that stay open, because an import has a step for each of its many values."""
 
     @classmethod
     async def begin(cls, parties: Parties, setting: Mapping[str, Any], *, is_drawn: bool = True) -> Course:
@@ -325,6 +330,10 @@ class Course:
             await self.consent(0, {"person": item.subject, "who": "participant", "form": "1.0"})
             await self.enrol(0, {"person": item.subject})
         site = self._site({"person": item.subject})
+        if site.identity not in self.import_logs:
+            self.import_logs[site.identity] = await self.parties.open_logs.enter_async_context(
+                self._book(site)
+            )
         async with self._book(site) as book:
             refusals = [one.refusal for one in await data_import.take(site, book, [item]) if one.refusal]
         if refusals:
@@ -448,7 +457,9 @@ class Course:
         """Who has signed nothing has a slip that nobody knows."""
         return self.slips.get(str(said["person"]), participant_key.new()).participant
 
-    def _book(self, site: Session) -> SiteLog:
+    def _book(self, site: Session) -> AbstractAsyncContextManager[SiteLog]:
+        if site.identity in self.import_logs:
+            return nullcontext(self.import_logs[site.identity])
         return SiteLog(Path(self.parties.folder.name) / f"{self.trial.hex()}-{site.identity.hex()}.book")
 
     def _of_age_ms(self, born: str | None) -> int | None:

@@ -19,6 +19,8 @@ from consilium.applications.trials.tests.client_fixtures import OUTCOMES, begun,
 from consilium.testkit.memory.network import later, network
 
 PEOPLE = 200
+AT_ONCE = 40
+"""The number of participants whose transactions share blocks."""
 SEPARATE = Path(__file__).with_name("recompute.py")
 
 
@@ -35,14 +37,21 @@ async def test_a_trial_with_200_participants_runs_from_registration_to_report(tm
         made = await begun(care, numbered=True, places=160)
         until_ms = later(care)
         slips = [participant_key.new() for _ in range(PEOPLE)]
-        for number, own in enumerate(slips):
+
+        async def take_part(number: int, own: participant_key.ParticipantKey) -> None:
             signed = own.consent(care.north.chain_id, made, care.south.identity, 1, until_ms=until_ms)
             await client.consent(care.south, signed)
             await client.enrol(care.south, own.participant, known_as(f"person {number}"))
             await client.randomise(care.south, own.participant, number % 3 % 2)
             if number % 20 == 7:
                 await client.leave(care.west, own.leave(care.north.chain_id, until_ms=until_ms))
-            else:
+
+        for first in range(0, PEOPLE, AT_ONCE):
+            await asyncio.gather(
+                *(take_part(number, slips[number]) for number in range(first, first + AT_ONCE))
+            )
+        for number, own in enumerate(slips):
+            if number % 20 != 7:
                 await data_entry.enter(
                     care.south, book, own.participant, "pain", str(number % 11), by="Dr Lee"
                 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import copy, deepcopy
 from itertools import product
 from typing import Final
 
@@ -48,14 +49,14 @@ def booked() -> ContractHarness:
 def test_the_contract_matches_the_fee_table_for_every_outcome(
     patient: int | None, clinician: int | None
 ) -> None:
+    joined = booked()
+    arrivals = (("patient", patient), ("clinician", clinician))
+    for side, minutes in sorted((pair for pair in arrivals if pair[1] is not None), key=lambda pair: pair[1]):
+        joined.time_ms = BEGINS_MS + minutes * MINUTE_MS
+        joined.leaf(NORTH, joining(joined, side))  # type: ignore[arg-type]
     for says, answer in product(SAYS, ANSWERS):
-        world = booked()
-        sides = (("patient", patient), ("clinician", clinician))
-        for side, minutes in sorted(
-            ((one, at) for one, at in sides if at is not None), key=lambda one: one[1]
-        ):
-            world.time_ms = BEGINS_MS + minutes * MINUTE_MS
-            world.leaf(NORTH, joining(world, side))  # type: ignore[arg-type]
+        world = copy(joined)
+        world.state, world.events = deepcopy(joined.state), [*joined.events]
         world.time_ms = BEGINS_MS + 40 * MINUTE_MS
         if says != "nothing":
             world.leaf(SOUTH, cases.ending(world, missed=says == "missed"))
