@@ -32,7 +32,13 @@ if TYPE_CHECKING:
     from consilium.testkit.shared_cluster import SharedCluster
     from tests.portal.browsers import Browsers
 
-pytest_plugins = ["tests.tiers", "tests.isolation", "tests.databases", "tests.conformance.fixtures"]
+pytest_plugins = [
+    "tests.tiers",
+    "tests.isolation",
+    "tests.databases",
+    "tests.small_networks",
+    "tests.conformance.fixtures",
+]
 
 PROFILE = os.environ.get("HYPOTHESIS_PROFILE", "ci")
 """`HYPOTHESIS_PROFILE=explore` looks for new examples."""
@@ -58,8 +64,8 @@ RSAKey.binding.import_private_key = lambda members: _import_rsa_key(json.dumps(m
 
 LONG_S = 300.0
 BROWSERS = "browsers"
-NETWORK = "_consilium_network"
-"""The fixture for the cluster that a worker shares between tests that use `consilium_cluster`."""
+NETWORKS = ("_consilium_network", "_network_of_two", "_network_of_one")
+"""The fixtures for the clusters that a worker shares, behind `consilium_cluster`, `two_nodes` and `one_node`."""
 
 
 @pytest_asyncio.fixture(scope="session", loop_scope="session")
@@ -83,7 +89,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if BROWSERS in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.asyncio(loop_scope="session"), append=False)
-    items.sort(key=lambda item: (-_allowed_s(item), _uses_shared_cluster(item)))
+    items.sort(key=lambda item: (-_allowed_s(item), _shared_networks(item)))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -101,7 +107,7 @@ def pytest_collection() -> Iterator[None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
-    """Stop the shared cluster if the next test does not use it. Idle nodes cost more than a restart.
+    """Stop a shared cluster if the next test does not use it. Idle nodes cost more than a restart.
 
     The next test also gets a new cluster if this one has advanced the cluster's clock, because the nodes would reject
     the requests that commands sign with the machine's time. So does a long test after a short one.
@@ -109,10 +115,10 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
     try:
         return (yield)
     finally:
-        if nextitem is not None and _uses_shared_cluster(item):
-            network = item._fixtureinfo.name2fixturedefs[NETWORK][-1]
+        for name in _shared_networks(item) if nextitem is not None else ():
+            network = item._fixtureinfo.name2fixturedefs[name][-1]
             if (
-                not _uses_shared_cluster(nextitem)
+                name not in _shared_networks(nextitem)
                 or _allowed_s(nextitem) > _allowed_s(item)
                 or _has_advanced(network)
             ):
@@ -127,8 +133,8 @@ def _has_advanced(network: pytest.FixtureDef[SharedCluster]) -> bool:
     return cluster is not None and (cluster.folder / CLOCK_FILE).exists()
 
 
-def _uses_shared_cluster(item: pytest.Item) -> bool:
-    return NETWORK in getattr(item, "fixturenames", ())
+def _shared_networks(item: pytest.Item) -> list[str]:
+    return [name for name in NETWORKS if name in getattr(item, "fixturenames", ())]
 
 
 def _allowed_s(item: pytest.Item) -> float:

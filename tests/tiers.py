@@ -18,6 +18,8 @@ TIER_OF_MARKER = {"smoke": DEFAULT, "integration": INTEGRATION, "safety": SAFETY
 INTEGRATION_FIXTURES = {
     "compiled_extension",
     "consilium_cluster",
+    "one_node",
+    "two_nodes",
     "browsers",
     "browser_program",
     "node_program",

@@ -8,8 +8,7 @@ from typing import Any
 
 from consilium import sdk
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
-from tests.cluster.emergencies import until
-from tests.portal.records_fixtures import SCRIPT, chart, saved
+from tests.portal.records_fixtures import SCRIPT, chart, saved, wait_for_log_entry
 from tests.portal.visitor import Visitor
 
 DAY_MS = 86_400_000
@@ -71,24 +70,29 @@ def findings() -> bytes:
     return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
 
 
-async def share_by_link(consilium_cluster: Any, visitor: Visitor) -> None:
+async def share_by_link(cluster: Any, visitor: Visitor, *, checks_layout: bool = True) -> None:
     """Check that a patient can share their chart by a link, and that a guest can open it."""
-    page, ada = visitor.page, consilium_cluster.patient
-    ward = consilium_cluster.session(0)
-    for bundle in (chart(), findings()):
-        await sdk.fhir.import_bundle(ward, ada.wallet, bundle, consilium_cluster.clients)
 
-    await visitor.log_in(consilium_cluster, ada.wallet, "links")
+    async def look(window: Visitor, name: str) -> None:
+        if checks_layout:
+            await window.look(name)
+
+    page, ada = visitor.page, cluster.patient
+    ward = cluster.session(0)
+    for bundle in (chart(), findings()):
+        await sdk.fhir.import_bundle(ward, ada.wallet, bundle, cluster.clients)
+
+    await visitor.log_in(cluster, ada.wallet, "links")
     await page.get_by_role("button", name="Make a link").click()
     dialog = page.get_by_role("dialog")
     await dialog.get_by_label("Who is it for?").fill("Dr Miller")
     await dialog.get_by_label("Your name").fill("Ada Lovelace")
     await dialog.get_by_text("They can read your general records until").wait_for()
     await dialog.get_by_text("3 sensitive records stay closed").wait_for()
-    await visitor.look("links-make")
+    await look(visitor, "links-make")
     await dialog.get_by_role("button", name="Make the link").click()
     await page.get_by_role("heading", name="Tell them the passcode").wait_for()
-    await visitor.look("links-one")
+    await look(visitor, "links-one")
     address = await page.locator("p.code").inner_text()
     passcode = await page.locator("p.passcode span").first.inner_text()
     assert passcode.replace(" ", "") not in address
@@ -100,7 +104,7 @@ async def share_by_link(consilium_cluster: Any, visitor: Visitor) -> None:
     await phone.get_by_label("Passcode").fill("1" if passcode != "1" else "2")
     await phone.keyboard.press("Enter")
     await phone.get_by_text("4 more tries").wait_for()
-    await doctor.look("open")
+    await look(doctor, "open")
     await phone.context.set_offline(True)
     await phone.get_by_label("Passcode").fill(passcode)
     await phone.keyboard.press("Enter")
@@ -119,31 +123,26 @@ async def share_by_link(consilium_cluster: Any, visitor: Visitor) -> None:
     disputed = phone.locator(".current li", has_text="Ibuprofen").locator("[data-warning=contradiction]")
     assert "stopped" in (await disputed.inner_text()).lower()
     await phone.locator(".negated li", has_text="Aspirin").get_by_text("Do not give").wait_for()
-    await doctor.look("open-records")
+    await look(doctor, "open-records")
     assert await phone.get_by_text("Depression").count() == 0  # it is sensitive
     async with phone.expect_download() as saving:
         await phone.get_by_role("button", name="Save as a file").click()
     assert "Health records of" in (await (await saving.value).path()).read_text("utf-8")
     assert await phone.evaluate(KEPT) == [0] * 5
 
-    async def told() -> int:
-        await visitor.turn_to("wallet")
-        await visitor.turn_to("access")
-        return await page.get_by_text("records through a link").count()
-
-    await until(told, "the custodian reports what it handed out")
+    await wait_for_log_entry(visitor, "records through a link")
     await page.get_by_role("button", name="Dr Miller").first.wait_for()
     await visitor.turn_to("sharing")
     await page.get_by_text("Dr Miller can read your general records until").wait_for()
     await visitor.turn_to("links")
     await page.get_by_text("Opened once, on").wait_for()
-    await visitor.look("links")
+    await look(visitor, "links")
     await page.get_by_role("button", name="End it now").click()
     await dialog.get_by_role("button", name="End it now").click()
     await page.get_by_text("No one at the moment.").wait_for()
     await phone.get_by_text("The sender ended it").wait_for()
     assert await phone.locator("cs-chart-view").count() == 0
-    await doctor.look("open-ended")
+    await look(doctor, "open-ended")
 
     # A link that a program made, without a passcode and with letters.
     classes, end_ms = (GENERAL, RESTRICTED), await ada.tip_ms() + DAY_MS
@@ -167,7 +166,7 @@ async def share_by_link(consilium_cluster: Any, visitor: Visitor) -> None:
     await visitor.turn_to("records")
     await page.locator("cs-entry").get_by_text("Scan", exact=True).click()
     assert (await saved(visitor, "Save the file")).read_bytes() == PDF
-    await visitor.look("records-file")
+    await look(visitor, "records-file")
 
     # Without its consent a link is nobody's.
     await visitor.turn_to("links")

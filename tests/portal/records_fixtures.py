@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+from tests.cluster.emergencies import until
 from tests.portal.visitor import Visitor
 
 SCRIPT = "<img src=x onerror=alert(1)><script>alert(2)</script>"
@@ -52,6 +53,19 @@ def chart() -> bytes:
         for number, resource in enumerate(resources, 1)
     ]
     return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+
+
+async def wait_for_log_entry(visitor: Visitor, text: str) -> None:
+    """Open the access log until it shows a text. A custodian reports a release about a second after it happens."""
+
+    async def is_listed() -> bool:
+        await visitor.turn_to("access")
+        if await visitor.page.get_by_text(text).count():
+            return True
+        await visitor.turn_to("wallet")
+        return False
+
+    await until(is_listed, f"the access log shows {text!r}")
 
 
 async def saved(visitor: Visitor, button: str) -> Path:

@@ -48,8 +48,8 @@ async def confirm(page: Page, button: str) -> None:
     await page.get_by_role("dialog").wait_for(state="detached")
 
 
-async def test_a_parent_acts_for_a_child(consilium_cluster: Any, visitor: Visitor) -> None:
-    cluster, page, child = consilium_cluster, visitor.page, consilium_cluster.patient
+async def test_a_parent_acts_for_a_child(one_node: Any, visitor: Visitor) -> None:
+    cluster, page, child = one_node, visitor.page, one_node.patient
     mother = await cluster.new_patient("Grace")
     await import_chart(cluster, allergy("Penicillin"), LETTER)
     await appoint(child, mother)
@@ -111,13 +111,13 @@ async def test_a_parent_acts_for_a_child(consilium_cluster: Any, visitor: Visito
 
 
 async def test_a_relative_reads_a_patients_records_from_their_own_portal_login(
-    consilium_cluster: Any, visitor: Visitor
+    one_node: Any, visitor: Visitor
 ) -> None:
-    cluster, page, ada = consilium_cluster, visitor.page, consilium_cluster.patient
+    cluster, page, ada = one_node, visitor.page, one_node.patient
     brother = await cluster.new_patient("Ben")
     await import_chart(cluster, allergy("Penicillin"), LETTER)
     ben = await visitor.somebody_else()
-    await ben.log_in(cluster, brother.wallet)
+    await ben.log_in(cluster, brother.wallet, "family/code")
     code = await code_of(ben)
     await asyncio.gather(ben.look("family-code"), visitor.log_in(cluster, ada.wallet, "family/add"))
     await page.get_by_label("Their code").fill(code[:-1] + ("0" if code[-1] != "0" else "1"))
@@ -162,9 +162,9 @@ async def test_a_relative_reads_a_patients_records_from_their_own_portal_login(
 
 
 async def test_a_clinician_attests_a_death_and_the_patient_vetoes_it(
-    consilium_cluster: Any, visitor: Visitor
+    two_nodes: Any, visitor: Visitor
 ) -> None:
-    cluster, page, ada = consilium_cluster, visitor.page, consilium_cluster.patient
+    cluster, page, ada = two_nodes, visitor.page, two_nodes.patient
     await import_chart(cluster, allergy("Penicillin"))
     lee, patient = Wallet.create("Dr Rhee", "practitioner"), await visitor.somebody_else()
 
@@ -175,7 +175,7 @@ async def test_a_clinician_attests_a_death_and_the_patient_vetoes_it(
 
     async with endpoint_with(cluster, 0, lee):
         await cluster.wait_level()
-        issuer = cluster.session(3)
+        issuer = cluster.session(1)
         await sdk.credentials.issue(
             issuer, lee.identity, "licence", await issuer.tip_ms() + DAY_MS, holder=lee
         )
@@ -210,7 +210,7 @@ async def test_a_clinician_attests_a_death_and_the_patient_vetoes_it(
 
 
 async def offer_visits(cluster: Any) -> None:
-    clinic, board, doctor = cluster.session(1), cluster.session(3), Wallet.create("Dr Lee", "practitioner")
+    clinic, board, doctor = cluster.session(0), cluster.session(1), Wallet.create("Dr Lee", "practitioner")
     await sdk.records.enrol(clinic, "practitioner", doctor)
     form, _ = await documents.publish(clinic, b"I agree.", "visit.form", 1, "text/plain")
     await cluster.wait_level()
@@ -227,7 +227,7 @@ async def offer_visits(cluster: Any) -> None:
 
 async def book_for_the_patient(cluster: Any, guardian: Visitor) -> None:
     """The booking names the patient's chart, and only the patient's list shows it."""
-    page, clinic = guardian.page, cluster.session(1)
+    page, clinic = guardian.page, cluster.session(0)
     await switch_to(guardian, PATIENT)
     await page.get_by_text("as their guardian").wait_for()
     await guardian.turn_to("booking")
@@ -247,9 +247,9 @@ async def book_for_the_patient(cluster: Any, guardian: Visitor) -> None:
 
 
 async def test_an_executor_reads_after_the_death_until_it_is_reversed(
-    consilium_cluster: Any, visitor: Visitor
+    two_nodes: Any, visitor: Visitor
 ) -> None:
-    cluster, page, ada = consilium_cluster, visitor.page, consilium_cluster.patient
+    cluster, page, ada = two_nodes, visitor.page, two_nodes.patient
     brother = await cluster.new_patient("Ben")
     await import_chart(cluster, allergy("Penicillin"), LETTER)
     await asyncio.gather(appoint(ada, brother), offer_visits(cluster))

@@ -9,5 +9,5 @@ from tests.portal.links_page_fixtures import share_by_link
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
-async def test_a_patient_shares_by_a_link(consilium_cluster, visitor):
-    await share_by_link(consilium_cluster, visitor)
+async def test_a_patient_shares_by_a_link(one_node, visitor):
+    await share_by_link(one_node, visitor)
