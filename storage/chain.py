@@ -10,7 +10,7 @@ from __future__ import annotations
 import itertools
 import threading
 from collections.abc import Iterator, Sequence
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -46,6 +46,9 @@ __all__ = ["ChainStore", "Place", "SeenAt", "Tip", "create_chain"]
 _T = TypeVar("_T")
 _leaves_decoder = msgspec.msgpack.Decoder(list[bytes])
 _validators_decoder = msgspec.msgpack.Decoder(list[Validator])
+
+CACHED_HEIGHTS_MAX: Final = 256
+"""The number of heights that `cached_events` may search, because the event loop calls it."""
 
 
 class ChainStore:
@@ -90,6 +93,8 @@ class ChainStore:
             raise
         self._lowest_unpruned = pruning.lowest_kept(store)
         self._base = pruning.base_of(store)
+        self._last_event = Place(self._tip.height, EVENT_INDEX_LAST)
+        """A position that no event follows."""
 
     # ---- writing
 
@@ -126,6 +131,8 @@ class ChainStore:
             self._store.write(writes, sync=sync)
             self._state.committed(outcome.changes, update)
             self._recent_events.add(block.height, outcome.events)
+            if outcome.events:
+                self._last_event = Place(block.height, len(outcome.events) - 1)
             self._tip = tip
         return tip
 
@@ -314,6 +321,12 @@ class ChainStore:
         """The state at the height before the tip, whose root the newest header certifies."""
         return self.state_at(max(0, self.tip.height - 1))
 
+    def cached_certified(self, key: bytes) -> tuple[bytes | None, int] | None:
+        """Return a key's certified value and height, or None if they are not in memory. This never reads the disk."""
+        height = max(0, self._tip.height - 1)
+        cached_value = self._state.cached_at(key, height)
+        return None if cached_value is None else (cached_value[0], height)
+
     def state_at(self, height: int) -> StateAt:
         """Return a reader for the state after a height.
 
@@ -343,6 +356,19 @@ class ChainStore:
         """
         self._check_after_base(after)
         return self._up_to_tip(read_events(self._store, after, limit))
+
+    def may_have_events(self, after: Place) -> bool:
+        """Return False if no event follows a cursor. This never reads the disk."""
+        return after < self._last_event
+
+    def cached_events(self, after: Place, limit: int) -> list[tuple[Place, Event]] | None:
+        """Return the same result as `events`, or None unless that is quick and needs no disk."""
+        tip_height = self._tip.height
+        if not self.may_have_events(after):
+            return []
+        if tip_height - after.height > CACHED_HEIGHTS_MAX:
+            return None
+        return self._recent_events.page(after, limit, tip_height)
 
     def events_of_kinds(self, after: Place, limit: int, kinds: Sequence[str]) -> tuple[list[Event], Place]:
         """Scan the next `limit` events, and return those of the given kinds with the last scanned position.

@@ -44,6 +44,20 @@ class RecentEvents:
         while self._bytes > self._bytes_max:
             self._bytes -= self._heights.pop(height + 1 - len(self._heights)).size_bytes
 
+    def page(self, after: Place, limit: int, tip_height: int) -> list[tuple[Place, Event]] | None:
+        """Return the same result as `events.read_events`, or None if a required height is not in memory."""
+        positioned_events: list[tuple[Place, Event]] = []
+        limit = min(limit, EVENTS_READ_MAX)
+        for height in range(after.height, tip_height + 1):
+            if (cached_height := self._heights.get(height)) is None:
+                return None
+            first_index = after.index + 1 if height == after.height else 0
+            events = cached_height.events[first_index : first_index + limit - len(positioned_events)]
+            positioned_events += [
+                (Place(height, index), event) for index, event in enumerate(events, first_index)
+            ]
+        return positioned_events
+
     def of_kinds(
         self, after: Place, limit: int, kinds: Iterable[str], tip_height: int
     ) -> tuple[list[Event], Place] | None:

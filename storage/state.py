@@ -85,6 +85,10 @@ class StateStore:
         self._sorted_cache: tuple[Sequence[Change], SortedChanges] | None = None
         """The current block's changes and their sorted form, which is needed three times."""
         self._new_paths: list[bytes] = []
+        self._old_values: dict[bytes, bytes | None] = {}
+        """The values that the newest block overwrote, by key hash."""
+        self._old_height: int | None = None
+        """The height to which `_old_values` lead back. It is None during a commit, when the cache may be ahead."""
         self._lock = threading.Lock()
         self._undos: dict[int, Undo] = {}
         self._moves: dict[int, Moves] = {}
@@ -119,6 +123,19 @@ class StateStore:
                     self._values.put(path, value)
         return value
 
+    def cached_at(self, key: bytes, height: int) -> tuple[bytes | None] | None:
+        """Return a tuple with a key's value after a height, or None if only the disk has it. This never reads the disk.
+
+        Memory holds only the height before the current one.
+        """
+        with self._lock:
+            if height != self._old_height:
+                return None
+            if (path := KEY_TAG.digest_of(key)) in self._old_values:
+                return (self._old_values[path],)
+            value = None if self._key_filter.locate(key) is None else self._values.get(path, _MISSING)
+        return None if value is _MISSING else (value,)
+
     def prepare(self, changes: Sequence[Change]) -> PreparedTrie:
         """Compute a block's trie update without writing anything. This may be called before the block is decided."""
         sorted_changes = self._sorted_changes(changes)
@@ -131,6 +148,8 @@ class StateStore:
         for index in self._key_filter.may_have(paths):
             old_values[paths[index]] = self._read_value(paths[index], sorted_changes.keys[index])
         self._new_paths = [path for path, value in old_values.items() if value is None]
+        with self._lock:
+            self._old_height, self._old_values = None, old_values
         writes = sorted_changes.writes + self._trie.writes(height, update)
         if height > 0:  # Genesis has no earlier state to restore.
             writes.append((schema.at_height(schema.UNDO, height), msgspec.msgpack.encode(old_values)))
@@ -149,7 +168,7 @@ class StateStore:
         with self._lock:
             self._commit_count += 1
             self._values.put_all(sorted_changes.paths, sorted_changes.values)
-            self._sorted_cache, self._new_paths = None, []
+            self._sorted_cache, self._new_paths, self._old_height = None, [], self.height - 1
         if not self.is_warm:
             self.preload(PRELOADED_PER_COMMIT + PRELOADED_PER_CHANGE * len(changes))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from itertools import product
 from pathlib import Path
 
 import msgspec
@@ -338,3 +339,40 @@ def test_a_blocks_events_appear_only_once_the_state_includes_the_block(run, monk
     ((heights, upto),) = seen
     assert heights == [{1}] * 2
     assert follow(upto) == ([{2}] * 2, Place(2, 1))
+
+
+def test_cached_values_and_events_equal_those_on_disk(run: Run) -> None:
+    keys, hit_count = [b"key %d" % number for number in range(62)], 0
+    for seed in range(24):
+        if seed % 8 == 7:
+            run.chain = run.open()
+        run.add_many(1, seed)
+        if seed % 3 == 0:
+            block, certificate = block_after(run.chain.tip, [])
+            run.chain.commit(block, certificate, [], outcome_of(block.height, []))
+            run.states.append(run.states[-1])
+        chain, height = run.chain, run.chain.tip.height
+        for key in keys:
+            if (cached_value := chain.cached_certified(key)) is not None:
+                assert cached_value == (run.states[height - 1].get(key), height - 1)
+                hit_count += 1
+        for first_height, index, limit in product(range(height - 3, height + 2), (-1, 0, 1, 5), (1, 3, 99)):
+            after = Place(first_height, index)
+            assert chain.cached_events(after, limit) in (None, chain.events(after, limit))
+        assert chain.cached_events(Place(height, -1), 99) is not None
+    assert hit_count > 20 * len(keys) // 2
+
+
+def test_no_value_is_served_from_memory_during_a_commit(monkeypatch: pytest.MonkeyPatch) -> None:
+    run, cached_values = Run(MemoryKV()), []
+    run.add([(b"key 1", b"two")])
+    assert run.chain.cached_certified(b"key 1") == (b"one", 0)
+    write = MemoryKV.write
+
+    def write_and_read(store, writes, **options) -> None:
+        write(store, writes, **options)
+        cached_values.append(run.chain.cached_certified(b"key 1"))
+
+    monkeypatch.setattr(MemoryKV, "write", write_and_read)
+    run.add([(b"key 1", None)])
+    assert (cached_values, run.chain.cached_certified(b"key 1")) == ([None], (b"two", 1))
