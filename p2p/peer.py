@@ -26,6 +26,7 @@ from consilium.p2p.metrics import LaneMetrics, MeshMetrics, PeerStatus
 from consilium.p2p.policy import Address, MeshPolicy
 from consilium.p2p.queues import Inbox, Outbox
 from consilium.p2p.score import Score
+from consilium.runtime.periodic import next_round_s
 from consilium.runtime.rate_limit import RateLimiter
 
 BURST_MESSAGES: Final = 256
@@ -133,10 +134,10 @@ class LinkTimer:
             self._on_timeout("silent" if silence_deadline_s <= now_s else "stalled")
             return
         self._is_confirming = False
-        if self._last_sent_s + policy.beat_s <= now_s:
+        if next_round_s(self._last_sent_s, policy.beat_s) <= now_s:
             self._last_sent_s = now_s
             self._on_beat()
-        due_s = min(silence_deadline_s, stall_deadline_s, self._last_sent_s + policy.beat_s)
+        due_s = min(silence_deadline_s, stall_deadline_s, next_round_s(self._last_sent_s, policy.beat_s))
         self._timer = self._loop.call_at(due_s, self._check_deadlines)
 
 

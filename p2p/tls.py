@@ -128,6 +128,7 @@ class Credentials:
     def __init__(self, key: SigningKey) -> None:
         self._chain = _pem(leaf_certificate(key))
         self._private_key = Ed25519PrivateKey.from_private_bytes(key.seed)
+        self._last_client_context: tuple[bytes, ssl.SSLContext] | None = None
 
     def server_context(self, keys: Iterable[bytes]) -> ssl.SSLContext:
         """Create a context for incoming connections, which requires a certificate from one of these keys."""
@@ -136,8 +137,10 @@ class Credentials:
         return context
 
     def client_context(self, key: bytes) -> ssl.SSLContext:
-        """Create a context for dialling one peer, which trusts only that peer's key."""
-        return self._context(ssl.PROTOCOL_TLS_CLIENT, (key,))
+        """Return a context for dialling one peer, which trusts only that peer's key. Its channels share it."""
+        if self._last_client_context is None or self._last_client_context[0] != key:
+            self._last_client_context = key, self._context(ssl.PROTOCOL_TLS_CLIENT, (key,))
+        return self._last_client_context[1]
 
     def _context(self, protocol: int, keys: Iterable[bytes]) -> ssl.SSLContext:
         context = ssl.SSLContext(protocol)

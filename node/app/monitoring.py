@@ -22,6 +22,7 @@ from consilium.node.metrics.registry import Metrics
 from consilium.node.portal.pages import shown_at
 from consilium.node.rpc.status import NodeIdentity, NodeStatus
 from consilium.runtime.logging.setup import log_state
+from consilium.runtime.periodic import until_next_round_s
 
 LAG_SAMPLE_S: Final = 0.25
 
@@ -136,6 +137,6 @@ async def sample_loop_lag(metrics: Metrics) -> None:
     """Measure how late the event loop wakes a sleeping task, until cancelled."""
     loop = asyncio.get_running_loop()
     while True:
-        start_s = loop.time()
-        await asyncio.sleep(LAG_SAMPLE_S)
-        metrics.loop_lag(max(0.0, loop.time() - start_s - LAG_SAMPLE_S))
+        start_s, pause_s = loop.time(), until_next_round_s(LAG_SAMPLE_S)
+        await asyncio.sleep(pause_s)
+        metrics.loop_lag(max(0.0, loop.time() - start_s - pause_s))

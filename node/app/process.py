@@ -17,6 +17,7 @@ from consilium.config.reload import ConfigReloader
 from consilium.node.app.wiring import run_node
 from consilium.p2p.mesh import Mesh
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
+from consilium.runtime.periodic import share_wakeups
 from consilium.runtime.signals import Deadline, handle_signals, until_eof
 from consilium.runtime.threads import ComponentExecutor, share_heap, share_interpreter
 
@@ -40,6 +41,7 @@ def run_in_foreground(config: Config, *, stop_on_eof: bool = False, mesh: type[M
     async def serve() -> None:
         stop, loop, reloads = asyncio.Event(), asyncio.get_running_loop(), ConfigReloader(config)
         loop.set_default_executor(ComponentExecutor())
+        share_wakeups()
 
         def on_loop(callback: Callable[[], object]) -> None:
             with contextlib.suppress(RuntimeError):  # The loop is closed, so the node has stopped.

@@ -11,7 +11,7 @@ import structlog
 from consilium.contracts.erasure import retention_rules
 from consilium.contracts.kernel import keys
 from consilium.ledger.errors import Refused
-from consilium.runtime.periodic import Failure, Tolerance, periodically
+from consilium.runtime.periodic import Failure, Tolerance, periodically, when_changed
 from consilium.runtime.retry import Retry
 from consilium.storage.chain import ChainStore
 
@@ -32,6 +32,7 @@ class RetentionExpiry:
         self._institution = institution
         self._erase = erase
         self._ends_by_patient: dict[bytes, list[int]] = {}
+        self._watch_count = 0
         self._is_loaded = False
 
     def watch(self, patient: bytes) -> None:
@@ -40,6 +41,7 @@ class RetentionExpiry:
         """
         if ends_by_rule := retention_rules.retained_by(self._chain.state, self._institution, patient):
             self._ends_by_patient[patient] = sorted(ends_by_rule.values())
+            self._watch_count += 1
 
     def round(self) -> None:
         """Erase the data whose retention periods have ended. This call blocks, and errors from `erase` propagate."""
@@ -61,6 +63,7 @@ class RetentionExpiry:
             _log.warning(failure.error.code, reason=failure.error.detail)
 
         tolerance = Tolerance((Refused,), report, BACKOFF)
-        await periodically(
-            ROUND_EVERY_S, lambda: asyncio.to_thread(self.round), wait_first=True, tolerance=tolerance
+        work = when_changed(
+            lambda: (self._chain.tip.height, self._watch_count), lambda: asyncio.to_thread(self.round)
         )
+        await periodically(ROUND_EVERY_S, work, wait_first=True, tolerance=tolerance)

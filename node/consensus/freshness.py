@@ -37,6 +37,7 @@ from consilium.node.consensus.ports import MeshSender
 from consilium.node.consensus.quorum_clock import QuorumClock
 from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
+from consilium.runtime.periodic import until_next_round_s
 
 KINDS: Final = (Kind.NEWEST_REQUEST, Kind.NEWEST)
 ASKABLE: Final = "newest"
@@ -250,7 +251,7 @@ class Freshness:
                     await asyncio.sleep(LATE_S)
                     self._learn_time()
                     due_s = self._loop.time() + (0 if self.confirmed is None else ASK_EVERY_S)
-                await asyncio.sleep(CLOCK_CHECK_S)
+                await asyncio.sleep(until_next_round_s(CLOCK_CHECK_S))
         finally:
             for task in list(self._check_tasks):
                 task.cancel()

@@ -21,7 +21,7 @@ from consilium.ledger.execution import OK
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.ports import InstitutionSubmitter
-from consilium.runtime.periodic import periodically
+from consilium.runtime.periodic import periodically, when_changed
 
 CHECK_INTERVAL_S: Final = 2.0
 SILENT_BEFORE_MS: Final = 60_000
@@ -62,14 +62,16 @@ class RuleWatch:
         self._check_count = self._next_warning_check = 0
         self._reported_upgrades: set[tuple[Rules, int]] = set()
         """The upgrades already reported, with their times, so that a re-proposed upgrade is reported again."""
-        self._has_stopped_voting = False
+        self._has_stopped_voting = self._has_upgrades = False
         self._active_rules: tuple[Rules, ...] = ()
         self.missing: list[Switch | Switched] = []
         """The approved versions that this program lacks, as of the last check, in order of activation."""
 
     async def run(self) -> None:
         """Check periodically until cancelled."""
-        await periodically(self._check_interval_s, self.check)
+        # An upgrade that this node lacks or has yet to report needs every round, even if no block arrives.
+        check = when_changed(lambda: (self._tip_ms(), self._has_upgrades and self._check_count), self.check)
+        await periodically(self._check_interval_s, check)
 
     async def check(self) -> None:
         """Report the pending upgrades that this validator supports, and warn about the others."""
@@ -87,6 +89,7 @@ class RuleWatch:
         self.missing = [
             upgrade for upgrade in accepted_upgrades if not self._rulebook.has(upgrade.name, upgrade.version)
         ]
+        self._has_upgrades = bool(self.missing or pending_upgrades)
         if self.missing:
             self._warn(self.missing[0])
         for upgrade in self.missing:

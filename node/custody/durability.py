@@ -22,7 +22,7 @@ from consilium.node.custody.holders import HolderLookup, Holders
 from consilium.node.custody.peer_messages import Holding
 from consilium.node.custody.replication import Replicator
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.periodic import periodically
+from consilium.runtime.periodic import periodically, when_changed
 from consilium.runtime.threads import VAULT, Bulkhead
 from consilium.storage.chain import ChainStore
 
@@ -70,8 +70,16 @@ class Durability:
     async def run(self) -> None:
         """Follow the replication factor and the membership until cancelled."""
 
-        async def refresh() -> None:
+        async def read_network() -> None:
             self._network = await asyncio.to_thread(self._read_network)
+
+        # The executor publishes a block's validators a moment after the store publishes the block.
+        read_if_changed = when_changed(
+            lambda: (self._chain.tip.height, self._validators().hash), read_network
+        )
+
+        async def refresh() -> None:
+            await read_if_changed()
             if (
                 not self._count_under_replicated()
                 and self._replicator.missing <= self._replicator.repair.untried

@@ -26,6 +26,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 from consilium.node.consensus.ports import OperationSubmitter
+from consilium.runtime.periodic import until_next_round_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
@@ -343,7 +344,7 @@ class Eraser:
         async def has_new_erasure() -> bool:
             return self._erased_count != erased_before
 
-        await asyncio.sleep(BACKOFF.first_s)
+        await asyncio.sleep(until_next_round_s(BACKOFF.first_s))
         await Retry(first_s=BACKOFF.first_s, within_s=extra_s).poll(has_new_erasure)
 
     async def round(self) -> None:

@@ -8,6 +8,7 @@ fetches both from other nodes through `envelope_transfer`.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
@@ -40,6 +41,7 @@ from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.verification import Findings, Verification
 from consilium.node.peers.port import Peers
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.periodic import until_next_round_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore, Place
@@ -160,6 +162,8 @@ class Replicator:
         """Set when a quorum has first announced its height."""
         self._target_height: int | None = None
         """The lowest height that a quorum has announced since startup."""
+        self._followed_position: Place | None = None
+        """A copy of the index's position, which saves a thread switch if a block has no events."""
         self._collection_cursor = b""
         self._suspects: deque[bytes] = deque(maxlen=SUSPECTS_MAX)
         self.transfer = EnvelopeTransfer(
@@ -213,7 +217,9 @@ class Replicator:
                     _log.warning("vault.unavailable", reason=refusal.detail)
                 logged_reason = refusal.detail
             await asyncio.sleep(FOLLOW_GAP_S)
-            await _any_of(next_block, self._answered)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(until_next_round_s(PAUSE_S)):
+                    await (next_block.wait() if self._current else _any_of(next_block, self._answered))
             self._answered.clear()
 
     async def round(self) -> None:
@@ -225,7 +231,7 @@ class Replicator:
 
     async def _catch_up(self) -> None:
         tip, wait_schedule = self._chain.tip, QUEUE_WAIT.schedule()
-        while (findings := await asyncio.to_thread(self._follow)) is not None:
+        while self._may_be_behind() and (findings := await asyncio.to_thread(self._follow)) is not None:
             self.verification.count_new(findings.assigned)
             while (
                 self._current
@@ -237,6 +243,9 @@ class Replicator:
         self._current = self._current or self._is_current(tip.height, tip.time_ms)
         if self._suspects:
             self.repair.add(await in_vault_thread(self._examine_suspects))
+
+    def _may_be_behind(self) -> bool:
+        return self._followed_position is None or self._chain.may_have_events(self._followed_position)
 
     def suspect(self, digest: bytes) -> None:
         """Have an envelope verified soon, because a read found it missing or damaged. Any thread may call this."""
@@ -316,6 +325,7 @@ class Replicator:
         followed_position = self._index.followed()
         page, end_position = self._chain.events_of_kinds(followed_position, EVENTS_PAGE, FOLLOWED_EVENTS)
         if end_position == followed_position:
+            self._followed_position = end_position
             return None
         lookup = HolderLookup(self._chain.state)
         anchored_records: list[Holders] = []
@@ -348,6 +358,7 @@ class Replicator:
             if record_holders.includes(self._institution)
         ]
         findings = self.verification.examine(lookup, assigned_records, reads_content=False)
+        self._followed_position = end_position
         return Findings(findings.assigned, [*gained_records, *findings.missing])
 
     def _gained_records(self, lookup: HolderLookup, reshare_event: sharings.Reshared) -> list[Holders]:
@@ -410,10 +421,10 @@ class Replicator:
 
 
 async def _any_of(*events: asyncio.Event) -> None:
-    """Wait until one of the events is set, or for PAUSE_S."""
+    """Wait until one of the events is set."""
     wait_tasks = [asyncio.create_task(event.wait()) for event in events]
     try:
-        await asyncio.wait(wait_tasks, timeout=PAUSE_S, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(wait_tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
         for task in wait_tasks:
             task.cancel()

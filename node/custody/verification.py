@@ -21,6 +21,7 @@ from consilium.node.custody.envelope_repair import EnvelopeRepair
 from consilium.node.custody.eraser import Eraser
 from consilium.node.custody.holders import HolderLookup, Holders
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.periodic import until_next_round_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.vault.anchors import AnchorIndex
@@ -196,7 +197,7 @@ class Verification:
             is_loading = self._arrival_count > rested_s * BULK_RECORDS_PER_S and not self._repair.dropped
             return rested_s >= busy_s * REST_FACTOR and not is_loading
 
-        await asyncio.sleep(REST_S_MIN)
+        await asyncio.sleep(until_next_round_s(REST_S_MIN))
         await Retry(first_s=REST_S_MIN, within_s=REST_S_MAX).poll(is_due)
 
     def _examine_page(self) -> tuple[Findings, bytes]:

@@ -16,7 +16,7 @@ from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.stores.state_scan import Row, search
-from consilium.runtime.periodic import periodically
+from consilium.runtime.periodic import periodically, when_changed
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 
@@ -58,7 +58,11 @@ class LicenceWatch:
     async def run(self) -> None:
         """Scan the state once, and then follow new licences until cancelled."""
         await self.scan()
-        await periodically(CHECK_EVERY_S, lambda: asyncio.to_thread(self.check))
+        check = when_changed(
+            lambda: (self._chain.tip.height, self._validators().hash, dict(self._names())),
+            lambda: asyncio.to_thread(self.check),
+        )
+        await periodically(CHECK_EVERY_S, check)
 
     async def scan(self) -> None:
         """Find the existing licences."""

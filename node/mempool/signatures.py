@@ -40,6 +40,7 @@ from consilium.node.mempool.signature_process import (
 )
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.hardening import SECRETS
+from consilium.runtime.periodic import until_next_round_s
 from consilium.runtime.retry import RESTART
 from consilium.runtime.threads import entered, in_verification_thread
 
@@ -344,7 +345,7 @@ class Checker:
                     self._running_processes.append(process)
                     self._dispatch()
                     while not process.lost.is_set() and process.silent_s < ANSWER_TIMEOUT_S:
-                        await _until(process.lost, POLL_S)
+                        await _until(process.lost, until_next_round_s(POLL_S))
                     _log.warning("checking.process_lost", silent_s=round(process.silent_s, 1))
                 finally:
                     if process in self._running_processes:

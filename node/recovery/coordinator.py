@@ -41,6 +41,7 @@ from consilium.node.peers.messages import Kind
 from consilium.node.recovery.startup import follows
 from consilium.node.recovery.state import RECOVERIES_MAX, Consent, RecoveryState, RecoveryStore
 from consilium.p2p.frame import Lane
+from consilium.runtime.periodic import until_next_round_s
 
 KINDS: Final = (Kind.RECOVERY_NOTICE, Kind.RECOVERY)
 CAPABILITY: Final = "recovery"
@@ -218,7 +219,7 @@ class RecoveryCoordinator:
             await self._advance()
             self._announce()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(NOTICE_EVERY_S):
+                async with asyncio.timeout(until_next_round_s(NOTICE_EVERY_S)):
                     await self._wake.wait()
 
     def _announce(self) -> None:

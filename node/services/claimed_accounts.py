@@ -17,7 +17,7 @@ from consilium.contracts.people.representation import ACCOUNTS
 from consilium.contracts.records import records, takeover
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
-from consilium.runtime.periodic import Failure, Pause, Tolerance, periodically
+from consilium.runtime.periodic import Failure, Pause, Tolerance, periodically, when_changed
 from consilium.runtime.retry import Retry
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, EVENTS_READ_MAX, Place
@@ -50,7 +50,11 @@ class ClaimedAccounts:
         def report(failure: Failure) -> None:
             _log.warning("wallets.secrets_kept", code=failure.error.code)
 
-        await periodically(IDLE_S, work, tolerance=Tolerance((Refused,), report, BACKOFF))
+        await periodically(
+            IDLE_S,
+            when_changed(lambda: self._chain.tip.height, work),
+            tolerance=Tolerance((Refused,), report, BACKOFF),
+        )
 
     def step(self) -> bool:
         """Examine one page of events and one of state, and return whether more are waiting. This blocks."""

@@ -30,6 +30,7 @@ from consilium.node.sync.requests import SHAPES, Requests
 from consilium.node.sync.snapshot_server import SnapshotServer
 from consilium.node.sync.state_sync import StateSync
 from consilium.node.sync.synchroniser import Synchroniser
+from consilium.runtime.periodic import until_next_round_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_thread
 from consilium.storage.kv import KeyValue
@@ -151,9 +152,10 @@ class Snapshots:
         if is_requested:
             self._give_head_start()
         while True:
-            async for _ in Retry(first_s=POLL_INTERVAL_S).schedule():
+            async for attempt in Retry(first_s=POLL_INTERVAL_S).schedule():
                 if is_requested or self._is_snapshot_needed():
                     break
+                attempt.delay_s = until_next_round_s(POLL_INTERVAL_S)
             try:
                 if await self._fetch(is_requested):
                     await in_thread(self._folder.complete)

@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import math
 from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
@@ -20,6 +22,10 @@ from consilium.runtime.retry import Retry
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
+
+SHARED_TICK_S: Final = 1.0
+
+_shares_wakeups: ContextVar[bool] = ContextVar("shares wakeups", default=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +70,53 @@ def log_outages(log: FilteringBoundLogger, event: str) -> Tolerance:
     return Tolerance((Refused,), report)
 
 
+def share_wakeups() -> None:
+    """Make the periodic work of this task and its children start at the same moments. Call it in a server's main task.
+
+    An idle server spends more processor time on waking up than on its checks.
+    """
+    _shares_wakeups.set(True)
+
+
+def next_round_s(start_s: float, interval_s: float) -> float:
+    """Return the loop time at which an interval ends. After `share_wakeups`, it ends at the last tick before that.
+
+    For example, one second from 7.3 ends at 8.0. An interval never grows, and never loses more than half its length.
+    """
+    end_s = start_s + interval_s
+    if interval_s <= 0 or not _shares_wakeups.get():
+        return end_s
+    tick_s = min(interval_s, SHARED_TICK_S)
+    return max(math.floor(end_s / tick_s) * tick_s, start_s + interval_s / 2)
+
+
+def until_next_round_s(interval_s: float) -> float:
+    """Return how long to wait for the end of an interval that begins now, as `next_round_s` defines it."""
+    now_s = monotonic_s()
+    return next_round_s(now_s, interval_s) - now_s if _shares_wakeups.get() else interval_s
+
+
+def when_changed(
+    version: Callable[[], object], work: Callable[[], Awaitable[object]]
+) -> Callable[[], Awaitable[object]]:
+    """Return a round that skips `work` while `version()`, such as the chain's height, is what the last round saw.
+
+    A round that raises an error or returns a `Pause` has not finished, so the next one always runs.
+    """
+    finished_version = object()
+
+    async def run_if_changed() -> object:
+        nonlocal finished_version
+        if (current_version := version()) == finished_version:
+            return None
+        round_result = await work()
+        if not isinstance(round_result, Pause):
+            finished_version = current_version
+        return round_result
+
+    return run_if_changed
+
+
 async def periodically(
     interval_s: float,
     work: Callable[[], Awaitable[object]],
@@ -75,7 +128,7 @@ async def periodically(
     """Run `work` in rounds that never overlap, on the event loop's clock.
 
     Args:
-        interval_s: The pause between the end of one round and the start of the next.
+        interval_s: The pause between the end of one round and the start of the next. See `share_wakeups`.
         work: One round. Its result is ignored unless it is a `Pause`.
         wait_first: Whether to pause before the first round too.
         rest_factor: Makes the interval at least this multiple of the round's duration, which bounds the task's load.
@@ -103,5 +156,5 @@ async def periodically(
             if isinstance(round_result, Pause):
                 pause_s = round_result.seconds
             else:
-                pause_s = max(interval_s, rest_factor * (monotonic_s() - started_s))
+                pause_s = max(until_next_round_s(interval_s), rest_factor * (monotonic_s() - started_s))
         await asyncio.sleep(pause_s)

@@ -2,13 +2,22 @@
 
 import asyncio
 from contextlib import suppress
+from contextvars import copy_context
 from unittest import mock
 
 import pytest
 
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.periodic import Pause, Tolerance, log_outages, periodically
+from consilium.runtime.periodic import (
+    Pause,
+    Tolerance,
+    log_outages,
+    next_round_s,
+    periodically,
+    share_wakeups,
+    when_changed,
+)
 from consilium.runtime.retry import Retry
 from consilium.testkit.virtual_time import virtual_time
 
@@ -79,3 +88,25 @@ def test_an_outage_is_logged_once_for_each_cause():
         mock.call("sweep_failed", code=error.code, detail=error.detail)
         for error in (LOCKED, DAMAGED, DAMAGED)
     ]
+
+
+async def test_a_round_is_skipped_only_if_the_same_version_has_been_finished():
+    work = mock.AsyncMock(side_effect=[LOCKED, Pause(1), None, None])
+    run_round = when_changed(iter([7, 7, 7, 7, 8]).__next__, work)
+    with pytest.raises(Refused):
+        await run_round()
+    assert [await run_round() for _ in range(3)] == [Pause(1), None, None]
+    assert work.await_count == 3
+    await run_round()
+    assert work.await_count == 4
+
+
+@pytest.mark.parametrize(
+    ("start_s", "interval_s", "end_s"),
+    [(7.25, 1, 8), (7.75, 1, 8.25), (7.125, 0.5, 7.5), (7.25, 60, 67), (7, 2, 9), (7.25, 0, 7.25)],
+)
+def test_shared_wakeups_shorten_an_interval_by_at_most_half(start_s, interval_s, end_s):
+    context = copy_context()
+    context.run(share_wakeups)
+    assert context.run(next_round_s, start_s, interval_s) == end_s
+    assert next_round_s(start_s, interval_s) == start_s + interval_s

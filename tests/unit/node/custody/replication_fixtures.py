@@ -147,6 +147,9 @@ class Chain:
     def events(self, after: Place, limit: int) -> list[tuple[Place, Event]]:
         return [(place, event) for place, event in self._events if place > after][:limit]
 
+    def may_have_events(self, after: Place) -> bool:
+        return bool(self.events(after, 1))
+
     def events_of_kinds(self, after: Place, limit: int, kinds: Sequence[str]) -> tuple[list[Event], Place]:
         page = self.events(after, limit)
         return [event for _, event in page if event.kind in kinds], page[-1][0] if page else after
