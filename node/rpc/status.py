@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -25,6 +25,7 @@ from consilium.node.custody.custody import Custody
 from consilium.node.mempool.pool import Mempool
 from consilium.node.rpc.history import SAMPLE_INTERVAL_S, HistoryFile, StatusHistory
 from consilium.p2p.mesh import Mesh
+from consilium.p2p.metrics import PeerStatus
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.periodic import periodically
 
@@ -93,8 +94,8 @@ class NodeStatus:
 
     def status(self) -> dict[str, Any]:
         """See `NodeApi.status`."""
-        tip = self.executor.store.tip
-        healthy, reason = self.healthy()
+        tip, peers, section_values = self.executor.store.tip, self.mesh.peers(), self._sections()
+        healthy, reason = self._health(section_values)
         return {
             "node_id": self.node.key.hex(),
             "name": self.node.name,
@@ -110,14 +111,14 @@ class NodeStatus:
             "view": attempt(self.replica.view),
             "phase": self.replica.phase.value,
             "primary": self.replica.primary.hex(),
-            "validators": self._validators(),
-            "peers": self._peers(),
+            "validators": self._validators(peers),
+            "peers": self._peers(peers),
             "mempool": {
                 "pending": self.mempool.pending_count,
                 "batches": self.mempool.batch_count,
                 "transactions": self.mempool.transaction_count,
             },
-            **self._sections(),
+            **section_values,
             "clock_ahead_ms": self.clock_ahead_ms(),
             "uptime_s": int(monotonic_s() - self.started_s),
             "healthy": healthy,
@@ -146,12 +147,21 @@ class NodeStatus:
 
         A healthy node may return a warning, such as a nearly full disk.
         """
+        return self._health({})
+
+    def _health(self, section_values: Mapping[str, Any]) -> tuple[bool, str]:
+        """Compute `healthy`, and reuse the sections that the caller has just read without an error."""
+
+        def section(name: str) -> Any:
+            value = section_values.get(name)
+            return self.sections.get(name, dict)() if value is None or "error" in value else value
+
         context, synchroniser = self.executor.context, self.synchroniser
         if self.executor.missing is not None:
             return False, _missing_rules_message(self.executor.missing.detail)
-        if missing_rules := self.sections["sync"]().get("missing_rules"):
+        if missing_rules := section("sync").get("missing_rules"):
             return False, _missing_rules_message(missing_rules)
-        validator_status = self.sections["standing"]()
+        validator_status = section("standing")
         if validator_status["removed"] or validator_status["doubled"]:
             return False, str(validator_status["reason"])
         if synchroniser.catching_up:
@@ -168,23 +178,21 @@ class NodeStatus:
             return False, quorum_wait_message(
                 absent_names, reachable_count, context.validators, validates=validates
             )
-        if halt_reason := self.sections.get("recovery", dict)().get("problem"):
+        if halt_reason := section("recovery").get("problem"):
             return False, str(halt_reason)
-        if silence_reason := self.sections["voting"]()["silent"]:
+        if silence_reason := section("voting")["silent"]:
             return False, str(silence_reason)
-        age_ms = self.sections["clock"]()["confirmed_age_ms"]
+        age_ms = section("clock")["confirmed_age_ms"]
         if age_ms is not None and age_ms > UNCONFIRMED_MS:
             return False, f"for {age_ms // 1000} s no quorum has confirmed that this node has every block"
         tip = self.executor.store.tip
         if tip.height and self.clock_ms() - tip.time_ms > STALE_TIP_MS:
             return False, STALE + self._clocks_apart() + self._other_programs()
-        warnings = (self.sections.get(name, dict)().get("warning") for name in WARNING_SECTIONS)
+        warnings = (section(name).get("warning") for name in WARNING_SECTIONS)
         other_warning = (
-            str(validator_status["reason"])
-            or "; ".join(filter(None, warnings))
-            or self.sections["ending"]()["note"]
+            str(validator_status["reason"]) or "; ".join(filter(None, warnings)) or section("ending")["note"]
         )
-        return True, self.sections["storage"]().get("warning", "") or other_warning
+        return True, section("storage").get("warning", "") or other_warning
 
     def _clocks_apart(self) -> str:
         """Return a hint about clock skew, which can prevent agreement on a block."""
@@ -204,7 +212,7 @@ class NodeStatus:
             return ""
         return f"; peers run different code for {', '.join(sorted(differing_contracts))}: use the same program on all"
 
-    def _peers(self) -> list[dict[str, Any]]:
+    def _peers(self, peers: Sequence[PeerStatus]) -> list[dict[str, Any]]:
         """Describe each peer. `program` lists the contracts that it advertised, and is empty for the first release."""
         own_program = self.mesh.about
         return [
@@ -214,14 +222,14 @@ class NodeStatus:
                 "connected": peer.connected,
                 "program": "same" if peer.about == own_program else peer.about,
             }
-            for peer in self.mesh.peers()
+            for peer in peers
         ]
 
-    def _validators(self) -> list[dict[str, Any]]:
+    def _validators(self, peers: Sequence[PeerStatus]) -> list[dict[str, Any]]:
         """Describe each validator. `height` is self-reported, and `away_s` is how long it has been disconnected."""
         connected = {*self.mesh.connected(), self.node.key}
         names = {**self.names, self.node.key: self.node.name}
-        away_s_by_key = {peer.key: int(peer.away_s) for peer in self.mesh.peers()}
+        away_s_by_key = {peer.key: int(peer.away_s) for peer in peers}
         height = self.executor.store.tip.height
         return [
             {
