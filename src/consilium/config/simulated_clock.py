@@ -26,7 +26,7 @@ from consilium.runtime.net.listener import is_loopback
 from consilium.runtime.retry import Retry
 
 CLOCK_FILE: Final = "clock.json"
-TIP_POLL: Final = Retry(first_s=0.05)
+TIP_POLL: Final = Retry(first_s=0.05, max_s=0.2)
 """The nodes are separate processes, so their progress must be polled."""
 
 

@@ -27,6 +27,8 @@ from typing import Any, Final
 
 from consilium.client.operations.records import records
 from consilium.client.rpc import Committed, RpcClient
+from consilium.client.rpc.local_client import LocalClient
+from consilium.client.rpc.loopback import is_loopback
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.config.addresses import own_tls
@@ -46,7 +48,7 @@ from consilium.testkit.cluster.processes import Child
 
 WAIT_TIMEOUT_S: Final = 30.0
 END_TIMEOUT_S: Final = 10.0
-HEIGHT_POLL: Final = Retry(first_s=0.05)
+HEIGHT_POLL: Final = Retry(first_s=0.05, max_s=0.2)
 """Heights are polled, because the nodes are separate processes."""
 
 
@@ -378,6 +380,8 @@ class LocalCluster:
     # --- Internals ----------------------------------------------------------------------------------------------------
 
     async def _client(self, node: NodeFolder) -> RpcClient:
+        if is_loopback(node.url()):
+            return await LocalClient(node.url(), node.token()).__aenter__()
         return await RpcClient(node.url(), node.token(), tls=own_tls(node.config())).__aenter__()
 
     async def _link(self, p2p_ports: Sequence[int]) -> None:

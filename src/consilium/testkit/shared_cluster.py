@@ -19,7 +19,8 @@ from typing import Any, Final, TypeVar
 import aiohttp
 
 from consilium.client.rpc import RpcClient
-from consilium.client.rpc.transport import open_session
+from consilium.client.rpc.loopback import LoopbackConnections, is_loopback
+from consilium.client.rpc.transport import CONNECTIONS_MAX, Connections, open_session
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.ingest.importer import open_chart
@@ -152,20 +153,32 @@ class SharedCluster(LocalCluster):
 
 
 class _Client(RpcClient):
-    """An RPC client that works in any event loop. It pools no connections, so none is left in a closed loop."""
+    """An RPC client that works in any event loop. It pools only plain sockets, which can outlive their loop."""
 
     def __init__(self, url: str, token: str | None) -> None:
         super().__init__(url, token)
         self._sessions_by_loop: dict[asyncio.AbstractEventLoop, aiohttp.ClientSession] = {}
+        self._pools_by_loop: dict[asyncio.AbstractEventLoop, LoopbackConnections] = {}
 
     def detach_sessions(self) -> None:
-        """Detach the HTTP sessions of all event loops."""
+        """Detach the HTTP sessions of all event loops, and close the pooled sockets."""
+        while self._pools_by_loop:
+            _, pool = self._pools_by_loop.popitem()
+            pool.close()
         while self._sessions_by_loop:
             _, session = self._sessions_by_loop.popitem()
             session.detach()
 
     async def __aexit__(self, *_: object) -> None:
         self.detach_sessions()
+
+    def _connections(self) -> Connections:
+        if not is_loopback(self.urls[0]):
+            return self._open()
+        loop = asyncio.get_running_loop()
+        if loop not in self._pools_by_loop:
+            self._pools_by_loop[loop] = LoopbackConnections(self.urls[0], CONNECTIONS_MAX)
+        return self._pools_by_loop[loop]
 
     def _open(self) -> aiohttp.ClientSession:
         loop = asyncio.get_running_loop()

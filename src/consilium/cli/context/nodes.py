@@ -62,20 +62,17 @@ class Target:
         return None if self.config is None else own_tls(self.config)
 
     def client(self) -> RpcClient:
-        """Return an RPC client for the node."""
+        """Return an RPC client. It is a lighter one if the node was named by its folder and listens on loopback."""
+        if self.config is not None and not self.config.gateway.node and is_loopback(self.url):
+            return LocalClient(self.url, self.token)
         return RpcClient(self.url, self.token, tls=self.tls)
-
-    def _command_client(self) -> RpcClient:
-        """Return a client that starts quickly, if the node was named by its folder and listens on loopback."""
-        is_local_node = self.config is not None and not self.config.gateway.node
-        return LocalClient(self.url, self.token) if is_local_node and is_loopback(self.url) else self.client()
 
     async def status(self) -> dict[str, Any]:
         """Return the node's status.
 
         Raises `Refused` (`rpc.*`), also if a different node is listening on this node's port.
         """
-        async with self._command_client() as rpc:
+        async with self.client() as rpc:
             node_status = await rpc.status()
         config = self.config
         if config is not None and node_status.get("name") != config.node.name:
@@ -97,7 +94,7 @@ class Target:
         Raises:
             Refused: `clock.*` if the environment selects another network's test clock.
         """
-        async with self._command_client() as rpc:
+        async with self.client() as rpc:
             if self.config is not None and self.config.genesis_path.exists():
                 genesis = ceremony.read_genesis(self.config.genesis_path)
             else:

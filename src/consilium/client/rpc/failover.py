@@ -64,6 +64,8 @@ class Failover(Generic[_T]):
 
         A rejection is raised once no earlier request is still expected to succeed.
         """
+        if self._node_count == 1:
+            return await self._answer_from_only_node()
         try:
             while True:
                 self._ask_next()
@@ -80,6 +82,15 @@ class Failover(Generic[_T]):
             for task in self._node_by_task:
                 task.cancel()
             await asyncio.gather(*self._node_by_task, return_exceptions=True)
+
+    async def _answer_from_only_node(self) -> tuple[int, _T]:
+        """Call the only node. No request can be hedged, so the attempts need no tasks of their own."""
+        async for _ in self._backoff._replace(attempts=ATTEMPTS_MAX).schedule():
+            try:
+                return self._next_index, await self._call_node(self._next_index, lambda: None)
+            except Unanswered as error:
+                self._failure = error.refusal
+        raise self._failure
 
     def _restart_silence_timer(self) -> None:
         """Restart the silence timer, because a node is sending data."""

@@ -1,4 +1,4 @@
-"""POST requests to a node on this computer, for commands that would spend a fifth of their time importing aiohttp.
+"""POST requests to a node on this computer, without the cost of importing aiohttp and of its client.
 
 The peer is the user's own node, so there is no TLS, proxy, redirect or compression. Requests use HTTP/1.0 with
 keep-alive, which rules out chunked responses: a body has a declared length or ends with the connection.
@@ -10,7 +10,9 @@ from __future__ import annotations
 
 import asyncio
 import re
+import socket
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack, suppress
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
@@ -20,8 +22,7 @@ PIECE_BYTES: Final = 256 * 1024
 
 _URL: Final = re.compile(rf"http://{re.escape(HOST)}:[0-9]{{1,5}}(/rpc)?")
 _STATUS: Final = re.compile(r"HTTP/1\.[01] ([0-9]{3})\b")
-
-_Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+_HEAD_END: Final = b"\r\n\r\n"
 
 
 class Response(NamedTuple):
@@ -51,7 +52,7 @@ class LoopbackConnections:
             f"POST {url_parts.path} HTTP/1.0\r\nHost: {url_parts.netloc}\r\nConnection: keep-alive\r\n"
         )
         self._semaphore = asyncio.Semaphore(connections_max)
-        self._idle_connections: list[_Connection] = []
+        self._idle_connections: list[socket.socket] = []
         self._is_closed = False
 
     async def post(
@@ -66,71 +67,93 @@ class LoopbackConnections:
         header_lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         head = f"{self._request_start}{header_lines}Content-Length: {len(body)}\r\n\r\n"
         async with self._semaphore:
-            reader, writer = await self._connection()
+            connection = await self._connection()
             is_reusable = False
             try:
-                writer.write(head.encode() + body)
-                response, stays_open = await _read_response(reader, bytes_max, on_data)
                 # A node may refuse a request before it has read the body.
+                with suppress(BrokenPipeError, ConnectionResetError):
+                    await asyncio.get_running_loop().sock_sendall(connection, head.encode() + body)
+                response, stays_open = await _read_response(connection, bytes_max, on_data)
                 is_reusable = stays_open and response.status == 200
                 return response
             finally:
                 if is_reusable and not self._is_closed:
-                    self._idle_connections.append((reader, writer))
+                    self._idle_connections.append(connection)
                 else:
-                    writer.transport.abort()
+                    connection.close()
 
     def close(self) -> None:
-        """Close the idle connections now, and each other one after its request."""
+        """Close the idle connections now, and each other one after its request. This needs no event loop."""
         self._is_closed = True
         while self._idle_connections:
-            _, writer = self._idle_connections.pop()
-            writer.transport.abort()
+            self._idle_connections.pop().close()
 
-    async def _connection(self) -> _Connection:
+    async def _connection(self) -> socket.socket:
         while self._idle_connections:
-            reader, writer = self._idle_connections.pop()
-            if not reader.at_eof() and not writer.is_closing():
-                return reader, writer
-            writer.transport.abort()
+            if _is_quiet(connection := self._idle_connections.pop()):
+                return connection
+            connection.close()
         try:
-            return await asyncio.open_connection(HOST, self._port, limit=HEAD_BYTES_MAX)
+            with ExitStack() as on_failure:
+                connection = on_failure.enter_context(socket.socket())
+                connection.setblocking(False)
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                await asyncio.get_running_loop().sock_connect(connection, (HOST, self._port))
+                on_failure.pop_all()
         except OSError as error:
             raise NotConnected(*error.args) from None
+        return connection
+
+
+def _is_quiet(connection: socket.socket) -> bool:
+    """Return whether the node has neither closed an idle connection nor sent anything on it."""
+    try:
+        connection.recv(1)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
 
 
 async def _read_response(
-    reader: asyncio.StreamReader, bytes_max: int, on_data: Callable[[], None]
+    connection: socket.socket, bytes_max: int, on_data: Callable[[], None]
 ) -> tuple[Response, bool]:
     """Read one response. Also return whether the connection can carry another request."""
-    status, headers = await _read_head(reader)
+    status, headers, first_piece = await _read_head(connection)
+    on_data()
     content_type = headers.get("content-type", "").partition(";")[0].strip()
     content_length = headers.get("content-length")
     if content_length is not None and not re.fullmatch("[0-9]{1,18}", content_length):
         raise ConnectionError("the response has an invalid Content-Length")
-    remaining_bytes = bytes_max + 1 if content_length is None else min(int(content_length), bytes_max + 1)
-    pieces: list[bytes] = []
-    while remaining_bytes and (piece := await reader.read(min(remaining_bytes, PIECE_BYTES))):
+    wanted_bytes = bytes_max + 1 if content_length is None else min(int(content_length), bytes_max + 1)
+    pieces = [first_piece[:wanted_bytes]]
+    remaining_bytes, loop = wanted_bytes - len(pieces[0]), asyncio.get_running_loop()
+    while remaining_bytes and (piece := await loop.sock_recv(connection, min(remaining_bytes, PIECE_BYTES))):
         on_data()
         pieces.append(piece)
         remaining_bytes -= len(piece)
+        await asyncio.sleep(0)  # `sock_recv` does not yield while data keeps arriving.
     if remaining_bytes and content_length is not None:
         raise ConnectionError("the node closed the connection during its response")
-    if sum(map(len, pieces)) > bytes_max:
+    if wanted_bytes - remaining_bytes > bytes_max:
         return Response(status, content_type, None), False
-    stays_open = content_length is not None and headers.get("connection") == "keep-alive"
+    is_exact = content_length is not None and len(first_piece) <= wanted_bytes
+    stays_open = is_exact and headers.get("connection") == "keep-alive"
     return Response(status, content_type, b"".join(pieces)), stays_open
 
 
-async def _read_head(reader: asyncio.StreamReader) -> tuple[int, dict[str, str]]:
-    """Return a response's status and its headers in lower case."""
-    try:
-        status_line, *header_lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
-    except asyncio.IncompleteReadError:
-        raise ConnectionError("the node closed the connection before it responded") from None
-    except asyncio.LimitOverrunError:
-        raise ConnectionError(f"the response's headers exceed {HEAD_BYTES_MAX} bytes") from None
+async def _read_head(connection: socket.socket) -> tuple[int, dict[str, str], bytes]:
+    """Return a response's status, its headers in lower case, and the bytes that arrived after them."""
+    received, loop = b"", asyncio.get_running_loop()
+    await asyncio.sleep(0)  # A caller's loop must not starve other tasks if the node answers at once.
+    while _HEAD_END not in received:
+        if len(received) >= HEAD_BYTES_MAX:
+            raise ConnectionError(f"the response's headers exceed {HEAD_BYTES_MAX} bytes")
+        if not (piece := await loop.sock_recv(connection, HEAD_BYTES_MAX - len(received))):
+            raise ConnectionError("the node closed the connection before it responded")
+        received += piece
+    head, _, first_piece = received.partition(_HEAD_END)
+    status_line, *header_lines = head.decode("latin-1").split("\r\n")
     if (status := _STATUS.match(status_line)) is None:
         raise ConnectionError("the response is not HTTP")
     fields = (line.lower().partition(":") for line in header_lines)
-    return int(status[1]), {name: value.strip() for name, _, value in fields}
+    return int(status[1]), {name: value.strip() for name, _, value in fields}, first_piece

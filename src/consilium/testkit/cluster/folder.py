@@ -60,7 +60,7 @@ STOP_TIMEOUT_S: Final = 20.0
 CLOCK_TIMEOUT_S: Final = 30.0
 STATUS_TIMEOUT_S: Final = 2.0
 HEALTH_TIMEOUT_S: Final = 2.0
-HEALTH_POLL: Final = Retry(first_s=0.05)
+HEALTH_POLL: Final = Retry(first_s=0.1, max_s=0.2)
 """Readiness is polled, because a node is a separate process."""
 
 

@@ -12,7 +12,7 @@ from consilium.client.rpc import RpcClient
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.runtime.retry import Retry
 
-CONNECTION_POLL: Final = Retry(first_s=0.05, within_s=10.0)
+CONNECTION_POLL: Final = Retry(first_s=0.05, max_s=0.2, within_s=10.0)
 """The polling schedule of `wait_connected`.
 
 A timeout is not an error, because a node may have banned a peer or have a wrong address for it.
