@@ -44,6 +44,7 @@ from consilium.runtime.logging.setup import configure_logging, log_uncaught, reo
 from consilium.runtime.net.certificate import Certificate
 from consilium.runtime.net.http_listener import HttpListener
 from consilium.runtime.net.ports import Reservation
+from consilium.runtime.periodic import share_wakeups
 from consilium.runtime.signals import Deadline, handle_signals, until_eof
 from consilium.runtime.threads import ComponentExecutor, share_interpreter
 
@@ -71,6 +72,7 @@ def run_in_foreground(
     deadline = Deadline()
 
     async def run() -> None:
+        share_wakeups()
         stop, loop = asyncio.Event(), asyncio.get_running_loop()
         loop.set_default_executor(ComponentExecutor())
         reloader = ConfigReloader(config, ENDPOINT)

@@ -65,6 +65,7 @@ class ApplicationRoutes:
         self._session = services.session
         self._running: frozenset[str] | None = None
         self._last_check_s = 0.0
+        self._checked_tip_ms = 0
         self._shared = Shared(
             services,
             tokens,
@@ -92,11 +93,14 @@ class ApplicationRoutes:
             try:
                 async with asyncio.timeout(RULES_TIMEOUT_S):
                     at_ms = await self._session.tip_ms()
+                    if self._running is not None and at_ms == self._checked_tip_ms:
+                        return self._running  # Only a new block can change the rules.
                     rules_in_force = await CertifiedState(self._session.rpc).judge(
                         lambda state: rules.in_force(state, at_ms)
                     )
             except (Refused, TimeoutError):
                 return self._running or frozenset()
+            self._checked_tip_ms = at_ms
             self._running = self._built_in | {
                 rule.name for rule in rules_in_force if rule.name in self._applications
             }
@@ -119,7 +123,9 @@ class ApplicationRoutes:
         shared = self._shared
         if application not in await self.running():
             return
-        settings = await asyncio.to_thread(shared.settings.of, application)
+        settings = self._applications[application].settings and await asyncio.to_thread(
+            shared.settings.of, application
+        )
         context = ApplicationContext(
             shared.services, application, fhir_url, settings, shared.states[application]
         )

@@ -37,6 +37,7 @@ from consilium.gateway.subscriptions.requests import HOOK, Asked
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.periodic import until_next_round_s
 from consilium.runtime.retry import Retry
 
 BACKOFF: Final = Retry(first_s=1.0, max_s=3_600.0)
@@ -151,7 +152,7 @@ class NotificationSender:
                         if refusal.code != last_error_code:
                             _log.warning("gateway.news_waits", code=refusal.code, detail=refusal.detail)
                         last_error_code = refusal.code
-                    await _wait_for(self._poll_requested, POLL_S)
+                    await _wait_for(self._poll_requested, until_next_round_s(POLL_S))
         finally:
             with contextlib.suppress(Refused, TimeoutError):  # Otherwise the lease expires.
                 async with asyncio.timeout(RELEASE_TIMEOUT_S):

@@ -57,6 +57,7 @@ _NOT_RECORDS: Final = ("AuditEvent/", "Consent/proposed-")
 """The reference prefixes of the resources that never change: access log entries and proposed consents."""
 
 _IS_UNSENT: Final = EVENTS.c.sent == sa.false()
+_PROGRESS_BY_NAME: Final = PROGRESS.select().where(PROGRESS.c.name == sa.bindparam("name"))
 _SUBSCRIPTIONS: Final = (
     sa.select(SUBSCRIPTIONS.c.value, EVENT_NUMBERS.c.last)
     .join(EVENT_NUMBERS, EVENT_NUMBERS.c.subscription == SUBSCRIPTIONS.c.id)
@@ -463,5 +464,5 @@ def _subscriptions(transaction: DatabaseTransaction, condition: sa.ColumnElement
 
 
 def _progress(transaction: DatabaseTransaction, name: str) -> str | None:
-    row = rows.first(transaction, PROGRESS, PROGRESS.c.name == name)
+    row = transaction.execute(_PROGRESS_BY_NAME, {"name": name}).first()
     return None if row is None else str(row.value)

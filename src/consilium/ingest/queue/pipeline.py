@@ -35,7 +35,7 @@ from consilium.runtime import tracing
 from consilium.runtime.batching import Batcher
 from consilium.runtime.clock import monotonic_s, wall_ms
 from consilium.runtime.logging.throttle import LogThrottle
-from consilium.runtime.periodic import Tolerance, periodically
+from consilium.runtime.periodic import Tolerance, periodically, until_next_round_s
 from consilium.runtime.threads import own_threads
 from consilium.runtime.transient_errors import is_transient_error
 
@@ -520,7 +520,7 @@ class IngestionPipeline:
 async def _wait_or_poll(event: asyncio.Event) -> None:
     """Wait for an event or the polling interval, whichever comes first."""
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(POLL_INTERVAL_S):
+        async with asyncio.timeout(until_next_round_s(POLL_INTERVAL_S)):
             await event.wait()
 
 

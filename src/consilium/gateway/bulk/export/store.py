@@ -33,6 +33,9 @@ RUNS_MAX: Final = 5
 """The maximum number of attempts at an export. It fails once it has been interrupted this many times."""
 CHUNKS_PER_TRANSACTION: Final = 32
 
+_STATES: Final = sa.select(JOBS.c.state)
+_ANY_DISCARDED: Final = DISCARDED.select().limit(1)
+
 
 class ExportRequest(msgspec.Struct, frozen=True):
     """An export request. `request` is the kick-off URL, and `format` a media type. Empty `types` means all types.
@@ -308,7 +311,7 @@ class ExportStore:
     def purge(self) -> bool:
         """Delete some discarded chunks. Return False if none was left."""
         with self._database.read() as transaction:
-            if rows.first(transaction, DISCARDED) is None:
+            if transaction.execute(_ANY_DISCARDED).first() is None:
                 return False
         with self._database.write() as transaction:
             if (discard_row := rows.first(transaction, DISCARDED)) is None:
@@ -346,7 +349,7 @@ class ExportStore:
 
 
 def _read_jobs(transaction: DatabaseTransaction, *conditions: sa.ColumnElement[bool]) -> list[Export]:
-    packed_states = transaction.execute(sa.select(JOBS.c.state).where(*conditions)).scalars().all()
+    packed_states = transaction.execute(_STATES.where(*conditions) if conditions else _STATES).scalars().all()
     return [transaction.unpack(state, Export) for state in packed_states]
 
 
