@@ -27,6 +27,7 @@ from pathlib import Path
 REQUEST_BYTES_MAX = 128 * 1024
 PROJECT = Path(__file__).resolve().parents[2]
 MODULES = (
+    "cli.help_index",
     "node.app.process",
     "gateway.app.endpoint_process",
     "gateway.app.server",
@@ -36,6 +37,10 @@ MODULES = (
     "cli.context.nodes",
     "cli.standalone",
     "testkit.cluster.processes",
+)
+STRUCT_PACKAGES = tuple(
+    f"consilium.{name}."
+    for name in ("client", "config", "consensus", "contracts", "ledger", "node", "p2p", "storage")
 )
 COMMAND_GROUPS = (
     "node",
@@ -57,11 +62,11 @@ def _preload(addresses):
     sys.path.remove(str(PROJECT))
     for name in MODULES:
         import_module(f"consilium.{name}")
+    import_module("encodings.idna")
     sys.modules["consilium.testkit.cluster.processes"].spawn = spawner
     sys.modules["consilium.appkit.contract_digests"].about()
-    for plugin in import_module("consilium.appkit.plugins").installed().values():
-        if (plugin.folder / "routes").is_dir():
-            import_module(f"{plugin.package}.routes")
+    _fill_caches()
+    _inspect_structs()
     typer = import_module("typer.main")
     typer.get_group = functools.cache(typer.get_group)
     command_modules = import_module("consilium.cli.groups").MODULES
@@ -75,6 +80,40 @@ def _preload(addresses):
     sys.modules.pop("consilium.cli.main", None)
     gc.collect()
     gc.freeze()
+
+
+def _fill_caches():
+    """Do the work that nodes and gateways do once, and that depends on neither their folder nor their environment."""
+    plugins = import_module("consilium.appkit.plugins")
+    plugins.rulebook()
+    plugins.routes()
+    for plugin in plugins.installed().values():
+        if plugin.manifest.node_job:
+            plugin.attribute(plugin.manifest.node_job, "run")
+    for schema in plugins.schemas():
+        if schema.legacy:
+            import_module(schema.legacy)
+        for table in schema.tables:
+            import_module("consilium.database.versions").sqlite_definition(table)
+    import_module("consilium.ingest.classification.institution_table").table_of(None)
+    with tempfile.TemporaryDirectory() as folder:
+        core_schema = import_module("consilium.database.schema").CORE
+        import_module("consilium.database.opening").open_at(Path(folder, "store"), core_schema).close()
+    # OpenSSL loads its algorithms on first use. It reseeds its random generator in a forked process.
+    key = import_module("consilium.ledger.crypto").SigningKey(bytes(32))
+    tls = import_module("consilium.p2p.tls")
+    tls.Credentials(key).server_context([tls.certificate_key(tls.leaf_certificate(key))])
+
+
+def _inspect_structs():
+    """Have msgspec evaluate the annotations of the product's structs, which takes it milliseconds for each one."""
+    msgspec = import_module("msgspec")
+    structs = [msgspec.Struct]
+    for struct in structs:
+        structs += struct.__subclasses__()
+        if struct.__module__.startswith(STRUCT_PACKAGES):
+            with contextlib.suppress(NameError, TypeError):  # Some structs are never decoded, and cannot be.
+                msgspec.msgpack.Decoder(struct)
 
 
 def _serve(listener):

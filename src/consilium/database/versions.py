@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cache
 from typing import TYPE_CHECKING
 
 import sqlalchemy as sa
@@ -29,7 +30,7 @@ def upgrade(database: Database, schema: StoreSchema) -> None:
     with database.write() as transaction:
         old_version = stored_version(transaction.connection, schema, database_name)
         if old_version is None:
-            schema.metadata.create_all(transaction.connection)
+            _create_tables(transaction.connection, schema)
         elif old_version < schema.version:
             from alembic.operations import Operations
             from alembic.runtime.migration import MigrationContext
@@ -43,6 +44,26 @@ def upgrade(database: Database, schema: StoreSchema) -> None:
         transaction.upsert(
             STORES, {"name": schema.name, "version": schema.version, "written_by": __version__}
         )
+
+
+def _create_tables(connection: sa.Connection, schema: StoreSchema) -> None:
+    """Create the tables that a store lacks. With SQLite, that is much faster than `create_all`, which inspects each."""
+    if connection.dialect.name != "sqlite":
+        schema.metadata.create_all(connection)
+        return
+    existing_tables = set(sa.inspect(connection).get_table_names())
+    for table in schema.tables:
+        for statement in () if table.name in existing_tables else sqlite_definition(table):
+            connection.exec_driver_sql(statement)
+
+
+@cache
+def sqlite_definition(table: sa.Table) -> tuple[str, ...]:
+    """Return the statements that create a table and its indexes in SQLite."""
+    elements: list[sa.ClauseElement] = []
+    engine = sa.create_mock_engine(sa.make_url("sqlite://"), lambda element, *_: elements.append(element))
+    table.create(engine, checkfirst=False)
+    return tuple(str(element.compile(dialect=engine.dialect)) for element in elements)
 
 
 def stored_version(connection: sa.Connection, schema: StoreSchema, database_name: str) -> int | None:
