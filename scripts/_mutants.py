@@ -5,7 +5,7 @@
     scripts/mutants --only "ring"           mutants whose name contains this text
     scripts/mutants --list                  list the mutants and their locations
 
-The exit status is 1 if a mutant survives, and 2 if the suites fail without any mutant.
+The exit status is 1 if a mutant survives, and 2 if a suite that killed a mutant also fails without it.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class MutantResult:
     """The result for one mutant: the suite that killed it (if any), the failure, and whether the suite hung."""
 
     mutant: Mutant
-    suite: str
+    suite: Suite | None
     killer: str
     hung: bool
     seconds: float
@@ -80,17 +80,19 @@ def run_mutant(project_copy: Ground, mutant: Mutant) -> MutantResult:
             suite_run = project_copy.run(suite)
             if suite_run.failed:
                 return MutantResult(
-                    mutant, suite.name, suite_run.killer, suite_run.hung, time.monotonic() - started_s
+                    mutant, suite, suite_run.killer, suite_run.hung, time.monotonic() - started_s
                 )
     finally:
         project_copy.write(mutant.file, original_source)
-    return MutantResult(mutant, "", "", False, time.monotonic() - started_s)
+    return MutantResult(mutant, None, "", False, time.monotonic() - started_s)
 
 
-def baseline_failures(project_copy: Ground, mutants: list[Mutant]) -> list[str]:
-    """Return the failures that the suites have without any mutant."""
-    named_tests = sorted({mutant.test for mutant in mutants if mutant.test})
-    suites = all_of([suite for mutant in mutants if not mutant.test for suite in suites_of(mutant)])
+def baseline_failures(project_copy: Ground, mutant_results: list[MutantResult]) -> list[str]:
+    """Run the suites that killed a mutant on the original code, and return their failures."""
+    named_tests = sorted({result.mutant.test for result in mutant_results if result.mutant.test})
+    suites = all_of(
+        [result.suite for result in mutant_results if result.suite is not None and not result.mutant.test]
+    )
     runs = [
         project_copy.run(suite)
         for suite in [*([tests("named tests", *named_tests)] if named_tests else []), *suites]
@@ -111,7 +113,7 @@ def run_mutants(mutants: list[Mutant], project_copies: list[Ground]) -> list[Mut
         finally:
             idle_copies.put(project_copy)
         result_text = (
-            f"{mutant_result.suite}{', hung' if mutant_result.hung else ''}: {mutant_result.killer}"
+            f"{mutant_result.suite.name}{', hung' if mutant_result.hung else ''}: {mutant_result.killer}"
             if mutant_result.suite
             else "SURVIVED"
         )
@@ -138,7 +140,9 @@ def summary(
         "killed": len(killed_results),
         "survived": [describe_mutant(outcome.mutant) for outcome in mutant_results if not outcome.suite],
         "by_origin": counts_by_origin,
-        "by_suite": dict(sorted(Counter(outcome.suite for outcome in killed_results).items())),
+        "by_suite": dict(
+            sorted(Counter(outcome.suite.name for outcome in killed_results if outcome.suite).items())
+        ),
         "hung": sum(outcome.hung for outcome in killed_results),
         "equivalent": random_sample.equivalent,
         "seed": seed,
@@ -168,11 +172,11 @@ def main() -> int:
     with ExitStack() as stack:
         job_count = max(1, min(arguments.jobs, len(mutants)))
         project_copies = [stack.enter_context(Ground()) for _ in range(job_count)]
-        failures = baseline_failures(project_copies[0], mutants)
+        mutant_results = run_mutants(mutants, project_copies)
+        failures = baseline_failures(project_copies[0], mutant_results)
         if failures:
             print("the suites fail without any fault:\n" + "\n".join(failures), file=sys.stderr)
             return 2
-        mutant_results = run_mutants(mutants, project_copies)
     report = summary(mutant_results, random_sample, arguments.seed, time.monotonic() - started_s)
     if arguments.json:
         print(json.dumps(report, indent=2))

@@ -21,8 +21,9 @@ from typing import Final
 
 PROJECT: Final = Path(__file__).resolve().parents[2]
 LEFT_OUT: Final = shutil.ignore_patterns(
-    ".git", ".venv*", "__pycache__", ".*_cache", ".hypothesis", "node_modules", "build", "dist"
+    ".git", ".venv*", ".*_cache", ".hypothesis", "node_modules", "build", "dist"
 )
+"""The copy keeps the cached bytecode, because compiling takes longer than most suites."""
 TEST_TIMEOUT_S: Final = 60
 SUITE_TIMEOUT_S: Final = 300.0
 

@@ -161,9 +161,9 @@ FIRED_TWICE = ("        del self._deadlines_ms[kind]\n        return True, []", 
 @pytest.mark.integration
 def test_a_mutant_that_fails_a_test_is_killed(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_mutants, "suites_for", lambda file: pytest_of("test_a_timer_fires_once_at_its_time"))
-    fate = _mutants.run_mutant(ground, fault_in_timers(*FIRED_TWICE))
-    assert (fate.suite, fate.hung) == ("one", False)
-    assert fate.killer.endswith("::test_a_timer_fires_once_at_its_time")
+    result = _mutants.run_mutant(ground, fault_in_timers(*FIRED_TWICE))
+    assert (result.suite.name, result.hung) == ("one", False)
+    assert result.killer.endswith("::test_a_timer_fires_once_at_its_time")
     assert ground.read("consensus/timers.py") == (PROJECT / "consensus" / "timers.py").read_bytes()
 
 
@@ -172,8 +172,8 @@ def test_a_mutant_that_passes_the_tests_survives(ground: Ground, monkeypatch: py
     monkeypatch.setattr(
         _mutants, "suites_for", lambda file: pytest_of("test_no_timer_runs_while_the_host_commits")
     )
-    fate = _mutants.run_mutant(ground, fault_in_timers(*FIRED_TWICE))
-    assert fate.suite == ""
+    result = _mutants.run_mutant(ground, fault_in_timers(*FIRED_TWICE))
+    assert result.suite is None
     assert importlib.util.find_spec("consilium.consensus.timers") is not None
 
 
