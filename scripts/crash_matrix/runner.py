@@ -36,7 +36,7 @@ STATUS_BROKEN: Final = 4
 _PR_SET_PDEATHSIG: Final = 1
 
 _server = multiprocessing.get_context("forkserver")
-_server.set_forkserver_preload([__name__])
+_server.set_forkserver_preload([__name__, f"{__package__}.preload"])
 
 
 def fork_node(folder: Path, *, armed: bool) -> BaseProcess:
