@@ -143,7 +143,10 @@ def check_stores(folder, patients):
             assert [place for place in patient.erased_compartments if shares.epochs_of(place)] == []
 
 
-async def test_durable_records_survive_and_erased_ones_stay_erased(network, tmp_path, measured):
+@pytest.mark.parametrize(
+    "pause_s", [pytest.param(None, id="stepwise"), pytest.param(2.0, id="continuous", marks=pytest.mark.soak)]
+)
+async def test_durable_records_survive_and_erased_ones_stay_erased(pause_s, network, tmp_path, measured):
     runbook, folders, began_s = Runbook(network), network.folders, time.monotonic()
 
     def note(step):
@@ -155,21 +158,25 @@ async def test_durable_records_survive_and_erased_ones_stay_erased(network, tmp_
     managed = await import_chart(manager, 1, tmp_path)
     await command("records", "status", "--node", manager, "--patient", managed, "--wait", 600)
 
-    async with writing(folders) as hospitals:
+    async with writing(folders, pause_s) as hospitals:
+
+        async def while_all_write(step):
+            await asyncio.gather(step, *(hospital.write() for hospital in hospitals.values()))
+
         patients = await asyncio.gather(*(hospital.admit() for hospital in hospitals.values()))
         erasures = []
         for name, neighbour, scope in zip(NAMES, [*STAYING, FOUNDER], SCOPES, strict=True):
             patients.append(patient := await hospitals[neighbour].admit())
             runbook.destroy_data(name)
             erasure, _ = await asyncio.gather(
-                hospitals[neighbour].erase(patient, scope), runbook.replace_disk(name)
+                hospitals[neighbour].erase(patient, scope), while_all_write(runbook.replace_disk(name))
             )
             erasures.append(erasure)
-            await runbook.finish_repair(NAMES)
+            await while_all_write(runbook.finish_repair(NAMES))
             note(f"{name} is repaired")
 
         await hospitals[FOUNDER].stop()
-        await runbook.remove_founder()
+        await while_all_write(runbook.remove_founder())
         heir, orphans = hospitals[STAYING[0]], hospitals[FOUNDER].patients
         newcomer, *_ = await asyncio.gather(heir.admit(), *map(heir.take_over, orphans))
         patients.append(newcomer)

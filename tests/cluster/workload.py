@@ -1,4 +1,4 @@
-"""A continuous workload for drills: hospitals enrol patients, write records and erase some of them."""
+"""A workload for drills: hospitals enrol patients, write records and erase some of them."""
 
 import asyncio
 import os
@@ -20,8 +20,6 @@ from tests.cluster.founded_network import session_at
 SENSITIVE = next(code for code in CLASSES if code != GENERAL)
 HEADER = HeaderFields("Observation", "o", "text/plain")
 PATIENTLY = Retry(first_s=0.25, max_s=1.0, within_s=600)
-WRITES = Retry(first_s=2.0, max_s=2.0, within_s=3_600)
-"""The pace of one hospital's writes."""
 
 
 @dataclass
@@ -54,15 +52,18 @@ class Hospital:
         self._height = 0
         self._is_stopped = False
 
-    async def run(self):
-        """Write for each patient in turn until the hospital is stopped."""
-        async for _ in WRITES.schedule():
-            async with self._writing:
-                if self._is_stopped:
-                    return
-                if self.patients:
-                    self.patients.append(patient := self.patients.pop(0))
-                    await self._write(patient)
+    async def run(self, pause_s):
+        """Write continuously until the hospital is stopped."""
+        while not self._is_stopped:
+            await self.write()
+            await asyncio.sleep(pause_s)
+
+    async def write(self):
+        """Write for the patient whose turn it is, unless the hospital is stopped."""
+        async with self._writing:
+            if self.patients and not self._is_stopped:
+                self.patients.append(patient := self.patients.pop(0))
+                await self._write(patient)
 
     async def stop(self):
         async with self._writing:
@@ -164,11 +165,15 @@ class Hospital:
 
 
 @asynccontextmanager
-async def writing(folders):
-    """Run a hospital for each folder, and yield them by name. If one of them fails, the caller fails."""
+async def writing(folders, pause_s):
+    """Yield a hospital for each folder, by name.
+
+    Unless `pause_s` is None, the hospitals also write in the background. If one of them fails, the caller fails.
+    """
     hospitals = {name: Hospital(folder) for name, folder in folders.items()}
     async with asyncio.TaskGroup() as group:
-        for hospital in hospitals.values():
-            group.create_task(hospital.run())
+        if pause_s is not None:
+            for hospital in hospitals.values():
+                group.create_task(hospital.run(pause_s))
         yield hospitals
         await asyncio.gather(*(hospital.stop() for hospital in hospitals.values()))
