@@ -18,9 +18,9 @@ DAY_MS = 86_400_000
 class Ward:
     """A patient of the hospital, and a practitioner of the clinic whose systems read over FHIR."""
 
-    def __init__(self, cluster: LocalCluster) -> None:
+    def __init__(self, cluster: LocalCluster, clinic: int = CLINIC) -> None:
         self.cluster = cluster
-        self.hospital, self.clinic = cluster.session(HOSPITAL), cluster.session(CLINIC)
+        self.hospital, self.clinic = cluster.session(HOSPITAL), cluster.session(clinic)
         self.lee = Wallet.create("Lee", "practitioner")
 
     async def admit(self, resources: int = 40) -> None:

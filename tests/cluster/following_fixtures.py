@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import signal
 import sys
-from pathlib import Path
+from collections.abc import Mapping
 from typing import Any
 
-ROOT = Path(__file__).parents[2]
+from tests.cluster.endpoint import Process
 
 
 class Killed:
-    """A process that is killed and begins anew. It does not outlive the block."""
+    """A Python process that is killed and begins anew. It does not outlive the block."""
 
-    def __init__(self, *arguments: str, environment: dict[str, str] | None = None) -> None:
-        self._arguments = arguments
+    def __init__(self, *arguments: str, environment: Mapping[str, str] = os.environ) -> None:
+        self._command = (sys.executable, *arguments)
         self._environment = environment
 
     async def __aenter__(self) -> Killed:
@@ -23,32 +25,18 @@ class Killed:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        if self._process.returncode is None:
-            await self.kill()
+        await self.kill()
 
     async def begin(self) -> None:
-        self._process = await asyncio.create_subprocess_exec(
-            sys.executable,
-            *self._arguments,
-            cwd=ROOT,
-            env=self._environment,
-            stderr=asyncio.subprocess.DEVNULL,
-        )
+        self._process = Process(self._command, self._environment)
 
     async def end(self) -> Any:
         """Run it to its end. Returns what it prints."""
-        process = await asyncio.create_subprocess_exec(
-            sys.executable,
-            *self._arguments,
-            "--once",
-            "--json",
-            env=self._environment,
-            stdout=asyncio.subprocess.PIPE,
-        )
-        said, _ = await process.communicate()
-        assert process.returncode == 0, said
-        return json.loads(said)
+        process = Process([*self._command, "--once", "--json"], self._environment)
+        output = await asyncio.to_thread(process.stdout.read)
+        assert await process.wait() == 0, output
+        return json.loads(output)
 
     async def kill(self) -> None:
-        self._process.kill()
+        self._process.send(signal.SIGKILL)
         await self._process.wait()

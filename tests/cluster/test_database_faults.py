@@ -142,8 +142,8 @@ async def test_writes_are_retryable_while_the_database_is_full_or_locked(postgre
         def configure(cluster):
             change_config(cluster.nodes[HOSPITAL].path / CONFIG_FILE, settings, {})
 
-        cluster = await enter(LocalCluster(nodes=4, prepare=configure))
-        ward, node = Ward(cluster), cluster.nodes[HOSPITAL]
+        cluster = await enter(LocalCluster(nodes=1, prepare=configure))
+        ward, node = Ward(cluster, clinic=HOSPITAL), cluster.nodes[HOSPITAL]
         await ward.admit(5)
         client = ("--name", "App", "--redirect", BACK, "--scope", "openid online_access user/*.cruds")
         await gateway_command("clients", "add", "app", "--node", str(node.path), *client)

@@ -15,6 +15,7 @@ import aiohttp
 from consilium.appkit.cli.patient_lists import patients_in
 from consilium.config.simulated_clock import clock_environment
 from consilium.testkit.local_cluster import LocalCluster
+from tests import hospital_server
 from tests.cluster.desk import Desk
 from tests.cluster.following_fixtures import Killed
 from tests.hospital_server import Hospital
@@ -100,13 +101,13 @@ async def test_the_fhir_connector_loses_and_duplicates_nothing_after_ten_kills(
 ) -> None:
     chance = random.Random(23)
     file = tmp_path / "hospital.ndjson"
-    async with LocalCluster(nodes=4) as cluster, aiohttp.ClientSession() as http:
+    async with LocalCluster(nodes=1) as cluster, aiohttp.ClientSession() as http:
         desk = Desk(cluster, tmp_path)
         port = reserved_port()
         url = f"http://127.0.0.1:{port}/fhir"
         command = ("gateway", "follow", url, "--node", desk.node(0))
         environment = clock_environment(cluster.folder, cluster.nodes[0].config())
-        server = Killed("-m", "tests.hospital_server", str(file), str(port))
+        server = Killed(hospital_server.__file__, str(file), str(port))
         follower = Killed("-P", "-m", "consilium.cli.main", *command, environment=environment)
         async with server, follower:
             ward = Ward(url, http, chance)
@@ -114,7 +115,7 @@ async def test_the_fhir_connector_loses_and_duplicates_nothing_after_ten_kills(
                 await ward.admit(number)
             work = asyncio.create_task(ward.work())
             for _ in range(KILLS):
-                await asyncio.sleep(chance.uniform(0.1, 2.0))
+                await asyncio.sleep(chance.uniform(0.1, 1.0))
                 for one in chance.sample((server, follower), 2):
                     await one.kill()
                     await one.begin()

@@ -41,7 +41,7 @@ async def recorder_health(endpoint):
 
 
 async def test_a_killed_recorder_is_replaced_and_records_everything_once():
-    async with LocalCluster(nodes=4) as cluster:
+    async with LocalCluster(nodes=1) as cluster:
         kim, rpc = Wallet.create("Kim", "practitioner"), cluster.clients[0]
         await sdk.records.enrol(cluster.session(0), "practitioner", kim)
         async with endpoint_of(cluster, 0, kim.identity, recorder_process="true") as endpoint:

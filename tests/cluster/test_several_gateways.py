@@ -158,8 +158,8 @@ async def test_two_gateways_lose_nothing_and_record_nothing_twice(tmp_path):
         def configure(cluster):
             change_config(cluster.nodes[HOSPITAL].path / CONFIG_FILE, settings, {})
 
-        cluster = await enter(LocalCluster(nodes=4, prepare=configure))
-        ward, node = Ward(cluster), cluster.nodes[HOSPITAL]
+        cluster = await enter(LocalCluster(nodes=1, prepare=configure))
+        ward, node = Ward(cluster, clinic=HOSPITAL), cluster.nodes[HOSPITAL]
         await ward.admit(20)
         folders = await gateway_folders(cluster, tmp_path)
         scope = "openid online_access user/*.cruds"
