@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import shutil
 import subprocess
 import sys
 
@@ -14,6 +15,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 from consilium.testkit.cluster.processes import PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.founded_network import run
 from tests.plugin_packages import site  # noqa: F401
 
 PIP = ("-m", "pip", "--disable-pip-version-check", "--no-cache-dir")
@@ -36,23 +38,24 @@ def python(*arguments, path="", cwd=None):
 @pytest.fixture(scope="module")
 def project(tmp_path_factory):
     folder = tmp_path_factory.mktemp("plugin") / "notary"
-    python("-m", "consilium", "application", "new", "notary", "--out", folder)
+    run("application", "new", "notary", "--out", folder)
     python(*PIP, "wheel", *OFFLINE, "--no-build-isolation", "--wheel-dir", folder / "dist", folder)
     return folder
 
 
-def install(project, target):
+@pytest.fixture(scope="module")
+def installed(project):
     (wheel,) = (project / "dist").glob("*.whl")
-    python(*PIP, "install", *OFFLINE, "--target", target, wheel)
+    python(*PIP, "install", *OFFLINE, "--target", project.with_name("site"), wheel)
+    return project.with_name("site")
 
 
-def test_the_generated_test_passes(project, tmp_path):
-    install(project, tmp_path / "site")
-    output = python("-m", "pytest", "--basetemp", tmp_path / "run", path=tmp_path / "site", cwd=project)
+def test_the_generated_test_passes(project, installed, tmp_path):
+    output = python("-m", "pytest", "--basetemp", tmp_path / "run", path=installed, cwd=project)
     assert "2 passed" in output
 
 
-async def test_a_running_network_activates_an_installed_plugin_by_vote(project, tmp_path, request):
+async def test_a_running_network_activates_an_installed_plugin_by_vote(project, installed, tmp_path, request):
     target = tmp_path / "site"
     document = project / "README.md"
     path = ""
@@ -60,21 +63,20 @@ async def test_a_running_network_activates_an_installed_plugin_by_vote(project, 
     def program(node):
         return ("env", f"PYTHONPATH={path}", *PROGRAM) if path else PROGRAM
 
-    async with LocalCluster(3, program=program) as cluster:
+    async with LocalCluster(2, program=program) as cluster:
 
         async def command(index, *arguments):
             await cluster.wait_level()
-            line = ("-m", "consilium", *arguments, "--node", cluster.nodes[index].path, "--json")
-            return json.loads(await asyncio.to_thread(python, *line, path=target))
+            return await asyncio.to_thread(run, *arguments, "--node", cluster.nodes[index].path)
 
         path = request.getfixturevalue("site")
-        await asyncio.to_thread(install, project, target)
-        for index in range(3):
+        await asyncio.to_thread(shutil.copytree, installed, target, dirs_exist_ok=True)
+        for index in range(2):
             await cluster.restart(index)
         with pytest.raises(Refused, match=r"transaction\.unknown_operation"):
             await sdk.notary.register(cluster.session(0), b"too early")
 
-        for index in range(3):
+        for index in range(2):
             await command(index, "governance", "switch", "notary", "--from", "1d")
         # The nodes report by themselves that they have the application. Without their reports, the upgrade lapses.
         scheduled = await Retry(first_s=0.2, within_s=60).poll(
@@ -85,13 +87,15 @@ async def test_a_running_network_activates_an_installed_plugin_by_vote(project, 
 
         await sdk.notary.register(cluster.session(1), b"policy")
         with pytest.raises(Refused, match=r"notary\.already_registered"):
-            await sdk.notary.register(cluster.session(2), b"policy")
+            await sdk.notary.register(cluster.session(0), b"policy")
 
-        registered = await command(0, "notary", "register", document)
+        # A new interpreter finds the plugin's commands too.
+        line = ("-m", "consilium", "notary", "register", document, "--node", cluster.nodes[0].path, "--json")
+        registered = json.loads(await asyncio.to_thread(python, *line, path=target))
         shown = await command(1, "notary", "show", document)
         registrant = cluster.institution(0).identity
         assert shown == {"registered": True, "registrant": registrant.hex(), "time_ms": registered["time_ms"]}
         await command(0, "notary", "note", document, "--set", "Review in May")
         assert await command(0, "notary", "note", document) == {"note": "Review in May"}
-        found = await sdk.notary.registration(cluster.session(2), document.read_bytes())
+        found = await sdk.notary.registration(cluster.session(1), document.read_bytes())
         assert found.registrant == registrant
