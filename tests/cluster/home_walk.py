@@ -1,5 +1,5 @@
 """Somebody at home takes a talk at a clinic and speaks with it, by way of another institution's node: run by
-`test_home.py`, on a program that has talks."""
+`test_home.py`, on a program that has talks and slips. The walk of `letters_walk.py` shares the cluster."""
 
 from __future__ import annotations
 
@@ -17,13 +17,15 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import create_secret
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.letters_walk import deliver_a_slip
 
 RELAY = "turn:127.0.0.1:3478"
 
 
 async def main() -> None:
     settings = {"rooms": {"relay_urls": [RELAY], "relay_only": True}}
-    async with LocalCluster(4, settings=settings) as cluster:
+    async with LocalCluster(3, settings=settings) as cluster:
+        await deliver_a_slip(cluster)
         create_secret(cluster.nodes[0].path / "relay.secret", "between us")
         clinic, rpc = cluster.session(0), cluster.clients[1]
         talk, home, desk = new_id(), carried.new_key(), carried.new_key()

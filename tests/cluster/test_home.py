@@ -1,4 +1,4 @@
-"""Real nodes hand in what people sign at home, and let them speak with their clinic."""
+"""Real nodes hand in what people sign at home, let them speak with their clinic, and pass on private data."""
 
 from __future__ import annotations
 
@@ -12,17 +12,20 @@ from tests.copying import PROJECT, program_with
 SAMPLES = PROJECT / "tests" / "unit" / "contracts" / "samples"
 
 
-def test_a_patient_without_an_account_books_a_call_and_signals_with_the_clinic(tmp_path: Path) -> None:
+def test_a_slip_reaches_its_pharmacy_and_a_patient_without_an_account_calls_the_clinic(
+    tmp_path: Path,
+) -> None:
     source = program_with(tmp_path, "remedy")
-    folder = source / "consilium" / "applications" / "talks"
-    folder.mkdir()
-    for name, text in {
-        "__init__.py": '"""Talks."""\n',
-        "contract.py": (SAMPLES / "talks.py").read_text(encoding="utf-8"),
-        "client.py": "",
-        "commands.py": "",
-    }.items():
-        (folder / name).write_text(text, encoding="utf-8")
+    for application in ("slips", "talks"):
+        folder = source / "consilium" / "applications" / application
+        folder.mkdir()
+        for name, text in {
+            "__init__.py": f'"""{application.title()}."""\n',
+            "contract.py": (SAMPLES / f"{application}.py").read_text(encoding="utf-8"),
+            "client.py": "",
+            "commands.py": "",
+        }.items():
+            (folder / name).write_text(text, encoding="utf-8")
     done = subprocess.run(
         [sys.executable, "-m", "tests.cluster.home_walk"],
         cwd=PROJECT,
