@@ -11,6 +11,7 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -52,6 +53,11 @@ class Finding(NamedTuple):
 
 def product_files(*floors: str) -> list[Path]:
     """Every Python file on the floors (all floors when none is named), sorted; applications' tests are none of it."""
+    return list(_product_files(floors))
+
+
+@cache
+def _product_files(floors: tuple[str, ...]) -> list[Path]:
     return sorted(
         path
         for floor in floors or FLOORS
@@ -60,14 +66,47 @@ def product_files(*floors: str) -> list[Path]:
     )
 
 
+def files_matching(pattern: str, *floors: str) -> list[Path]:
+    """Return the product files whose text matches a pattern. Searching a file is much faster than parsing it."""
+    search = re.compile(pattern).search
+    return [path for path in product_files(*floors) if search(source_of(path))]
+
+
 def agreed_files() -> list[Path]:
     """What must give the same bytes on every node."""
     of_applications = [path for name in plugins.names() for path in contract_digests.agreed_files(name)]
     return product_files(*AGREED_PATH) + of_applications
 
 
+@cache
+def source_of(path: Path) -> str:
+    return path.read_text(encoding="utf-8")
+
+
 def parse(path: Path) -> ast.Module:
-    return ast.parse(path.read_text(encoding="utf-8"), filename=str(path))
+    return ast.parse(source_of(path), filename=str(path))
+
+
+def statements(node: ast.AST) -> list[ast.AST]:
+    """Return a node and all statements in it. This is much faster than `ast.walk`, which visits expressions too."""
+    found = [node]
+    for parent in found:
+        for block in ("body", "orelse", "finalbody", "handlers", "cases"):
+            found += getattr(parent, block, ())
+    return found
+
+
+def walk(node: ast.AST) -> list[ast.AST]:
+    """Return the same nodes as `ast.walk`, but faster."""
+    found = [node]
+    for parent in found:
+        for field in parent._fields:
+            value = getattr(parent, field, None)
+            if isinstance(value, ast.AST):
+                found.append(value)
+            elif value and isinstance(value, list):
+                found += [item for item in value if isinstance(item, ast.AST)]
+    return found
 
 
 def show(path: Path, findings: list[Finding]) -> list[str]:
@@ -108,7 +147,7 @@ def set_iteration(tree: ast.Module) -> list[Finding]:
                 Finding(node.lineno, f"the order of a set decides here: sorted({ast.unparse(node)})")
             )
 
-    for node in ast.walk(tree):
+    for node in walk(tree):
         if isinstance(node, ast.For | ast.YieldFrom | ast.Starred):
             check(node.iter if isinstance(node, ast.For) else node.value)
         elif isinstance(node, ast.ListComp | ast.GeneratorExp | ast.DictComp) and node not in blind:
@@ -140,7 +179,7 @@ def _order_sensitive_arguments(call: ast.Call, names: set[str]) -> list[ast.expr
 def _order_blind_nodes(tree: ast.Module) -> set[ast.AST]:
     """Comprehensions that are consumed, where they stand, by something that does not care for order."""
     blind: set[ast.AST] = set()
-    for node in ast.walk(tree):
+    for node in walk(tree):
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
             keyed = any(keyword.arg == "key" for keyword in node.keywords)
             if node.func.id in ORDER_BLIND or (node.func.id in {"min", "max"} and not keyed):
@@ -151,8 +190,9 @@ def _order_blind_nodes(tree: ast.Module) -> set[ast.AST]:
 def _set_names(tree: ast.Module) -> set[str]:
     """Names and attributes that are annotated as sets, or assigned from expressions that are sets."""
     names: set[str] = set()
+    nodes = [node for node in walk(tree) if isinstance(node, (ast.AnnAssign, ast.arg, ast.Assign))]
     for _ in range(2):  # the second pass sees names that were assigned from names
-        for node in ast.walk(tree):
+        for node in nodes:
             if isinstance(node, ast.AnnAssign) and _is_set_annotation(node.annotation):
                 names.add(ast.unparse(node.target))
                 names.add(f"self.{ast.unparse(node.target)}")
@@ -217,7 +257,7 @@ def unstable_values(tree: ast.Module) -> list[Finding]:
 
 
 def _unstable(tree: ast.Module) -> Iterator[tuple[ast.expr | ast.stmt, str]]:
-    for node in ast.walk(tree):
+    for node in walk(tree):
         match node:
             case ast.Constant(value=float() | complex()):
                 yield node, f"floating point is not agreed on: {node.value!r}"
@@ -245,13 +285,11 @@ def _unstable(tree: ast.Module) -> Iterator[tuple[ast.expr | ast.stmt, str]]:
 def exception_text(tree: ast.Module) -> list[Finding]:
     """Text of a caught exception that is used for anything but raising another: it would reach a result."""
     findings: list[Finding] = []
-    for handler in ast.walk(tree):
+    for handler in statements(tree):
         if not isinstance(handler, ast.ExceptHandler) or handler.name is None:
             continue
-        raised = {
-            inside for node in ast.walk(handler) if isinstance(node, ast.Raise) for inside in ast.walk(node)
-        }
-        for node in ast.walk(handler):
+        raised = {inside for node in walk(handler) if isinstance(node, ast.Raise) for inside in walk(node)}
+        for node in walk(handler):
             if node not in raised and _is_text_of(node, handler.name):
                 findings.append(
                     Finding(handler.lineno, f"the text of {handler.name!r} is not agreed on: use its code")
@@ -278,7 +316,7 @@ def assert_statements(tree: ast.Module) -> list[Finding]:
     """`python -O` strips them: a check that matters raises."""
     return [
         Finding(node.lineno, "assert is stripped by -O: raise")
-        for node in ast.walk(tree)
+        for node in statements(tree)
         if isinstance(node, ast.Assert)
     ]
 
@@ -289,7 +327,7 @@ QUEUES = {"Queue", "LifoQueue", "PriorityQueue"}
 def unbounded_queues(tree: ast.Module) -> list[Finding]:
     """Queues without a limit: whoever is slow would grow another's memory."""
     findings: list[Finding] = []
-    for node in ast.walk(tree):
+    for node in walk(tree):
         if not isinstance(node, ast.Call):
             continue
         function = node.func.value if isinstance(node.func, ast.Subscript) else node.func
@@ -304,7 +342,7 @@ def unbounded_queues(tree: ast.Module) -> list[Finding]:
 def bare_floor_imports(tree: ast.Module) -> list[Finding]:
     """Imports of a folder under its own name: they would make a second copy of each module and each type."""
     findings: list[Finding] = []
-    for node in ast.walk(tree):
+    for node in statements(tree):
         modules: list[str] = []
         if isinstance(node, ast.Import):
             modules = [alias.name for alias in node.names]

@@ -33,17 +33,16 @@ def test_the_deterministic_core_uses_no_nondeterministic_constructs() -> None:
 
 @pytest.mark.integration
 def test_product_code_has_no_asserts_unbounded_queues_or_bare_layer_imports() -> None:
-    given = rules.assert_statements, rules.unbounded_queues, rules.bare_floor_imports
-    assert _findings(rules.product_files(), *given) == []
+    assert _findings(rules.product_files(), rules.assert_statements, rules.bare_floor_imports) == []
+    assert _findings(rules.files_matching("Queue"), rules.unbounded_queues) == []
 
 
 def test_only_the_signature_module_trusts_the_verifier_process() -> None:
     """A caller of `mark_verified` creates a `Verified` from a result that it supplies itself."""
     named = [
         path.relative_to(rules.PACKAGE).as_posix()
-        for path in rules.product_files()
-        if "mark_verified" in path.read_text(encoding="utf-8")  # few are worth parsing
-        and any(
+        for path in rules.files_matching("mark_verified")
+        if any(
             isinstance(node, ast.Name | ast.alias)
             and "mark_verified" in (getattr(node, "id", ""), getattr(node, "name", ""))
             for node in ast.walk(rules.parse(path))

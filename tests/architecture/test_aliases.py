@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from consilium._aliases import ALIASES, PACKAGES
-from tests.architecture.rules import PROJECT, parse, product_files
+from tests.architecture.rules import PROJECT, parse, product_files, statements
 from tests.tables import for_each
 
 
@@ -46,7 +46,7 @@ def test_the_product_imports_no_alias():
     found = [
         f"{path.relative_to(PROJECT)}:{node.lineno}"
         for path in product_files()
-        for node in ast.walk(parse(path))
+        for node in statements(parse(path))
         if isinstance(node, ast.ImportFrom)
         and aliases & {node.module, *(f"{node.module}.{one.name}" for one in node.names)}
     ]

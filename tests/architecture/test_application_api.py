@@ -10,11 +10,12 @@ import pytest
 from consilium.appkit import plugins
 from consilium.cli.application.scaffold import TEMPLATES
 from scripts.tables.application_api import API_MODULES, members
+from tests.architecture.rules import walk
 
 
 def violations(source, package, application):
     """Yield the line and name of each use outside the API. `application` is the application's own package."""
-    nodes = list(ast.walk(ast.parse(source)))
+    nodes = walk(ast.parse(source))
     modules = {}
 
     def is_foreign(name):

@@ -7,12 +7,13 @@ import sys
 import pytest
 
 from consilium.appkit import hooks, plugins
-from tests.architecture.rules import PROJECT, parse, product_files
+from tests.architecture.rules import PROJECT, files_matching, parse, statements, walk
 from tests.tables import for_each
 
 ENTRY_POINTS = {"manifest", "cli", "routes", "demo", "hooks", "privacy"}
 LAYERS = {"workflows", "client", "database", "formats", "model", "contract", "errors"}
 OTHER_NAMES = {"__init__.py", "__pycache__", "portal", "tests"}
+STRING_HOOKS = ("plugins.offered", "plugins.all_offered", "plugins.providers", "hooks.Hook")
 HOOKS = {name: value for name, value in vars(hooks).items() if isinstance(value, hooks.Hook)}
 
 
@@ -20,12 +21,12 @@ def hooks_in(tree):
     """Return the constants of the hooks that a module implements, and of those that it uses in any other way."""
     names = {
         alias.asname or alias.name
-        for node in ast.walk(tree)
+        for node in statements(tree)
         if isinstance(node, ast.ImportFrom) and node.module == "consilium.appkit"
         for alias in node.names
         if alias.name == "hooks"
     }
-    attributes = [node for node in ast.walk(tree) if isinstance(node, ast.Attribute)]
+    attributes = [node for node in walk(tree) if isinstance(node, ast.Attribute)]
     decorators = {node.value for node in attributes if node.attr == "implement"}
     provided, used = set(), set()
     for node in attributes:
@@ -57,7 +58,7 @@ def test_an_application_has_only_the_standard_top_level_names(name):
 def test_a_manifest_lists_exactly_the_hooks_that_the_application_provides_and_uses(name):
     plugin = plugins.installed()[name]
     provided, used = set(), set()
-    for path in product_files(f"applications/{name}"):
+    for path in files_matching("hooks", f"applications/{name}"):
         if path.name != "manifest.py":
             implemented, called = hooks_in(parse(path))
             provided |= implemented
@@ -93,12 +94,12 @@ def test_every_hook_is_named_after_its_constant_and_has_a_provider():
 def test_the_product_names_no_hook_by_a_string():
     calls = [
         f"{path.relative_to(PROJECT)}:{node.lineno}"
-        for path in product_files()
+        for path in files_matching("offered|providers|Hook")
         if path.parent.name != "appkit"
-        and ("plugins." in (source := path.read_text("utf-8")) or "Hook" in source)
-        for node in ast.walk(parse(path))
+        for node in walk(parse(path))
         if isinstance(node, ast.Attribute)
-        and ast.unparse(node) in ("plugins.offered", "plugins.all_offered", "plugins.providers", "hooks.Hook")
+        and isinstance(node.value, ast.Name)
+        and f"{node.value.id}.{node.attr}" in STRING_HOOKS
     ]
     assert calls == [], "Declare the hook in appkit/hooks.py, and call its `provider` or `providers`."
 

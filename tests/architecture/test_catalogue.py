@@ -13,12 +13,12 @@ from consilium.appkit import contract_digests, plugins
 from consilium.cli.error_catalogue import MODULES, load_all
 from consilium.contracts.kernel.operation import Refusal
 from scripts.tables.handlers import outcomes
-from tests.architecture.rules import FLOORS, PACKAGE, agreed_files, parse, product_files
+from tests.architecture.rules import FLOORS, PACKAGE, agreed_files, parse, product_files, source_of, walk
 from tests.tables import for_each
 
 CODE = re.compile(r"[a-z][a-z0-9_]*\.[a-z][a-z0-9_]*")
 QUOTED = re.compile(rf"""["']({CODE.pattern})["']""")
-RAISED = re.compile(r"""\bRefused\(\s*(["'])(?P<code>[^"']+)\1""")
+RAISED = re.compile(r"""Refused(?<!\wRefused)\(\s*(["'])(?P<code>[^"']+)\1""")
 
 CATALOGUE = load_all()
 DECLARATIONS = [
@@ -27,9 +27,7 @@ DECLARATIONS = [
 PACKAGE_CODES = {code: module for code, module in DECLARATIONS if module.endswith(".errors")}
 """The module that declares each code which a program does not know from the start."""
 SOURCES = {
-    path: path.read_text(encoding="utf-8")
-    for path in product_files(*FLOORS, "applications")
-    if "tests" not in path.parts
+    path: source_of(path) for path in product_files(*FLOORS, "applications") if "tests" not in path.parts
 }
 
 
@@ -76,12 +74,12 @@ def _packages_of(modules):
 def _package_codes_in(tree):
     """Return the package codes that a module may raise: all that it names, unless it only compares or looks them up."""
     compared = set()
-    for node in ast.walk(tree):
+    for node in walk(tree):
         if isinstance(node, ast.Compare | ast.Set):
             compared.update(ast.walk(node))
         elif isinstance(node, ast.Dict):
             compared.update(node.keys)
-    constants = (node for node in ast.walk(tree) if isinstance(node, ast.Constant) and node not in compared)
+    constants = (node for node in walk(tree) if isinstance(node, ast.Constant) and node not in compared)
     return {node.value for node in constants} & PACKAGE_CODES.keys()
 
 
@@ -112,8 +110,8 @@ def test_no_code_is_declared_twice() -> None:
 
 def test_every_declared_error_code_is_used() -> None:
     """A code that nothing names is no error of this program: it goes."""
-    text = "\n".join(SOURCES.values())
-    assert sorted(code for code, _ in DECLARATIONS if f'"{code}"' not in text) == []
+    quoted = {part for text in SOURCES.values() for part in text.split('"')}
+    assert sorted(code for code, _ in DECLARATIONS if code not in quoted) == []
 
 
 def test_every_code_that_is_raised_is_in_the_catalogue() -> None:
@@ -191,9 +189,7 @@ def test_an_applications_client_errors_are_all_declared_and_raised(name: str) ->
     found = _refusals(module)
     assert sorted(found.values()) == sorted(module.REFUSALS)
     own = "\n".join(
-        text
-        for path, text in SOURCES.items()
-        if ("applications", name) == path.relative_to(PACKAGE).parts[:2] and path.name != "errors.py"
+        source_of(path) for path in product_files(f"applications/{name}") if path.name != "errors.py"
     )
     # Or it is handed to a shared reader, which raises it: `Document(raw, BAD_DOCUMENT)`.
     raised = r"raise (?:RouteError\(\s*)?{0}\(|\([^()]*, {0}\)"

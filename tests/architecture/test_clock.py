@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.architecture.rules import PACKAGE, product_files
+from tests.architecture.rules import PACKAGE, files_matching, source_of, walk
 
 READS_CLOCK = re.compile(
     r"time\.(time|monotonic|perf_counter|process_time|thread_time|clock_gettime)(_ns)?"
@@ -27,7 +27,7 @@ DEFAULTS_TO_NOW = {
 
 def clock_reads(source):
     """Return the numbers of the lines that read a clock directly, whichever way they import it."""
-    nodes = list(ast.walk(ast.parse(source)))
+    nodes = walk(ast.parse(source))
     imported = {}
     for node in nodes:
         if isinstance(node, ast.Import | ast.ImportFrom):
@@ -42,7 +42,7 @@ def clock_reads(source):
     def reads_clock(node):
         if isinstance(node, ast.Call):
             return len(node.args) <= DEFAULTS_TO_NOW.get(name_of(node.func), -1)
-        return READS_CLOCK.fullmatch(name_of(node))
+        return isinstance(node, (ast.Attribute, ast.Name)) and READS_CLOCK.fullmatch(name_of(node))
 
     return sorted({node.lineno for node in nodes if reads_clock(node)})
 
@@ -50,10 +50,9 @@ def clock_reads(source):
 def test_the_product_reads_the_time_only_through_the_clock_module():
     found = [
         f"{path.relative_to(PACKAGE)}:{line}"
-        for path in product_files()
+        for path in files_matching(r"(import|from) (date)?time\b")
         if path not in CLOCK_READERS
-        and re.search(r"(import|from) (date)?time\b", source := path.read_text(encoding="utf-8"))
-        for line in clock_reads(source)
+        for line in clock_reads(source_of(path))
     ]
     assert not found, f"Use consilium.runtime.clock in: {', '.join(found)}"
 

@@ -2,7 +2,7 @@
 
 import ast
 
-from tests.architecture.rules import PACKAGE
+from tests.architecture.rules import PACKAGE, walk
 
 OPTIONS = "appkit/cli/options.py"
 TYPER_USERS = {"appkit/cli/parameters.py", "cli/help_index.py", "cli/main.py"}
@@ -20,7 +20,7 @@ def calls(*functions):
         for path in sorted((PACKAGE / package).rglob("*.py")):
             name, text = path.relative_to(PACKAGE), path.read_text()
             if "tests" not in name.parts and any(f"{function}(" in text for function in functions):
-                for node in ast.walk(ast.parse(text)):
+                for node in walk(ast.parse(text)):
                     if isinstance(node, ast.Call) and ast.unparse(node.func) in functions:
                         yield name.as_posix(), node
 

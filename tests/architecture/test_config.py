@@ -11,13 +11,13 @@ import msgspec
 import pytest
 
 from consilium.config.sections import SECTIONS, Config
-from tests.architecture.rules import parse, product_files
+from tests.architecture.rules import parse, product_files, walk
 
 TAKES_CONFIG = re.compile(r"\bconfig: Config\b")
 
 
 def _attributes(tree: ast.AST) -> set[str]:
-    return {node.attr for node in ast.walk(tree) if isinstance(node, ast.Attribute)}
+    return {node.attr for node in walk(tree) if isinstance(node, ast.Attribute)}
 
 
 @cache
@@ -38,7 +38,7 @@ def test_every_configuration_section_that_the_code_reads_exists() -> None:
         node.attr
         for path in product_files("node", "config")
         if TAKES_CONFIG.search(path.read_text(encoding="utf-8"))
-        for node in ast.walk(parse(path))
+        for node in walk(parse(path))
         if isinstance(node, ast.Attribute) and ast.unparse(node.value) in ("config", "self._config")
     }
     assert sorted(read - names - set(dir(Config))) == []

@@ -34,7 +34,8 @@ def section(title: str) -> str:
 
 def citations(path: Path) -> list[str]:
     """The sections that a file cites. A citation may run over the end of a line."""
-    text = re.sub(r"\s+", " ", path.read_text(encoding="utf-8"))
+    text = path.read_text(encoding="utf-8")
+    text = " ".join(text.split()) if "consensus.md" in text else ""
     return [name for group in CITATION.findall(text) for name in re.findall(r'"([^"]+)"', group)]
 
 

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.architecture.rules import PACKAGE, product_files
+from tests.architecture.rules import PACKAGE, files_matching, source_of
 
 DIRECT_READ = re.compile(r"\b_?(?:rpc|client)\.(?:subscribe|events)\(|\bcertified_events_of\(")
 ALLOWED = {
@@ -23,7 +23,7 @@ def test_only_the_listed_modules_read_events_directly():
     """If this fails for a new module, use `EventCursor`, or `events_of` if the module stores no position."""
     found = {
         path.relative_to(PACKAGE).as_posix()
-        for path in product_files()
-        if DIRECT_READ.search(path.read_text(encoding="utf-8"))
+        for path in files_matching("events|subscribe")
+        if DIRECT_READ.search(source_of(path))
     }
     assert found == ALLOWED.keys()

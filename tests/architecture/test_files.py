@@ -11,7 +11,7 @@ import pytest
 from tests.architecture.rules import PROJECT
 
 MACHINE_PATH = re.compile(
-    r"(?<![\w.~$}-])/(?:" + "|".join(("work", "root", "home", "Users", "mnt")) + r")/\w"
+    r"/(?<![\w.~$}-]/)(?:" + "|".join(("work", "root", "home", "Users", "mnt")) + r")/\w"
 )
 EMPTY_NAMES = {"utils", "helpers", "manager", "common", "misc"}
 BINARY = {".bin", ".png", ".ico", ".woff2", ".zip", ".pdf", ".pyc"}
@@ -34,9 +34,8 @@ def test_no_file_contains_a_machine_specific_path() -> None:
         f"{path.relative_to(PROJECT)}:{number}: {line.strip()[:120]}"
         for path in _project_files()
         if path.suffix not in BINARY
-        for number, line in enumerate(
-            path.read_text(encoding="utf-8", errors="replace").splitlines(), start=1
-        )
+        and MACHINE_PATH.search(text := path.read_text(encoding="utf-8", errors="replace"))
+        for number, line in enumerate(text.splitlines(), start=1)
         if MACHINE_PATH.search(line)
     ]
     assert found == []

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.architecture.rules import PACKAGE, product_files
+from tests.architecture.rules import PACKAGE, files_matching, source_of
 
 PARSING = re.compile(r"^\s*(?:import|from) csv\b|\.(?:strptime|fromisoformat)\b", re.MULTILINE)
 EXCEPTIONS = {
@@ -14,7 +14,7 @@ EXCEPTIONS = {
 def test_only_the_formats_package_parses_csv_and_dates():
     parsing = {
         path.relative_to(PACKAGE).as_posix()
-        for path in product_files()
-        if PARSING.search(path.read_text(encoding="utf-8"))
+        for path in files_matching("csv|strptime|fromisoformat")
+        if PARSING.search(source_of(path))
     }
     assert {name for name in parsing if not name.startswith("formats/")} == EXCEPTIONS

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from functools import cache
 from typing import Any
 
 import typer
@@ -26,6 +27,11 @@ def _function(operation: str) -> Callable[..., Any]:
     name, verb = operation.split(".")
     found: Callable[..., Any] = getattr(plugins.installed()[name].module("client"), verb)
     return found
+
+
+@cache
+def _root_command() -> Any:
+    return typer.main.get_command(app)
 
 
 def _command(operation: str) -> list[str]:
@@ -53,7 +59,7 @@ def test_each_operations_function_is_documented_and_exported_by_the_sdk(operatio
 
 @for_each("operation", [*sorted(COMMANDS), *OF_APPLICATIONS])
 def test_each_operations_command_exists(operation: str) -> None:
-    found: Any = typer.main.get_command(app)
+    found: Any = _root_command()
     for name in _command(operation):
         assert name in found.commands, operation
         found = found.commands[name]

@@ -11,7 +11,7 @@ import re
 
 import pytest
 
-from tests.architecture.rules import PACKAGE, parse, product_files
+from tests.architecture.rules import PACKAGE, files_matching, parse, statements
 
 TIMED_WAIT = re.compile(r"([\w.]+\.)?_?(sleep\((?!0\))|timeout\(|wait_for\()")
 
@@ -57,17 +57,16 @@ def is_endless_and_timed(loop):
 def looping_functions(tree):
     return {
         function.name
-        for function in ast.walk(tree)
+        for function in statements(tree)
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef)
-        and any(is_endless_and_timed(node) for node in ast.walk(function) if isinstance(node, ast.While))
+        and any(is_endless_and_timed(node) for node in statements(function) if isinstance(node, ast.While))
     }
 
 
 def test_no_periodic_loop_is_written_by_hand():
     found = {
         f"{path.relative_to(PACKAGE)}:{name}"
-        for path in product_files()
-        if b"while True" in path.read_bytes()
+        for path in files_matching("while True")
         for name in looping_functions(parse(path))
     }
     allowed = {function for functions in EXCEPTIONS.values() for function in functions}

@@ -10,7 +10,7 @@ import re
 
 import pytest
 
-from tests.architecture.rules import PACKAGE, parse, product_files
+from tests.architecture.rules import PACKAGE, files_matching, parse, statements
 
 ATTEMPT_LIMIT = re.compile(r"(\b|_)(tries|retries|attempts|again)(\b|_)", re.IGNORECASE)
 
@@ -49,13 +49,13 @@ EXCEPTIONS = {
 
 def repeats_by_hand(loop):
     """Return whether a loop can end, and sleeps, counts attempts, or repeats an awaited call after an error."""
-    nodes = list(ast.walk(loop))
     if isinstance(loop, ast.While):
+        nodes = list(ast.walk(loop))
         is_open = ast.unparse(loop.test) == "True"
         if is_open and not any(isinstance(node, ast.Return | ast.Break) for node in nodes):
             return False
     elif isinstance(loop, ast.For) and re.match(r"(range|(itertools\.)?count)\(", ast.unparse(loop.iter)):
-        is_open = True
+        nodes, is_open = list(ast.walk(loop)), True
         if ATTEMPT_LIMIT.search(ast.unparse(loop.iter)) and any(
             isinstance(node, ast.Await) for node in nodes
         ):
@@ -93,16 +93,18 @@ def always_leaves(body):
 def retrying_functions(tree):
     return {
         function.name
-        for function in ast.walk(tree)
+        for function in statements(tree)
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef)
-        and any(repeats_by_hand(node) for node in ast.walk(function) if isinstance(node, ast.While | ast.For))
+        and any(
+            repeats_by_hand(node) for node in statements(function) if isinstance(node, ast.While | ast.For)
+        )
     }
 
 
 def test_no_retry_loop_is_written_by_hand():
     found = {
         f"{path.relative_to(PACKAGE)}:{name}"
-        for path in product_files()
+        for path in files_matching(r"\n +while\b|range\(|count\(")
         for name in retrying_functions(parse(path))
     }
     allowed = {function for functions in EXCEPTIONS.values() for function in functions}

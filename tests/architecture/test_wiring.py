@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.architecture.rules import PACKAGE, product_files
+from tests.architecture.rules import PACKAGE, files_matching, source_of, walk
 
 TEST_NETWORKS = ("testkit/", "cli/demo/", "cli/node/cluster.py")
 """The code whose job is to create and run test networks."""
@@ -22,11 +22,12 @@ EXCEPTIONS = {
     ("storage/promise.py", "looks above a folder"),  # syncs the data folder
 }
 ABOVE_A_FOLDER = re.compile(r"folder(\.(absolute|resolve)\(\))?\.parents?$")
+MAY_HAVE_FINDINGS = r"""testkit|node-[\d*{'"]|\.parent"""
 
 
 def findings(source: str) -> set[str]:
     found = set()
-    for node in ast.walk(ast.parse(source)):
+    for node in walk(ast.parse(source)):
         if isinstance(node, ast.Import | ast.ImportFrom) and re.search(r"\btestkit\b", ast.unparse(node)):
             found.add("imports the test kit")
         elif isinstance(node, ast.Constant) and re.fullmatch(r"node-(\d+|\*)?", str(node.value)):
@@ -41,12 +42,12 @@ def findings(source: str) -> set[str]:
 
 
 def test_the_product_does_not_depend_on_the_layout_of_test_clusters() -> None:
-    sources = {path.relative_to(PACKAGE).as_posix(): path for path in product_files()}
+    sources = {path.relative_to(PACKAGE).as_posix(): path for path in files_matching(MAY_HAVE_FINDINGS)}
     found = {
         (name, finding)
         for name, path in sources.items()
         if not name.startswith(TEST_NETWORKS)
-        for finding in findings(path.read_text("utf-8"))
+        for finding in findings(source_of(path))
     }
     assert found == EXCEPTIONS
 
@@ -60,4 +61,5 @@ def test_the_product_does_not_depend_on_the_layout_of_test_clusters() -> None:
     ],
 )
 def test_the_layout_check_detects_each_kind_of_dependency_on_test_clusters(source: str, finding: str) -> None:
+    assert re.search(MAY_HAVE_FINDINGS, source)
     assert findings(source) == {finding}
