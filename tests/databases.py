@@ -18,6 +18,24 @@ import psutil
 import pytest
 
 START_TIMEOUT_S = 60
+STATEMENTS_MAX = 3_000
+SETTINGS = (
+    "max_connections=300",
+    "shared_buffers=32MB",
+    # The tests kill the server but never the machine, and they use no replica.
+    "fsync=off",
+    "full_page_writes=off",
+    "wal_level=minimal",
+    "max_wal_senders=0",
+    "wal_init_zero=off",
+    "autovacuum=off",
+    "jit=off",
+)
+EMPTY_DATABASE = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid();
+DROP SCHEMA IF EXISTS public, consilium_keys CASCADE;
+CREATE SCHEMA public
+"""
 ENGINES = ["sqlite", pytest.param("postgresql", marks=pytest.mark.integration)]
 
 
@@ -26,7 +44,7 @@ class PostgresqlServer:
 
     def __init__(self, programs: Path, folder: Path) -> None:
         self._programs, self.folder, self._numbers = programs, folder, itertools.count()
-        self._user = {}
+        self._user, self._spare_urls = {}, []
         if os.geteuid() == 0:
             nobody = pwd.getpwnam("nobody")
             os.chown(folder, nobody.pw_uid, nobody.pw_gid)
@@ -40,9 +58,7 @@ class PostgresqlServer:
         """Start the server, on its earlier port if it ran before."""
         if not self.port:
             self.port = _port_outside_the_ephemeral_range()
-        options = (
-            f"-h 127.0.0.1 -p {self.port} -k '' -c fsync=off -c max_connections=300 -c shared_buffers=32MB"
-        )
+        options = f"-h 127.0.0.1 -p {self.port} -k ''" + "".join(f" -c {setting}" for setting in SETTINGS)
         self._run("pg_ctl", "start", "--wait", "--log", str(self.folder / "log"), "--options", options)
 
     def stop(self) -> None:
@@ -54,7 +70,9 @@ class PostgresqlServer:
             server.wait(START_TIMEOUT_S)
 
     def new_database(self) -> str:
-        """Create an empty database and return its URL."""
+        """Return the URL of an empty database."""
+        if self._spare_urls:
+            return self._spare_urls.pop()
         name = f"institution_{next(self._numbers)}"
         self.execute(f"CREATE DATABASE {name}")
         return self.url(name)
@@ -62,6 +80,14 @@ class PostgresqlServer:
     def drop_database(self, url: str) -> None:
         """Destroy a database, and disconnect its users."""
         self.execute(f"DROP DATABASE IF EXISTS {url.rsplit('/', 1)[1]} WITH (FORCE)")
+
+    def recycle_database(self, url: str) -> None:
+        """Disconnect a database's users, and empty it for another test. That is faster than creating a new one."""
+        import psycopg
+
+        with psycopg.connect(url, autocommit=True) as connection:
+            connection.execute(EMPTY_DATABASE)
+        self._spare_urls.append(url)
 
     def url(self, name: str) -> str:
         return f"postgresql://consilium@127.0.0.1:{self.port}/{name}"
@@ -86,6 +112,18 @@ class PostgresqlServer:
         assert done.returncode == 0, done.stdout + done.stderr
 
 
+class SharedStatementCache(dict):
+    """Compiled statements for all engines. SQLAlchemy's keys begin with one engine's dialect, so use its type."""
+
+    def get(self, key, default=None):
+        return super().get((type(key[0]), *key[1:]), default)
+
+    def __setitem__(self, key, compiled):
+        if len(self) >= STATEMENTS_MAX:
+            self.clear()
+        super().__setitem__((type(key[0]), *key[1:]), compiled)
+
+
 def _port_outside_the_ephemeral_range() -> int:
     """Return a free port that no other socket is assigned while the server is stopped."""
     for offset in range(10_000):
@@ -105,7 +143,9 @@ def running_postgresql():
     found = [*Path("/usr/lib/postgresql").glob("*/bin/initdb"), *filter(None, [shutil.which("initdb")])]
     if not found:
         pytest.skip("PostgreSQL's initdb is not installed")
-    with tempfile.TemporaryDirectory(prefix="postgresql-", dir="/tmp") as folder:
+    # The user `nobody` may be unable to enter the usual temporary folder, so use the public one on the same device.
+    parent = "/dev/shm" if Path(tempfile.gettempdir()).is_relative_to("/dev/shm") else "/tmp"
+    with tempfile.TemporaryDirectory(prefix="postgresql-", dir=parent) as folder:
         server = PostgresqlServer(Path(found[0]).resolve().parent, Path(folder))
         try:
             server.start()
@@ -121,6 +161,23 @@ def postgresql():
         yield server
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _compile_statements_once():
+    """Hundreds of tests open a new database, and each would otherwise compile the same statements again."""
+    import sqlalchemy as sa
+
+    create_engine, statements = sa.create_engine, SharedStatementCache()
+
+    def create_sharing_engine(*arguments, **options):
+        engine = create_engine(*arguments, **options)
+        engine.update_execution_options(compiled_cache=statements)
+        return engine
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sa, "create_engine", create_sharing_engine)
+        yield
+
+
 @pytest.fixture(params=ENGINES)
 def database_url(request):
     """Provide the value of `[database] url`: empty for SQLite, and then the URL of an empty PostgreSQL database."""
@@ -130,7 +187,12 @@ def database_url(request):
     server = request.getfixturevalue("postgresql")
     url = server.new_database()
     yield url
-    server.drop_database(url)
+    if request.node.get_closest_marker(
+        "cluster"
+    ):  # Such a test may destroy the database, or leave a node running.
+        server.drop_database(url)
+    else:
+        server.recycle_database(url)
 
 
 def institution_config(folder: Path, url: str = ""):
