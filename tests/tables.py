@@ -6,6 +6,7 @@ import functools
 import inspect
 import traceback
 from collections.abc import Callable, Iterable
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
@@ -28,24 +29,27 @@ def for_each(names: str | tuple[str, ...], rows: Iterable[Any], ids: Callable[[A
     columns = (names,) if isinstance(names, str) else names
     rows = list(rows)
 
-    def decorate(check):
-        if inspect.iscoroutinefunction(check):
-            raise TypeError(f"{check.__name__} is a coroutine function, which a table cannot run")
+    def values_of(row):
+        return dict(zip(columns, (row,) if isinstance(names, str) else row, strict=True))
 
-        @functools.wraps(check)
-        def test(**fixtures):
+    def decorate(check):
+        def run_rows(**fixtures):
             __tracebackhide__ = True
-            assert rows, "The table has no rows."
             failures = []
             for row in rows:
-                values = dict(zip(columns, (row,) if isinstance(names, str) else row, strict=True))
-                if failure := _failure(check, fixtures | values):
-                    failures.append(f"[{ids(row)}] {failure}")
-            if failures:
-                pytest.fail(
-                    "\n".join([f"{len(failures)} of {len(rows)} rows failed:", *failures]), pytrace=False
-                )
+                with _running(ids(row), fixtures | values_of(row), failures) as arguments:
+                    check(**arguments)
+            _report(failures, len(rows))
 
+        async def await_rows(**fixtures):
+            __tracebackhide__ = True
+            failures = []
+            for row in rows:
+                with _running(ids(row), fixtures | values_of(row), failures) as arguments:
+                    await check(**arguments)
+            _report(failures, len(rows))
+
+        test = functools.wraps(check)(await_rows if inspect.iscoroutinefunction(check) else run_rows)
         signature = inspect.signature(check)
         fixtures = [one for one in signature.parameters.values() if one.name not in columns]
         test.__signature__ = signature.replace(parameters=fixtures)
@@ -54,16 +58,25 @@ def for_each(names: str | tuple[str, ...], rows: Iterable[Any], ids: Callable[[A
     return decorate
 
 
-def _failure(check, arguments) -> str | None:
-    """Run the check for one row. Return the location and message of its failure, or None if it passes."""
+@contextmanager
+def _running(row_name: str, arguments: dict[str, Any], failures: list[str]):
+    """Yield the arguments for one row. If the row fails, add the location and the message to `failures`."""
     with pytest.MonkeyPatch.context() as patch:
         if "monkeypatch" in arguments:
             arguments["monkeypatch"] = patch
         try:
-            check(**arguments)
+            yield arguments
         except (Exception, pytest.fail.Exception, pytest.skip.Exception) as error:
             if str(error).startswith("Timeout (>"):  # pytest-timeout ends the whole test.
                 raise
-            line = traceback.extract_tb(error.__traceback__)[1]
-            return f"{line.filename}:{line.lineno}: {type(error).__name__}: {error}"
-    return None
+            line = next(
+                frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename != __file__
+            )
+            failures.append(f"[{row_name}] {line.filename}:{line.lineno}: {type(error).__name__}: {error}")
+
+
+def _report(failures: list[str], row_count: int) -> None:
+    __tracebackhide__ = True
+    assert row_count, "The table has no rows."
+    if failures:
+        pytest.fail("\n".join([f"{len(failures)} of {row_count} rows failed:", *failures]), pytrace=False)

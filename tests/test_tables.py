@@ -42,12 +42,13 @@ def test_an_empty_table_fails() -> None:
         check()
 
 
-def test_a_coroutine_is_rejected_because_it_would_never_run() -> None:
+async def test_every_row_of_a_coroutine_is_awaited() -> None:
+    @for_each("row", [1, 2, 3])
     async def check(row):
-        raise AssertionError
+        assert row == 2
 
-    with pytest.raises(TypeError, match="coroutine"):
-        for_each("row", [1])(check)
+    with pytest.raises(pytest.fail.Exception, match=r"(?s)2 of 3 rows failed.*\[1\].*\[3\]"):
+        await check()
 
 
 @for_each(("name", "value"), [("TABLE_ROW", "first"), ("TABLE_ROW", "second")])

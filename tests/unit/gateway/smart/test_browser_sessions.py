@@ -13,6 +13,7 @@ from consilium.contracts.people import identity
 from consilium.contracts.people.sessions import session_digest
 from consilium.gateway.rest.app import application
 from consilium.gateway.smart.clients import PORTAL
+from tests.tables import for_each
 from tests.unit.gateway.smart.hospital import Hospital
 
 pytestmark = pytest.mark.integration
@@ -68,7 +69,7 @@ async def test_only_the_portals_tokens_can_register_a_browser_key(
     assert (await endpoint.get("/smart/shift", headers=unknown)).status == 401
 
 
-@pytest.mark.parametrize("body", [b"", b"\xff", b"[" * 100_000, b'{"key": 7}'])
+@for_each("body", [b"", b"\xff", b"[" * 100_000, b'{"key": 7}'])
 async def test_a_malformed_key_is_a_bad_request(
     north: Hospital, endpoint: TestClient[Any, Any], body: bytes
 ) -> None:

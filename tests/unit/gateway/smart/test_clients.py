@@ -10,6 +10,7 @@ from consilium.gateway.smart.clients import Client
 from consilium.gateway.smart.keysets import key_set
 from consilium.gateway.smart.urls import is_safe
 from consilium.ledger.errors import Refused
+from tests.tables import for_each
 
 BACK = ("https://growth.example/back",)
 KEYS = {"keys": [ECKey.generate_key("P-384", auto_kid=True).as_dict(private=False)]}
@@ -42,7 +43,7 @@ async def test_the_origins_of_redirect_uris_are_allowed_while_their_client_exist
     assert not await clients.allows_origin(origins[0])
 
 
-@pytest.mark.parametrize(
+@for_each(
     "client",
     [
         Client("a b", "A", BACK),

@@ -17,6 +17,7 @@ from consilium.gateway.smart.logins import LOGIN_S
 from consilium.gateway.smart.session_keys import SHIFT_MS
 from consilium.gateway.smart.store import Store
 from consilium.testkit.memory.chain import wallet_of
+from tests.tables import for_each
 from tests.unit.gateway.smart.hospital import BACK, RSA, back, hospital, signed
 
 pytestmark = pytest.mark.integration
@@ -82,7 +83,7 @@ async def test_a_back_channel_logout_ends_the_users_access(north) -> None:
     assert await north.code_of(other["access_token"]) == "ok"
 
 
-@pytest.mark.parametrize(
+@for_each(
     "changed",
     [
         {"events": {}},
@@ -136,7 +137,7 @@ async def test_a_standalone_launch_prompts_for_a_patient(north) -> None:
     assert (await north.smart.askers.asker(tokens["access_token"])).patient == petra.identity
 
 
-@pytest.mark.parametrize(
+@for_each(
     ("changed", "error", "told"),
     [
         ({"code_challenge": None}, "invalid_request", "S256"),
@@ -161,7 +162,7 @@ async def test_authorisation_errors_are_returned_to_the_application(north, chang
     assert told in found.error_description
 
 
-@pytest.mark.parametrize(
+@for_each(
     "changed",
     [
         {"redirect_uri": "https://elsewhere.example/back"},
@@ -184,7 +185,7 @@ async def test_the_same_parameter_twice_is_refused(north) -> None:
     assert found.status == 400
 
 
-@pytest.mark.parametrize(
+@for_each(
     "changed",
     [
         {"claims": {"nonce": "another"}},
@@ -197,9 +198,9 @@ async def test_the_same_parameter_twice_is_refused(north) -> None:
         {"key": RSAKey.generate_key(2048)},
     ],
 )
-async def test_an_invalid_id_token_denies_the_login(north, changed) -> None:
+async def test_an_invalid_id_token_denies_the_login(north, monkeypatch, changed) -> None:
     for name, value in changed.items():
-        setattr(north.provider, name, value)
+        monkeypatch.setattr(north.provider, name, value)
     found = await north.authorize()
     assert (found.error, found.code) == ("access_denied", None)
     assert "id token" in found.error_description

@@ -18,6 +18,7 @@ from consilium.gateway.smart.server import SERVICE_ACCESS_S
 from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, Name, NamedResource, WriteEffects, WriteStore
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import staff
+from tests.tables import for_each
 from tests.unit.gateway.smart.hospital import BACK, EC, MRN, RSA, proof, serving
 
 pytestmark = pytest.mark.integration
@@ -46,7 +47,7 @@ def ask(north, **proved):
 # --- codes ---
 
 
-@pytest.mark.parametrize(
+@for_each(
     ("changed", "error"),
     [
         ({"code_verifier": "w" * 43}, "invalid_grant"),
@@ -60,7 +61,8 @@ def ask(north, **proved):
     ],
 )
 async def test_a_code_is_valid_only_for_the_request_that_it_was_issued_to(north, changed, error) -> None:
-    north.clients.add(Client("other", "Another", (BACK,)))
+    if "other" not in north.clients.all():
+        north.clients.add(Client("other", "Another", (BACK,)))
     status, told = await north.exchange(await north.authorize(), **changed)
     assert (status, told["error"]) == (400, error)
     assert told["error_description"]
@@ -160,7 +162,7 @@ async def test_a_client_assertion_can_be_used_only_once(north, service) -> None:
     assert "used before" in told["error_description"]
 
 
-@pytest.mark.parametrize(
+@for_each(
     "changed",
     [
         {"aud": "https://elsewhere.example/token"},
@@ -187,9 +189,7 @@ async def test_a_client_assertion_with_invalid_claims_is_refused(north, service,
     assert told["error_description"]
 
 
-@pytest.mark.parametrize(
-    "assertion", ["", "a", "a.b.c", "é", "e30.e30.", "eyJhbGciOiJub25lIn0.W10.", "." * 9_000]
-)
+@for_each("assertion", ["", "a", "a.b.c", "é", "e30.e30.", "eyJhbGciOiJub25lIn0.W10.", "." * 9_000])
 async def test_a_malformed_client_assertion_is_refused(north, service, assertion) -> None:
     status, told = await ask(north, **proof(assertion))
     assert status == 400
