@@ -115,6 +115,11 @@ def _asked(expressions: list[str]) -> set[str]:
     return {name for one in expressions for name in re.findall(r"\bconsilium_\w+", one)}
 
 
+def _on_instance(series: str, instance: str) -> str:
+    name, _, labels = series.partition("{")
+    return f'{name}{{instance="{instance}",{labels or "}"}'
+
+
 def test_alert_rules_use_only_existing_metrics() -> None:
     assert _asked([rule["expr"] for rule in _rules()]) - _series() == set()
 
@@ -141,21 +146,21 @@ def test_every_alert_has_a_valid_remedy_command_and_documentation_link(rule: dic
 def test_each_failure_triggers_only_its_own_alert(tmp_path: Path) -> None:
     promtool = program("promtool")
     alerts = [rule["alert"] for rule in _rules()]
-    tests = []
-    for alert, changed in {"": {}, **{alert: CAUSES[alert] for alert in alerts}}.items():
-        expected = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
-        firing = 'group by (alertname) (ALERTS{alertstate="firing"})'
-        tests.append(
-            {
-                "interval": "1m",
-                "input_series": [
-                    {"series": name, "values": values} for name, values in (SOUND | changed).items()
-                ],
-                "promql_expr_test": [{"expr": firing, "eval_time": "119m", "exp_samples": expected}],
-            }
-        )
+    # Each failure happens on its own instance, so promtool evaluates the rules only once for all of them.
+    instances = {"healthy": SOUND, **{alert: SOUND | CAUSES[alert] for alert in alerts}}
+    firing = 'group by (alertname, instance) (ALERTS{alertstate="firing"})'
+    expected = [{"labels": f'{{alertname="{alert}",instance="{alert}"}}', "value": 1} for alert in alerts]
+    test = {
+        "interval": "1m",
+        "input_series": [
+            {"series": _on_instance(name, instance), "values": values}
+            for instance, series in instances.items()
+            for name, values in series.items()
+        ],
+        "promql_expr_test": [{"expr": firing, "eval_time": "119m", "exp_samples": expected}],
+    }
     file = tmp_path / "tests.yml"
-    file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": tests}), "utf-8")
+    file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}), "utf-8")
     done = subprocess.run([promtool, "test", "rules", str(file)], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 

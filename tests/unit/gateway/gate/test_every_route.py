@@ -2,6 +2,7 @@
 
 import itertools
 import re
+from functools import cache
 
 import pytest
 from aiohttp.test_utils import make_mocked_request
@@ -27,13 +28,21 @@ WITHOUT_SCOPE = ("/fhir/Subscription", "/staff/", "/smart/shift", "/apps/permiss
 """Routes that return the requester's own subscriptions or permissions, or that only the portal may use."""
 
 
+@cache
+def blank_request():
+    """Build a request only once, because its mocks are slow to create."""
+    return make_mocked_request("GET", "/")
+
+
 async def path_to(app, route):
     """Return a path that the router resolves to this route."""
     template = route.resource.canonical.removesuffix("{slash}")
     names = re.findall(r"{(\w+)}", template)
     for values in itertools.product(VALUES, repeat=len(names)):
         path = template.format(**dict(zip(names, values, strict=True)))
-        if (await app.router.resolve(make_mocked_request(route.method, path, app=app))).route is route:
+        if (
+            await app.router.resolve(blank_request().clone(method=route.method, rel_url=path))
+        ).route is route:
             return path
     pytest.fail(f"add a value for {route.method} {template} to VALUES")
 
