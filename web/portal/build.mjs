@@ -11,6 +11,7 @@ import { join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { gzip } from "node:zlib";
 import { applicationsIn } from "./applications.mjs";
+import { bundlesFor } from "./bundles.mjs";
 
 const here = import.meta.dirname;
 const folder = resolve(process.argv[2]);
@@ -27,8 +28,10 @@ const own = (await readdir(join(here, "workers"))).sort().map((name) => `workers
 const workers = [...own.map((file) => ({ in: join(here, file), out: file.slice(0, -3) })), ...theirs];
 
 async function served() {
-  await build({ ...common, entryPoints: [{ in: "main.js", out: "main" }, { in: "style.css", out: "style" }, ...workers],
-    splitting: true, outdir: made, chunkNames: "parts/[hash]" });
+  const scripts = { ...common, entryPoints: [{ in: "main.js", out: "main" }, ...workers], outdir: made };
+  const bundles = await bundlesFor(scripts, workers.map((worker) => worker.in));
+  await build({ ...scripts, entryPoints: [...scripts.entryPoints, { in: "style.css", out: "style" }],
+    plugins: [plugin, bundles], splitting: true, chunkNames: "parts/[hash]" });
   // The demo's page is bundled alone, so that it does not change how the portal's scripts are split.
   await build({ ...common, entryPoints: [{ in: "demo/roles-page.ts", out: "demo" }], outdir: made });
   await writeFile(join(made, "demo.html"), await readFile(join(here, "demo", "demo.html")));
