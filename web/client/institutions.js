@@ -1,5 +1,5 @@
 // What institutions' own nodes are asked. A page may know one node alone, which passes the calls for others on. They are
-// sealed, so it neither reads nor changes a word of them (client/rpc/sealed_calls.py).
+// sealed, so it neither reads nor changes a word of them (client/rpc/encrypted_calls.py).
 
 import { fromHex, join, toHex } from "../msgpack.js";
 import { fromBase64, toBase64 } from "./base64.js";

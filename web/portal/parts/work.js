@@ -10,19 +10,19 @@ import { Session } from "../../client/session.js";
 import { Wallet } from "../../client/wallet.js";
 import { nodeAddress } from "./node.js";
 
-/** The workers that wait for another task. @type {WeakMap<AbortSignal, Worker>} */
+/** The workers that wait for another task, by signal and name. @type {WeakMap<AbortSignal, Map<string, Worker>>} */
 const idleWorkers = new WeakMap();
 
 /**
  * Have `workers/<name>.js` do something, and wait for its answer. `progress` hears what it says meanwhile.
- * With `reuse`, a worker that has succeeded runs the next task with the same `signal`, and ends when that signal aborts.
+ * With `reuse`, a worker that has succeeded runs the next task with the same `name` and `signal`, and ends when that signal aborts.
  * @param {string} name @param {any} message @param {{progress?: (said: any) => void, signal?: AbortSignal, reuse?: boolean}} [options]
  * @returns {Promise<any>}
  */
 export function task(name, message, { progress = () => {}, signal, reuse = false } = {}) {
   const { promise, resolve, reject } = Promise.withResolvers();
-  const worker = (reuse && idleWorkers.get(signal)) || started(name);
-  if (reuse) idleWorkers.delete(signal);
+  const worker = (reuse && idleWorkers.get(signal)?.get(name)) || started(name);
+  if (reuse) idleWorkers.get(signal)?.delete(name);
   worker.onmessage = ({ data }) => {
     if ("said" in data) progress(data.said);
     else if ("refused" in data) reject(new Refused(data.refused, data.detail));
@@ -37,7 +37,7 @@ export function task(name, message, { progress = () => {}, signal, reuse = false
   });
   worker.postMessage({ node: nodeAddress(), ...message });
   return promise.then((answer) => {
-    if (reuse && signal && !signal.aborted) idleWorkers.set(signal, worker);
+    if (reuse && signal && !signal.aborted) idleWorkers.set(signal, (idleWorkers.get(signal) ?? new Map()).set(name, worker));
     else worker.terminate();
     return answer;
   }, (error) => {
