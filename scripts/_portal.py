@@ -52,9 +52,8 @@ def is_current() -> bool:
     index_page = BUILT / "index.html"
     if not index_page.is_file():
         return False
-    sources = [path for path in WEB.rglob("*") if "node_modules" not in path.parts]
-    for pages in _installed_pages().values():
-        sources += [pages, *pages.rglob("*")]
+    roots = [*(path for path in WEB.iterdir() if path.name != "node_modules"), *_installed_pages().values()]
+    sources = [path for root in roots for path in (root, *root.rglob("*"))]
     return index_page.stat().st_mtime > max(path.stat().st_mtime for path in sources)
 
 
@@ -63,6 +62,14 @@ def build(folder: Path, applications: Path = APPLICATIONS) -> None:
     install()
     with _build_lock():
         _bundle(folder, applications)
+
+
+def build_if_outdated() -> None:
+    """Build the portal that the nodes serve, unless it is current. Of concurrent callers, only the first builds it."""
+    install()
+    with _build_lock():
+        if not is_current():
+            _bundle(BUILT, APPLICATIONS)
 
 
 def build_installed(folder: Path) -> None:

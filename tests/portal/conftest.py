@@ -17,7 +17,7 @@ import pytest_asyncio
 from scripts import _portal
 from tests.portal import mounted
 from tests.portal.browsers import Browsers
-from tests.portal.visitor import Visitor
+from tests.portal.visitor import Visitor, new_context
 
 NAMES = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
 """The first is Chromium without its windows and menus, which cost much and are not looked at."""
@@ -63,8 +63,7 @@ def portal_is_built() -> None:
         _portal.install()
     except _portal.CannotBuild as error:
         pytest.skip(f"the portal cannot be built: {error}")
-    if not _portal.is_current():
-        _portal.build(_portal.BUILT)
+    _portal.build_if_outdated()
 
 
 @pytest_asyncio.fixture(loop_scope="session")
@@ -73,7 +72,7 @@ async def visitor(
 ) -> AsyncIterator[Visitor]:
     """Somebody at a browser that nobody has used before. Ends with what the page complained of."""
     async with browsers.for_one_test(browser_program, *QUIET) as browser:
-        context = await browser.new_context(locale="en-GB", viewport={"width": 1200, "height": 900})
+        context = await new_context(browser, viewport={"width": 1200, "height": 900})
         came = Visitor(await context.new_page(), tmp_path)
         yield came
         assert came.complaints == []

@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
-from tests.portal.visitor import Visitor
+from tests.portal.visitor import PASSPHRASE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 ROUNDS: Final = 40
+FIRST_VIEW_SCRIPTS_MAX: Final = 10
+LOGIN_SCRIPTS_MAX: Final = 25
+CONDITIONAL_FAULTS: Final = {
+    "color-contrast": ("<p>Pale text</p>", "p { color: #ddd; background: #fff; }"),
+    "button-name": ("<button><span>Save</span></button>", "span { display: none; }"),
+}
+"""For each of axe's rules, markup that obeys it, and a style that makes the markup break it."""
 BUSY_PAGE: Final = """() => {
   addEventListener("keydown", () => { window.answer = fetch("/?key").then((response) => response.text()); });
   const frame = () => {
@@ -43,3 +51,45 @@ async def test_a_browser_that_saves_data_loads_only_the_pages_that_it_opens(
     assert not await visitor.page.evaluate(is_loaded)
     await visitor.turn_to("erase")
     assert await visitor.page.evaluate(is_loaded)
+
+
+async def test_the_real_key_stretching_locks_and_unlocks_a_wallet(
+    consilium_cluster: Any, visitor: Visitor, tmp_path: Path
+) -> None:
+    """The contexts of `new_context` replace Argon2id, so this test opens a plain one."""
+    context = await visitor.page.context.browser.new_context(locale="en-GB")
+    patient = Visitor(await context.new_page(), tmp_path)
+    page = patient.page
+    await patient.log_in(consilium_cluster, consilium_cluster.patient.wallet)
+    await page.get_by_role("button", name="Lock", exact=True).click()
+    await page.get_by_label("Passphrase").fill(PASSPHRASE.upper())
+    await page.keyboard.press("Enter")
+    await page.get_by_text("This is not the passphrase").wait_for()
+    await page.get_by_label("Passphrase").fill(PASSPHRASE)
+    await page.keyboard.press("Enter")
+    await patient.loaded()
+    assert patient.complaints == []
+
+
+async def test_the_first_view_and_a_login_load_few_scripts(consilium_cluster: Any, visitor: Visitor) -> None:
+    scripts: set[str] = set()
+    visitor.page.on("request", lambda request: request.url.endswith(".js") and scripts.add(request.url))
+    await visitor.go(consilium_cluster)
+    await visitor.page.locator(".ways-in").wait_for()
+    assert len(scripts) <= FIRST_VIEW_SCRIPTS_MAX
+    await visitor.open_file(consilium_cluster.patient.wallet)
+    await visitor.loaded()
+    assert len(scripts) <= LOGIN_SCRIPTS_MAX
+
+
+@pytest.mark.parametrize("media", ["max-width: 30rem", "prefers-color-scheme: dark"])
+async def test_look_finds_faults_that_only_a_phone_or_the_dark_scheme_shows(
+    visitor: Visitor, media: str
+) -> None:
+    for rule, (markup, style) in CONDITIONAL_FAULTS.items():
+        await visitor.page.set_content(
+            f'<!doctype html><html lang="en"><title>Faults</title><style>@media ({media}) {{ {style} }}</style>'
+            f"<main><h1>Faults</h1>{markup}</main>"
+        )
+        with pytest.raises(AssertionError, match=f"(?s)dark, 390 pixels wide.*{rule}"):
+            await visitor.look("faults")

@@ -8,7 +8,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from playwright.async_api import ConsoleMessage, Page, Route, TimeoutError as PlaywrightTimeout, expect
+from playwright.async_api import (
+    Browser,
+    BrowserContext,
+    ConsoleMessage,
+    Page,
+    Route,
+    TimeoutError as PlaywrightTimeout,
+    expect,
+)
 
 from consilium.client.wallet import Cost, Wallet
 from scripts._portal import WEB
@@ -26,11 +34,20 @@ PATIENCE_MS: Final = 120_000
 """For whatever a page is to show: a browser beside the nodes of three clusters may take long, and no test here is about
 speed."""
 RULES: Final = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"]
+RUN_AXE: Final = """async (rules) => {
+  axe.configure({ noHtml: true });
+  const { violations } = await axe.run(document, {
+    runOnly: rules, resultTypes: ["violations"], selectors: false, elementRef: true, preload: { assets: ["media"] },
+  });
+  return violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ element }) => element?.outerHTML.slice(0, 300))}`);
+}"""
+"""By default, axe also serialises each element that passes, and parses all styles for a rule that is not in `RULES`."""
 PROBE: Final = "/?intercepted"
 """The server answers this address with its home page, so a probe that reaches it logs no error."""
 PICTURES: Final = "CONSILIUM_SCREENSHOTS"
 """A folder for pictures of every page that the tests look at; none are made without."""
 SAVE_DATA: Final = "Object.defineProperty(navigator.connection, 'saveData', { value: true })"
+QUICK_STRETCH: Final = Path(__file__).with_name("quick_stretch.js")
 POLL_MS: Final = 50
 """By default, `wait_for_function` polls on every animation frame, which makes the browser draw 60 frames a second."""
 STOPPED_ENDPOINTS: Final[set[str]] = set()
@@ -38,6 +55,13 @@ STOPPED_ENDPOINTS: Final[set[str]] = set()
 
 # Playwright's assertions ignore a page's timeout, and wait only five seconds by default.
 expect.set_options(timeout=PATIENCE_MS)
+
+
+async def new_context(browser: Browser, **options: Any) -> BrowserContext:
+    """Open a context in which the portal stretches a passphrase cheaply. The options are those of Playwright."""
+    context = await browser.new_context(**{"locale": "en-GB", "reduced_motion": "reduce", **options})
+    await context.add_init_script(path=QUICK_STRETCH)
+    return context
 
 
 class Visitor:
@@ -64,7 +88,7 @@ class Visitor:
         """At a phone of their own, which nobody has used before. What it complains of counts with the rest."""
         browser = self.page.context.browser
         assert browser is not None
-        context = await browser.new_context(locale="en-GB", viewport={"width": PHONE, "height": 844})
+        context = await new_context(browser, viewport={"width": PHONE, "height": 844})
         other = Visitor(await context.new_page(), self._folder)
         other.complaints = self.complaints
         await other.save_data()
@@ -158,12 +182,8 @@ class Visitor:
                 await self._picture(f"{name}-{width}-{scheme}")
                 if (width, scheme) not in AXED:
                     continue
-                found = await self.page.evaluate(
-                    "async (rules) => (await axe.run(document, { runOnly: rules, resultTypes: ['violations'] }))"
-                    ".violations.map((one) => `${one.id}: ${one.nodes.map((node) => node.html).join(' ')}`)",
-                    RULES,
-                )
-                assert found == [], f"{name}, {scheme}, {width} pixels wide"
+                found = await self.page.evaluate(RUN_AXE, RULES)
+                assert found == [], f"{name}, {scheme}, {width} pixels wide: {found}"
         await self.page.set_viewport_size({"width": NARROWEST, "height": 900})
         try:  # a plot takes the new width a moment later
             await self.page.wait_for_function(
