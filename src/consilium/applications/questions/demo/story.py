@@ -120,12 +120,13 @@ async def _ask(
 
 async def patients(institution: Session) -> list[Row]:
     """Create an institution's demo patients, who all consent to research. One of them is a man."""
-    study_design, patient_rows = design.design_of({"columns": COLUMNS}), []
-    for index in range(PATIENTS):
+    study_design = design.design_of({"columns": COLUMNS})
+
+    async def patient(sex: str) -> Row:
         patient_session = await demo_actors.patient(institution)
         await consent.grant(
             patient_session, institution.identity, [client.RESEARCH], not_after_ms=consent.FOREVER
         )
-        values = {"sex": "female" if index else "male", "diagnoses": ["asthma"]}
-        patient_rows.append(rows.row(study_design, patient_session.identity, values))
-    return patient_rows
+        return rows.row(study_design, patient_session.identity, {"sex": sex, "diagnoses": ["asthma"]})
+
+    return await asyncio.gather(*(patient("female" if index else "male") for index in range(PATIENTS)))
