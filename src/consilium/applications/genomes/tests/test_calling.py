@@ -146,13 +146,16 @@ def test_an_uncertain_result_gives_its_reason(call):
 @needs_data
 @pytest.mark.integration
 @pytest.mark.skipif(not shutil.which("bcftools"), reason="bcftools is not installed; see .ci/install-tools")
-@pytest.mark.parametrize("conversion", [("norm", "-m-", "-Oz"), ("view", "--trim-alt-alleles", "-Ou")])
-def test_files_that_bcftools_has_rewritten_give_the_same_calls(tmp_path, conversion):
+def test_files_that_bcftools_has_rewritten_give_the_same_calls(tmp_path):
     panel = client.read_panel(DATA)
     for person in known_answers():
         original, rewritten = DATA / person["file"], tmp_path / "rewritten"
-        subprocess.run(["bcftools", *conversion, "-o", rewritten, original], check=True, capture_output=True)
-        assert client.call_file(rewritten, panel) == client.call_file(original, panel), person["file"]
+        expected_calls = client.call_file(original, panel)
+        for conversion in (("norm", "-m-", "-Oz"), ("view", "--trim-alt-alleles", "-Ou")):
+            subprocess.run(
+                ["bcftools", *conversion, "-o", rewritten, original], check=True, capture_output=True
+            )
+            assert client.call_file(rewritten, panel) == expected_calls, (person["file"], conversion)
 
 
 @needs_data

@@ -6,10 +6,10 @@ Meiser, Mohammadi 2019).
 
 from __future__ import annotations
 
-import cmath
-from collections.abc import Sequence
-from math import exp, expm1, log, pi, sqrt
+from math import exp, log, sqrt
 from typing import Final
+
+import numpy as np
 
 from consilium.applications.questions.model.privacy_budget import DELTA, _smallest_epsilon
 
@@ -38,21 +38,15 @@ def epsilon_of_laplace(scale: float, answer_count: int, delta: float = DELTA) ->
     )
     steps = max(1, int(_GRID * epsilon_per_answer / (loss_range + epsilon_per_answer)))
     step = epsilon_per_answer / steps
-    losses = [0.0] * (2 * _GRID)
+    masses = np.zeros(2 * _GRID)
     for index, mass in _losses(epsilon_per_answer, steps):
-        losses[index] += mass  # negative losses wrap around to the end
-    convolved_masses = _fft(
-        [coefficient**answer_count for coefficient in _fft([complex(loss_mass) for loss_mass in losses], -1)],
-        1,
-    )
-    loss_distribution = [
-        (index * step, max(0.0, scaled_mass.real / len(losses)))
-        for index, scaled_mass in enumerate(convolved_masses[:_GRID])
-        if index
-    ]
+        masses[index] += mass  # negative losses wrap around to the end
+    convolved_masses = np.fft.ifft(np.fft.fft(masses) ** answer_count).real[1:_GRID].clip(min=0.0)
+    losses = np.arange(1, _GRID) * step
 
     def failure_probability(epsilon: float) -> float:
-        return sum(-mass * expm1(epsilon - loss) for loss, mass in loss_distribution if loss > epsilon)
+        is_above = losses > epsilon
+        return float(-(convolved_masses[is_above] * np.expm1(epsilon - losses[is_above])).sum())
 
     return min(max_epsilon, _smallest_epsilon(failure_probability, delta))
 
@@ -71,16 +65,3 @@ def _losses(max_loss: float, steps: int) -> list[tuple[int, float]]:
         upper_mass = mass * (mean - low) / (high - low)
         masses_by_point += [(point, mass - upper_mass), (point + 1, upper_mass)]
     return masses_by_point
-
-
-def _fft(values: Sequence[complex], sign: int) -> list[complex]:
-    """Compute the Cooley-Tukey FFT of a sequence whose length is a power of 2."""
-    if len(values) == 1:
-        return list(values)
-    even, odd = _fft(values[::2], sign), _fft(values[1::2], sign)
-    twiddled = [
-        cmath.exp(sign * 2j * pi * index / len(values)) * odd_term for index, odd_term in enumerate(odd)
-    ]
-    return [even_term + twiddled_term for even_term, twiddled_term in zip(even, twiddled, strict=True)] + [
-        even_term - twiddled_term for even_term, twiddled_term in zip(even, twiddled, strict=True)
-    ]
