@@ -23,6 +23,7 @@ from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
+from consilium.ledger.execution import Event
 from consilium.ledger.genesis import Genesis
 from consilium.node.custody.custodian import Custodian, ReleasedFile
 from consilium.node.custody.custody import Custody
@@ -292,7 +293,8 @@ class Service:
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         """See `NodeApi.state`."""
-        return await self._state_reads.get(key)
+        await asyncio.sleep(0)  # A series of cached reads must not starve other tasks.
+        return self._store.cached_certified(key) or await self._state_reads.get(key)
 
     async def require_understood(self, key: bytes) -> None:
         """See `NodeApi.require_understood`."""
@@ -320,13 +322,12 @@ class Service:
     ) -> list[EventAt]:
         """See `NodeApi.events`. A search that is repeated, also after a timeout, skips what it has ruled out."""
         events: list[EventAt] = []
-        read = asyncio.to_thread if subject is None else self._subject_reads.run
         position = after
         while len(events) < limit:
             query = (events[-1].cursor if events else after, kinds, subject)
             position = max(position, self._search_progress.get(query, position))
             page_size = EVENTS_PAGE if kinds is not None else min(limit - len(events), EVENTS_PAGE)
-            page = await read(partial(self._page, position, subject, page_size))
+            page = await self._page(position, subject, page_size)
             matching_events = [event_at for event_at in page if kinds is None or event_at.event.kind in kinds]
             events += matching_events
             if len(page) < page_size:
@@ -345,7 +346,7 @@ class Service:
         """See `NodeApi.subscribe`."""
         while True:
             next_block = self._waiters.next_block
-            page = await asyncio.to_thread(self._page, after, subject, STREAM_PAGE)
+            page = await self._page(after, subject, STREAM_PAGE)
             for event_at in page:
                 if kinds is None or event_at.event.kind in kinds:
                     yield event_at
@@ -465,22 +466,25 @@ class Service:
         await self._custody.confirm()
         return custodian
 
+    async def _page(self, after: Cursor, subject: bytes | None, size: int) -> list[EventAt]:
+        """Read a page of events. A client that is near the tip is served from memory, without a thread."""
+        start = Place(after.height, max(-1, min(after.index, EVENT_INDEX_LAST)))
+        limit, store = min(size, EVENTS_PAGE), self._store
+        await asyncio.sleep(0)  # A series of cached pages must not starve other tasks.
+        rows: list[tuple[Place, Event]] | None
+        if subject is not None:
+            read = partial(store.events_of, subject, start, limit)
+            rows = await self._subject_reads.run(read) if store.may_have_events(start) else []
+        elif (rows := store.cached_events(start, limit)) is None:
+            rows = await asyncio.to_thread(store.events, start, limit)
+        return [EventAt(Cursor(position.height, position.index), event) for position, event in rows]
+
     # Blocking helpers
 
     def _stored_block(self, height: int) -> StoredBlock:
         return StoredBlock(
             self._store.block(height), self._store.certificate(height), self._store.transactions(height).ids
         )
-
-    def _page(self, after: Cursor, subject: bytes | None, size: int) -> list[EventAt]:
-        start = Place(after.height, max(-1, min(after.index, EVENT_INDEX_LAST)))
-        limit = min(size, EVENTS_PAGE)
-        rows = (
-            self._store.events(start, limit)
-            if subject is None
-            else self._store.events_of(subject, start, limit)
-        )
-        return [EventAt(Cursor(position.height, position.index), event) for position, event in rows]
 
     def _put_envelopes(self, envelopes: list[bytes]) -> list[bytes]:
         digest_pairs = [(digest_of_sealed(envelope), envelope) for envelope in envelopes]

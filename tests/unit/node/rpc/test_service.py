@@ -175,7 +175,7 @@ async def test_an_interrupted_search_continues_and_misses_nothing(
     rare, page, pages = frozenset(["rare"]), service._page, []
     marked = [everything[5].cursor, everything[-1].cursor]
 
-    def three_pages(after: Cursor, subject: bytes | None, size: int) -> list[EventAt]:
+    async def three_pages(after: Cursor, subject: bytes | None, size: int) -> list[EventAt]:
         pages.append(after)
         if len(pages) % 4 == 0:
             raise Refused("rpc.timeout")
@@ -183,7 +183,7 @@ async def test_an_interrupted_search_continues_and_misses_nothing(
             EventAt(one.cursor, msgspec.structs.replace(one.event, kind="rare"))
             if one.cursor in marked
             else one
-            for one in page(after, subject, size)
+            for one in await page(after, subject, size)
         ]
 
     monkeypatch.setattr(service, "_page", three_pages)
