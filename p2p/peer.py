@@ -195,7 +195,8 @@ class Link:
 
     def _beat(self) -> None:
         self._beat_due = True
-        self.channel.outbox.nudge()
+        # A message that is sent on the same tick gets ahead, and makes the heartbeat unnecessary.
+        asyncio.get_running_loop().call_soon(self.channel.outbox.nudge)
 
     def _close_on_timeout(self, reason: str) -> None:
         self.close(reason, reset=True)
