@@ -13,7 +13,7 @@ from tests.portal.conftest import (
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.demo import demo_of
+from tests.portal.demo import demo_of, few_people
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -97,8 +97,8 @@ async def amend(visitor):
 
 
 async def test_a_bonus_is_reported_and_collected_and_a_proposal_is_signed_and_amended(visitor, tmp_path):
-    async with demo_of(tmp_path, "agreements") as demo:
+    nodes = [DemoSite.UNIVERSITY, DemoSite.HOSPITAL, DemoSite.INSURER]
+    async with demo_of(tmp_path, "agreements", nodes=nodes, people=few_people(0)) as demo:
         await report(demo, visitor)
-        manager = await visitor.somebody_else()
-        await collect_and_sign(demo, manager)
-        await amend(manager)
+        await collect_and_sign(demo, visitor)
+        await amend(visitor)

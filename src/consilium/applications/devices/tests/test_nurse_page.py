@@ -5,18 +5,19 @@ from __future__ import annotations
 import pytest
 from playwright.async_api import expect
 
+from consilium.appkit import DemoSite
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.demo import demo_of
+from tests.portal.demo import demo_of, few_people
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
 async def test_the_nurse_closes_an_alert_and_replaces_a_silent_device(visitor, tmp_path):
-    async with demo_of(tmp_path, "devices") as demo:
+    async with demo_of(tmp_path, "devices", nodes=[DemoSite.HOSPITAL], people=few_people(5)) as demo:
         await demo.log_in(visitor, "monitoring-nurse")
         page, (_, hypertensive, _, silent, *_) = visitor.page, demo.network.patients
         await expect(page.locator("tbody tr")).to_have_count(3)

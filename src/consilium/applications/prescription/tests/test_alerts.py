@@ -13,8 +13,10 @@ from typer.testing import CliRunner
 
 from consilium.appkit import DemoSite, utc_now
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
+from consilium.applications.prescription.demo import data as demo_data
 from consilium.applications.prescription.demo.alerts import ALLERGIC_PATIENT
 from consilium.applications.prescription.tests.fhir_fixtures import bundle, raw, request
+from consilium.cli.demo.roles.seeding import DOCTOR
 from consilium.cli.main import app
 from consilium.client import wallet as wallets
 from tests.cluster.application_gateway import LOCAL_POLL
@@ -23,7 +25,7 @@ from tests.portal.conftest import (
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.demo import Demo, demo_of
+from tests.portal.demo import Demo, demo_of, few_people
 from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -33,7 +35,10 @@ async def test_prescribing_penicillin_for_an_allergic_patient_raises_an_alert(
     visitor: Visitor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv(PASSPHRASE_VARIABLE, PASSPHRASE)
-    async with demo_of(tmp_path, "prescription") as demo:
+    monkeypatch.setattr(demo_data, "PRESCRIPTIONS", ())
+    async with demo_of(
+        tmp_path, "prescription", nodes=[DemoSite.HOSPITAL], people=few_people(3, DOCTOR)
+    ) as demo:
         await _in_the_browser(demo, visitor)
         await _with_the_command(demo, tmp_path)
         await _overdue_care(demo, visitor)
@@ -84,7 +89,7 @@ async def _overdue_care(demo: Demo, visitor: Visitor) -> None:
     page, (name,) = visitor.page, demo.codes("doctor")
     await visitor.turn_to("patients")
     await page.get_by_role("link", name="Overdue care").click()
-    await page.get_by_text("8 of 8 patients were checked.").wait_for()
+    await page.get_by_text("3 of 3 patients were checked.").wait_for()
     await expect(
         page.get_by_role("row").filter(has_text=name).filter(has_text="Influenza vaccination")
     ).to_have_count(1)

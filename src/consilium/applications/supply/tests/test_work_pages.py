@@ -5,12 +5,13 @@ import csv
 import pytest
 from playwright.async_api import expect
 
+from consilium.appkit import DemoSite
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.demo import demo_of
+from tests.portal.demo import demo_of, few_people
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -30,7 +31,8 @@ async def exported_rows(page):
 
 async def test_the_goods_in_pages_receive_deliveries_and_show_the_stock(visitor, tmp_path):
     page = visitor.page
-    async with demo_of(tmp_path, "supply") as demo:
+    nodes = [DemoSite.UNIVERSITY, DemoSite.PHARMACY]
+    async with demo_of(tmp_path, "supply", nodes=nodes, people=few_people(0)) as demo:
         case, expected, recalled, expired, falsified, on_shelf = demo.codes("goods-in")
         await demo.log_in(visitor, "goods-in")
         await page.get_by_role("link", name="Meridian Pharmaceutical Wholesale").wait_for()

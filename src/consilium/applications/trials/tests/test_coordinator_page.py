@@ -13,7 +13,7 @@ from tests.portal.conftest import (
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.demo import demo_of
+from tests.portal.demo import demo_of, few_people
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -26,7 +26,7 @@ async def press(page, button, confirmation):
 
 
 async def test_the_coordinator_does_the_daily_tasks(visitor, tmp_path):
-    async with demo_of(tmp_path, "trials") as demo:
+    async with demo_of(tmp_path, "trials", nodes=[DemoSite.HOSPITAL], people=few_people(3)) as demo:
         await demo.log_in(visitor, "trial-coordinator")
         page = visitor.page
         await page.get_by_role("row", name=re.compile("Ingrid Halvorsen.*Re-consent due")).wait_for()

@@ -8,13 +8,15 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Page
 
+from consilium.appkit import DemoSite
 from consilium.applications.vaccination.formats.health_cards import inputs, jws, verification
+from consilium.cli.demo.roles.seeding import PATIENT
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.demo import Demo, demo_of
+from tests.portal.demo import Demo, demo_of, few_people
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -73,7 +75,9 @@ async def record_and_certify(demo: Demo, visitor: Visitor, vial: str) -> str:
 async def test_the_vaccinator_records_certifies_verifies_and_revokes(
     visitor: Visitor, tmp_path: Path
 ) -> None:
-    async with demo_of(tmp_path, "vaccination") as demo:
+    async with demo_of(
+        tmp_path, "vaccination", nodes=[DemoSite.HOSPITAL], people=few_people(7, PATIENT)
+    ) as demo:
         page, role = visitor.page, demo.network.state.roles["vaccinator"]
         codes = {one.label["en"]: one.code for one in role.codes}
         await demo.log_in(visitor, "vaccinator")
@@ -97,6 +101,3 @@ async def test_the_vaccinator_records_certifies_verifies_and_revokes(
         await page.get_by_role("img", name="QR code for Influenza").wait_for()
         await visitor.look("patient-health-cards")
         assert len(inputs.read(await saved(page, "Save the file")).cards) == 2
-        await page.goto(
-            "about:blank"
-        )  # The patient's page would reconnect to its node while the network stops.

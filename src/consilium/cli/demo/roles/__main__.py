@@ -34,10 +34,10 @@ async def main(folder: Path) -> None:
 async def _seed(folder: Path, state: DemoState, stack: AsyncExitStack) -> None:
     # These imports take seconds, during which the page must already answer.
     await asyncio.to_thread(import_module, "consilium.cli.demo.roles.seeding")
-    from consilium.cli.demo.roles import seeding
+    from consilium.cli.demo.roles import institutions, seeding
 
     modules = await asyncio.to_thread(seeding.demo_modules)
-    demo = await seeding.seed(folder, state, modules, stack)
+    demo = await seeding.seed(folder, state, modules, await institutions.open_institutions(folder, stack))
     await asyncio.to_thread(save_state, folder, state)
     await seeding.keep_running(demo, modules)
 

@@ -26,6 +26,7 @@ class ApplicationView:
 
     state: DemoState
     institutions: Sequence[Institution]
+    chart_size: int
     application: str = ""
     patients: list[DemoPatient] = field(default_factory=list)
     shared: dict[str, Any] = field(default_factory=dict)
@@ -60,7 +61,7 @@ class ApplicationView:
 
     async def add_patients(self, site: DemoSite, count: int) -> Sequence[DemoPatient]:
         """Register `count` more fictional patients at a demo institution."""
-        return await self.institutions[site].admit(list(islice(self.patient_numbers, count)))
+        return await self.institutions[site].admit(list(islice(self.patient_numbers, count)), self.chart_size)
 
     async def configure(self, site: DemoSite, settings: Mapping[str, Any]) -> None:
         """Write the application's settings."""

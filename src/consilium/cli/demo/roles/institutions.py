@@ -44,10 +44,14 @@ class Institution:
     """One hospital. Its gateway starts on first use."""
 
     def __init__(
-        self, node: NodeFolder, session: Session, database: Database, http: aiohttp.ClientSession
+        self,
+        site: DemoSite,
+        node: NodeFolder,
+        session: Session,
+        database: Database,
+        http: aiohttp.ClientSession,
     ) -> None:
-        self.node, self.session, self.database = node, session, database
-        self.site = DemoSite(node.index)
+        self.site, self.node, self.session, self.database = site, node, session, database
         self.gateway_url = ""
         self._http = http
         self._portal = ""
@@ -114,11 +118,14 @@ class Institution:
                 files.write_atomically, self.node.path / SETTINGS_FILE, settings_toml.encode()
             )
 
-    async def admit(self, patient_numbers: Iterable[int]) -> list[DemoPatient]:
-        """Register the patients with these numbers through the gateway, as the hospital's own system would."""
+    async def admit(self, patient_numbers: Iterable[int], chart_size: int) -> list[DemoPatient]:
+        """Register the patients with these numbers through the gateway, as the hospital's own system would.
+
+        Each chart has `chart_size` resources.
+        """
         hospital_name = await self._prepare_registration()
         admissions = (
-            self._admit(patients.person_of(number), *patients.chart_of(number, hospital_name))
+            self._admit(patients.person_of(number), *patients.chart_of(number, hospital_name, chart_size))
             for number in patient_numbers
         )
         return list(await asyncio.gather(*admissions))
@@ -164,18 +171,20 @@ class Institution:
         return wallets.open(wallet_row, lambda: "")
 
 
-async def open_institutions(folder: Path, stack: AsyncExitStack) -> list[Institution]:
-    """Connect to all hospitals, in the order of `DemoSite`. `stack` closes the connections."""
+async def open_institutions(
+    folder: Path, stack: AsyncExitStack, sites: Iterable[DemoSite] = DemoSite
+) -> list[Institution]:
+    """Connect to the folder's nodes, which belong to `sites` in that order. `stack` closes the connections."""
     genesis = await asyncio.to_thread(cluster_genesis, folder)
     http = await stack.enter_async_context(aiohttp.ClientSession(timeout=REQUEST_TIMEOUT))
     institutions: list[Institution] = []
-    for node in await asyncio.to_thread(open_cluster, folder):
+    for site, node in zip(sites, await asyncio.to_thread(open_cluster, folder), strict=True):
         url, token, wallet, database = await asyncio.to_thread(_open_folder, node)
         stack.enter_context(database)
         rpc = await stack.enter_async_context(RpcClient(url, token))
         if institutions:
             rpc.share_writes(institutions[0].session.rpc)
-        institutions.append(Institution(node, Session(rpc, genesis, wallet), database, http))
+        institutions.append(Institution(site, node, Session(rpc, genesis, wallet), database, http))
     return institutions
 
 

@@ -44,11 +44,13 @@ def person_of(number: int) -> Person:
     return base_person._replace(family=family, born=base_person.born + timedelta(days=cycle * 401 % 3650))
 
 
-def chart_of(patient_number: int, institution_name: str) -> tuple[dict[str, Any], dict[str, str]]:
+def chart_of(
+    patient_number: int, institution_name: str, size: int = RESOURCES
+) -> tuple[dict[str, Any], dict[str, str]]:
     """Return the nth patient's chart as a transaction bundle, and the patient's medical record number."""
     person, bundle = (
         person_of(patient_number),
-        json.loads(generate_bundle(FIRST_SEED + patient_number, RESOURCES)),
+        json.loads(generate_bundle(FIRST_SEED + patient_number, size)),
     )
     patient, organization = (entry["resource"] for entry in bundle["entry"][:2])
     del patient["text"], patient["_birthDate"]

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Collection, Mapping
-from contextlib import AsyncExitStack
-from dataclasses import replace
+from collections.abc import Awaitable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import ModuleType
 from typing import Final
@@ -17,7 +16,7 @@ from consilium.appkit.demo_network import DemoRole, DemoSite
 from consilium.cli.demo import doctor
 from consilium.cli.demo.roles import family, oversight, patients, uploads
 from consilium.cli.demo.roles.application_view import ApplicationView
-from consilium.cli.demo.roles.institutions import open_institutions
+from consilium.cli.demo.roles.institutions import Institution
 from consilium.cli.demo.roles.page import PATIENT_ROLE
 from consilium.cli.demo.roles.state import PEOPLE, DemoState, RoleState, Step
 from consilium.client import wallet as wallets
@@ -53,6 +52,24 @@ DOCTOR: Final = DemoRole(
     licensed=True,
 )
 
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class People:
+    """The people whom the demo creates besides the applications' staff. An application's test may need fewer.
+
+    Attributes:
+        roles: The roles that belong to no application. The parent's role brings her child with it.
+        patient_count: The number of adult patients.
+        chart_size: The number of resources in each adult's chart.
+    """
+
+    roles: tuple[DemoRole, ...] = (PATIENT, family.PARENT, DOCTOR)
+    patient_count: int = len(patients.PEOPLE)
+    chart_size: int = patients.RESOURCES
+
+
+EVERYONE: Final = People()
+
 _log = structlog.get_logger("demo")
 
 
@@ -72,19 +89,23 @@ def demo_modules(only: Collection[str] | None = None) -> dict[str, ModuleType]:
 
 
 async def seed(
-    folder: Path, state: DemoState, modules: Mapping[str, ModuleType], stack: AsyncExitStack
+    folder: Path,
+    state: DemoState,
+    modules: Mapping[str, ModuleType],
+    institutions: Sequence[Institution],
+    people: People = EVERYONE,
 ) -> ApplicationView:
     """Seed a new demo network, and record the progress in `state`. One application's failure does not stop the others.
 
-    `stack` closes the connections of the returned view.
+    `institutions` are in the order of `DemoSite`.
     """
-    declared_roles = [("", PATIENT), ("", family.PARENT), ("", DOCTOR)]
+    declared_roles = [("", role) for role in people.roles]
     declared_roles += [(name, role) for name, module in modules.items() for role in module.ROLES]
     state.roles = {role.name: _role_state(application, role) for application, role in declared_roles}
     state.steps = {name: Step() for name in (PEOPLE, *modules)}
     finished_events = {name: asyncio.Event() for name in state.steps}
-    demo = ApplicationView(state, await open_institutions(folder, stack), finished=finished_events)
-    await _run_step(demo, PEOPLE, _create_people(folder, demo, [role for _, role in declared_roles]))
+    demo = ApplicationView(state, institutions, people.chart_size, finished=finished_events)
+    await _run_step(demo, PEOPLE, _create_people(folder, demo, [role for _, role in declared_roles], people))
     if state.steps[PEOPLE].status == "failed":
         state.steps = {PEOPLE: state.steps[PEOPLE]}
         return demo
@@ -136,16 +157,20 @@ def _role_state(application: str, role: DemoRole) -> RoleState:
     )
 
 
-async def _create_people(folder: Path, demo: ApplicationView, roles: Collection[DemoRole]) -> None:
+async def _create_people(
+    folder: Path, demo: ApplicationView, roles: Collection[DemoRole], people: People
+) -> None:
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(_create_patients(demo))
+        if people.patient_count:
+            tasks.create_task(_create_patients(demo, people))
         for site in {role.site for role in roles}:
             tasks.create_task(demo.institutions[site].start_gateway())
         for role in roles:
             if role not in (PATIENT, family.PARENT):
                 tasks.create_task(_create_staff(folder, demo, role))
-    demo.state.roles[PATIENT_ROLE].root = demo.patients[0].wallet.root
-    demo.state.roles[family.PARENT.name].root = demo.patients[family.PARENT_NUMBER].wallet.root
+    for role, number in ((PATIENT, 0), (family.PARENT, family.PARENT_NUMBER)):
+        if role in roles:
+            demo.state.roles[role.name].root = demo.patients[number].wallet.root
     for name, person in demo.staff_by_role.items():
         demo.state.roles[name].root = person.wallet.root
 
@@ -164,13 +189,14 @@ async def _create_staff(folder: Path, demo: ApplicationView, role: DemoRole) -> 
         await credentials.issue(issuer, person.wallet.identity, "licence", until_ms, holder=person.wallet)
 
 
-async def _create_patients(demo: ApplicationView) -> None:
-    adults, child = await asyncio.gather(
-        demo.add_patients(DemoSite.HOSPITAL, len(patients.PEOPLE)),
-        demo.institutions[DemoSite.HOSPITAL].admit_child(),
-    )
+async def _create_patients(demo: ApplicationView, people: People) -> None:
+    admissions = demo.add_patients(DemoSite.HOSPITAL, people.patient_count)
+    if family.PARENT in people.roles:
+        adults, child = await asyncio.gather(admissions, demo.institutions[DemoSite.HOSPITAL].admit_child())
+        await family.appoint_guardian(child, adults[family.PARENT_NUMBER])
+    else:
+        adults = await admissions
     demo.patients.extend(adults)
-    await family.appoint_guardian(child, adults[family.PARENT_NUMBER])
     members = [
         {"entity": {"reference": f"Patient/{patient.account.hex()}", "display": patient.name}}
         for patient in demo.patients
