@@ -1,4 +1,4 @@
-"""The clerk, the reviewer and a patient use their pages on the demo's data. The tests change different claims."""
+"""The clerk, the reviewer and a patient use their pages on the demo's data. The stories change different claims."""
 
 from __future__ import annotations
 
@@ -6,21 +6,25 @@ import asyncio
 import csv
 import re
 from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
 import pytest_asyncio
 from playwright.async_api import Locator, Page, expect
 
+from consilium.appkit import DemoSite
 from consilium.applications.claims.tests import x12_messages as messages
 from consilium.applications.claims.tests.x12_messages import Billed, Person
+from consilium.cli.demo.roles.family import PARENT
+from consilium.cli.demo.roles.seeding import PATIENT
 from consilium.ledger.errors import Refused
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.demo import Demo, demo_of
+from tests.portal.demo import Demo, demo_of, few_people
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.asyncio(loop_scope="session")]
@@ -29,10 +33,29 @@ CLERK, REVIEWER = "billing-clerk", "claims-reviewer"
 FORMULA = '=1+1 <b>"bold"</b>'
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="session")
-async def demo(portal_is_built: None, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Demo]:
-    async with demo_of(tmp_path_factory.mktemp("claims"), "claims") as running:
+@pytest_asyncio.fixture(loop_scope="session")
+async def demo(portal_is_built: None, tmp_path: Path) -> AsyncIterator[Demo]:
+    nodes, people = [DemoSite.HOSPITAL, DemoSite.INSURER], few_people(8, PATIENT, PARENT)
+    async with demo_of(tmp_path, "claims", nodes=nodes, people=people) as running:
         yield running
+
+
+@dataclass
+class Windows:
+    """One browser window for each role. A role logs in once, and stays logged in."""
+
+    demo: Demo
+    browser: Visitor
+    by_role: dict[str, Visitor] = field(default_factory=dict)
+
+    async def switch(self, role: str, page: str) -> tuple[Visitor, Page]:
+        """Show a page with current data in a role's window."""
+        if role in self.by_role:
+            await self.demo.reopen(self.by_role[role], page)
+        else:
+            self.by_role[role] = await self.browser.another_window() if self.by_role else self.browser
+            await self.demo.log_in(self.by_role[role], role, page)
+        return self.by_role[role], self.by_role[role].page
 
 
 def row(page: Page, text: str) -> Locator:
@@ -66,9 +89,24 @@ def expect_rejections(visitor: Visitor, count: int) -> None:
     visitor.complaints.clear()
 
 
-async def test_a_claim_is_entered_decided_and_paid(demo: Demo, visitor: Visitor) -> None:
-    page, patient = visitor.page, demo.network.patients[7].name
-    await demo.log_in(visitor, CLERK)
+async def test_the_clerk_the_reviewer_and_a_patient_complete_their_portal_workflows(
+    demo: Demo, visitor: Visitor
+) -> None:
+    windows = Windows(demo, visitor)
+    for story in (
+        a_claim_is_entered_decided_and_paid,
+        denials_are_corrected_and_appealed,
+        the_clerk_uploads_an_837,
+        the_reviewer_decides_an_authorisation_and_a_duplicate,
+        a_patient_reads_her_bills_and_keeps_them_after_losing_her_card,
+    ):
+        await story(demo, windows)
+    await each_role_is_limited_to_its_own_work(demo)
+
+
+async def a_claim_is_entered_decided_and_paid(demo: Demo, windows: Windows) -> None:
+    patient = demo.network.patients[7].name
+    visitor, page = await windows.switch(CLERK, "claims")
     await expect(row(page, "RH-20481")).to_contain_text(re.compile(r"Oak Hill.*198\.00.*143\.20.*Paid", re.S))
     await visitor.look("claims")
     await follow(visitor, "New claim", "Covered until")
@@ -90,7 +128,7 @@ async def test_a_claim_is_entered_decided_and_paid(demo: Demo, visitor: Visitor)
     await page.keyboard.press("Enter")
     await confirmed(page, "4711 has been sent to Oak Hill")
 
-    await demo.log_in(visitor, REVIEWER)
+    visitor, page = await windows.switch(REVIEWER, "adjudication")
     await visitor.look("adjudication")
     await row(page, "4711").get_by_role("link").click()
     await expect(page.get_by_text("You pay US$130.00, and the patient pays US$20.00.")).to_be_visible()
@@ -102,7 +140,7 @@ async def test_a_claim_is_entered_decided_and_paid(demo: Demo, visitor: Visitor)
     await press(page, "Pay US$")
     await confirmed(page, "The remittance has been sent to Riverside")
 
-    await demo.log_in(visitor, CLERK)
+    visitor, page = await windows.switch(CLERK, "claims")
     await page.get_by_role("searchbox").fill("4711")
     (exported,) = csv.DictReader((await downloaded(page, "Export")).splitlines())
     assert (exported["Patient"], exported["Status"], float(exported["Payer pays"])) == (patient, "Paid", 130)
@@ -115,9 +153,8 @@ async def test_a_claim_is_entered_decided_and_paid(demo: Demo, visitor: Visitor)
     assert re.search(r"CLP\*4711\*1\*180(\.00)?\*130", await downloaded(page, "Download the 835"))
 
 
-async def test_denials_are_corrected_and_appealed(demo: Demo, visitor: Visitor) -> None:
-    page = visitor.page
-    await demo.log_in(visitor, CLERK, "denials")
+async def denials_are_corrected_and_appealed(demo: Demo, windows: Windows) -> None:
+    visitor, page = await windows.switch(CLERK, "denials")
     await expect(row(page, "Facial peel")).to_contain_text(
         re.compile("does not cover.*If the code is wrong", re.S)
     )
@@ -139,7 +176,7 @@ async def test_denials_are_corrected_and_appealed(demo: Demo, visitor: Visitor) 
     await press(page, "Send appeal")
     await confirmed(page, "The appeal has been sent")
 
-    await demo.log_in(visitor, REVIEWER, "adjudication/RH-20516")
+    visitor, page = await windows.switch(REVIEWER, "adjudication/RH-20516")
     await expect(page.get_by_text("A stroke was suspected.")).to_be_visible()
     await page.get_by_label("Deny for another reason").check()
     await press(page, "Record decision")
@@ -151,9 +188,8 @@ async def test_denials_are_corrected_and_appealed(demo: Demo, visitor: Visitor) 
     assert denials["claim"]["reasons"] == ["|The notes show no warning signs."]
 
 
-async def test_the_reviewer_decides_an_authorisation_and_a_duplicate(demo: Demo, visitor: Visitor) -> None:
-    page = visitor.page
-    await demo.log_in(visitor, REVIEWER, "authorisations")
+async def the_reviewer_decides_an_authorisation_and_a_duplicate(demo: Demo, windows: Windows) -> None:
+    visitor, page = await windows.switch(REVIEWER, "authorisations")
     await expect(page.get_by_role("row").nth(1)).to_contain_text("Urgent authorisation")
     await visitor.look("authorisations")
     await row(page, "Urgent").get_by_role("link").click()
@@ -171,11 +207,11 @@ async def test_the_reviewer_decides_an_authorisation_and_a_duplicate(demo: Demo,
     await expect(page.get_by_text("There are no suspected duplicates.")).to_be_visible()
 
 
-async def test_a_patient_reads_her_bills_and_keeps_them_after_losing_her_card(
-    demo: Demo, visitor: Visitor
+async def a_patient_reads_her_bills_and_keeps_them_after_losing_her_card(
+    demo: Demo, windows: Windows
 ) -> None:
-    page, patient, (lost,) = visitor.page, demo.network.patients[0].name, demo.codes(CLERK)
-    await demo.log_in(visitor, "patient", "bills")
+    patient, (lost,) = demo.network.patients[0].name, demo.codes(CLERK)
+    visitor, page = await windows.switch("patient", "bills")
     bill = page.get_by_role("listitem").filter(has_text="Office visit")
     await expect(bill).to_contain_text(
         re.compile(r"charged US\$198\.00\..* paid US\$143\.20\. You owe US\$24\.80\.")
@@ -190,7 +226,7 @@ async def test_a_patient_reads_her_bills_and_keeps_them_after_losing_her_card(
     )
     await visitor.look("insurance")
 
-    await demo.log_in(visitor, REVIEWER, "members")
+    visitor, page = await windows.switch(REVIEWER, "members")
     await visitor.look("members")
     await follow(visitor, patient, "Replace a lost card")
     await page.get_by_text("Replace a lost card").click()
@@ -199,7 +235,7 @@ async def test_a_patient_reads_her_bills_and_keeps_them_after_losing_her_card(
     code, private_code = await page.locator(".card-code").all_inner_texts()
     await visitor.look("new-card")
 
-    await demo.log_in(visitor, CLERK)
+    visitor, page = await windows.switch(CLERK, "claims")
     await page.keyboard.type(f"consilium:coverage/{lost}\n")  # A scanner types wherever the focus is.
     await expect(page.get_by_role("alert")).to_contain_text("This card has been replaced")
     expect_rejections(visitor, 1)
@@ -213,7 +249,7 @@ async def test_a_patient_reads_her_bills_and_keeps_them_after_losing_her_card(
     await press(page, "Submit claim")
     await confirmed(page, "has been sent")
 
-    await demo.log_in(visitor, "patient", "insurance")
+    visitor, page = await windows.switch("patient", "insurance")
     await expect(page.get_by_text("has replaced this card")).to_be_visible()
     await expect(page.get_by_role("img", name="QR code")).to_have_count(0)
     for typed, result in ((code, "This is the code for clinics"), (private_code, code)):
@@ -239,7 +275,7 @@ async def test_a_patient_reads_her_bills_and_keeps_them_after_losing_her_card(
     await expect(page.get_by_text("Follow-up")).to_have_count(0)
 
 
-async def test_each_role_is_limited_to_its_own_work(demo: Demo) -> None:
+async def each_role_is_limited_to_its_own_work(demo: Demo) -> None:
     request = demo.network.request
     member = (await request(CLERK, "GET", "/apps/claims/desk/members"))["rows"][0]["id"]
     claim = {"lines": [{"code": "VISIT", "day": "2026-01-05"}]}
@@ -255,11 +291,11 @@ async def test_each_role_is_limited_to_its_own_work(demo: Demo) -> None:
             await request(role, method, f"/apps/claims/desk/{path}", body)
 
 
-async def test_the_clerk_uploads_an_837(demo: Demo, visitor: Visitor, tmp_path: Path) -> None:
-    page, patient, file = visitor.page, demo.network.patients[1], tmp_path / "claims.837"
+async def the_clerk_uploads_an_837(demo: Demo, windows: Windows) -> None:
+    patient, file = demo.network.patients[1], demo.folder.parent / "claims.837"
     member = Person("OH730115573", patient.given, patient.family, patient.born)
     raw = messages.claims(Billed("UP1", member), Billed("UP2", member._replace(member="UNKNOWN")))
-    await demo.log_in(visitor, CLERK, "upload")
+    visitor, page = await windows.switch(CLERK, "upload")
     for content, result in (
         (raw.replace(b"CLM*UP1*", b"CLM**"), "CLM01 in segment"),
         (raw, "accepted: 1 of 2"),

@@ -6,15 +6,18 @@ import base64
 import pytest
 from playwright.async_api import expect
 
+from consilium.appkit import DemoSite
 from consilium.applications.messages.model import FILES_BYTES_MAX
+from consilium.applications.prescription.demo import data as prescription_data
 from consilium.cli.demo.roles import uploads
+from consilium.cli.demo.roles.seeding import DOCTOR, PATIENT
 from tests.portal.charts import open_document
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.demo import demo_of
+from tests.portal.demo import demo_of, few_people
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -158,12 +161,25 @@ async def read_and_request_a_refill(patient):
     return medication
 
 
-async def test_the_portal_handles_a_message_a_reply_a_tip_and_a_refill_request(visitor, tmp_path):
-    async with demo_of(tmp_path, "messages", "prescription", "uploads") as demo:
+async def test_the_portal_handles_a_message_a_reply_a_tip_and_a_refill_request(
+    visitor, tmp_path, monkeypatch
+):
+    # The other patients' prescriptions would need the pharmacy's gateway.
+    own_prescriptions = [sample for sample in prescription_data.PRESCRIPTIONS if sample[0] == 0]
+    monkeypatch.setattr(prescription_data, "PRESCRIPTIONS", own_prescriptions)
+    async with demo_of(
+        tmp_path,
+        "messages",
+        "prescription",
+        "uploads",
+        nodes=[DemoSite.HOSPITAL],
+        people=few_people(5, PATIENT, DOCTOR),
+    ) as demo:
         patient = await visitor.somebody_else()
         await write_with_a_bad_connection(demo, patient, tmp_path)
         await answer_and_file(demo, visitor)
         medication = await read_and_request_a_refill(patient)
+        await patient.page.close()
 
         page, name = visitor.page, demo.network.patients[0].name
         await demo.log_in(visitor, "doctor", "inbox")
