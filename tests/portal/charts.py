@@ -14,6 +14,7 @@ from playwright.async_api import Locator, Page
 from consilium import sdk
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import HeaderFields, Payload
+from consilium.client.wallet import Wallet
 
 PATIENT = {"reference": "urn:uuid:00000000-0000-4000-8000-000000000001"}
 RELEASED = {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "N"}]}
@@ -90,12 +91,14 @@ async def import_chart(cluster: Any, *resources: dict[str, Any]) -> None:
     await sdk.fhir.import_bundle(cluster.session(0), cluster.patient.wallet, bundle, cluster.clients)
 
 
-async def write_record(cluster: Any, node: int, resource: dict[str, Any]) -> None:
-    """Add one general record as the institution of a node. Only the first institution has a basis for writing."""
+async def write_record(
+    cluster: Any, node: int, resource: dict[str, Any], author: Wallet | None = None
+) -> None:
+    """Add one general record through a node, by default as its institution. Only the first has a basis for writing."""
     payload = Payload(
         json.dumps(resource).encode(), HeaderFields(resource["resourceType"], "", "application/fhir+json")
     )
-    await records.import_records(cluster.session(node), cluster.patient.identity, [payload])
+    await records.import_records(cluster.session(node, author), cluster.patient.identity, [payload])
 
 
 async def open_document(page: Page, title: str) -> Locator:

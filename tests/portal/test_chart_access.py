@@ -29,7 +29,7 @@ from tests.portal.visitor import Visitor
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
 DAY_MS = 86_400_000
-HOSPITAL, CLINIC, STRANGER = 0, 1, 3
+HOSPITAL, CLINIC = 0, 1
 LETTER = document("Discharge letter", "text/plain", b"Broken wrist. Cast for four weeks.", released=False)
 
 
@@ -72,6 +72,16 @@ async def guardian_at(visitor: Visitor, cluster: Any) -> tuple[Visitor, Wallet]:
     return guardian, mother.wallet
 
 
+async def admit_stranger(cluster: Any) -> Wallet:
+    """Admit an institution that runs no node and has no relationship with the patient."""
+    hospital, stranger = cluster.session(HOSPITAL), Wallet.create("Elm Practice", "institution")
+    admission = governance.admission(hospital.chain_id, stranger, ["author"])
+    proposal, tally = await governance.admit(hospital, stranger.label, admission)
+    if tally.outcome == "open":
+        await governance.vote(cluster.session(CLINIC), proposal)
+    return stranger
+
+
 async def write_note(page: Page, text: str) -> None:
     await page.get_by_role("link", name="Write a note").click()
     await page.get_by_text("Notes are restricted").wait_for()
@@ -85,9 +95,9 @@ async def press(button: Locator) -> None:
 
 
 async def test_a_clinician_requests_restricted_documents_until_the_patient_revokes(
-    consilium_cluster, visitor
+    two_nodes, visitor
 ) -> None:
-    cluster, page, lee = consilium_cluster, visitor.page, Wallet.create("Dr Lee", "practitioner")
+    cluster, page, lee = two_nodes, visitor.page, Wallet.create("Dr Lee", "practitioner")
     await import_chart(cluster, allergy("Penicillin"), LETTER)
     await grant_general(cluster)
     patient = await visitor.somebody_else()
@@ -139,10 +149,11 @@ async def test_a_clinician_requests_restricted_documents_until_the_patient_revok
         assert (await requests(cluster, lee)).count(False) == 1  # Only the deliberate request was refused.
 
 
-async def test_new_and_unconfirmed_records_reach_every_open_chart(consilium_cluster, visitor) -> None:
-    cluster, ada, lee = consilium_cluster, consilium_cluster.patient, Wallet.create("Dr Lee", "practitioner")
+async def test_new_and_unconfirmed_records_reach_every_open_chart(two_nodes, visitor) -> None:
+    cluster, ada, lee = two_nodes, two_nodes.patient, Wallet.create("Dr Lee", "practitioner")
     await import_chart(cluster, allergy("Penicillin"), LETTER)
     await grant_general(cluster)
+    stranger = await admit_stranger(cluster)
     link = await sdk.guests.invite(
         ada, "Sam", not_after_ms=await ada.tip_ms() + DAY_MS, name="Ada", passcode="123"
     )
@@ -172,7 +183,7 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(consilium_clus
         for reader, most in ((lee, 4), (mother, 5)):
             assert 2 <= len(await requests(cluster, reader)) <= most
         for name in ("Warfarin", "Digoxin"):
-            await write_record(cluster, STRANGER, medication(name))
+            await write_record(cluster, CLINIC, medication(name), author=stranger)
         for page in pages:
             unconfirmed = section(page, "medications.current").locator(".unconfirmed")
             for name in ("Warfarin", "Digoxin"):
@@ -206,8 +217,8 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(consilium_clus
         assert all([*await requests(cluster, lee), *await requests(cluster, mother)])
 
 
-async def test_an_author_releases_a_note_for_the_guardian(consilium_cluster, visitor) -> None:
-    cluster, page = consilium_cluster, visitor.page
+async def test_an_author_releases_a_note_for_the_guardian(one_node, visitor) -> None:
+    cluster, page = one_node, visitor.page
     scan = {
         "resourceType": "Binary",
         "id": str(uuid4()),
@@ -300,8 +311,8 @@ async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, vis
         await section(page, "immunizations.current").get_by_text("None recorded in the general").wait_for()
 
 
-async def test_a_chart_says_that_a_lost_record_is_missing(consilium_cluster, visitor, monkeypatch) -> None:
-    cluster, lee = consilium_cluster, Wallet.create("Dr Lee", "practitioner")
+async def test_a_chart_says_that_a_lost_record_is_missing(two_nodes, visitor, monkeypatch) -> None:
+    cluster, lee = two_nodes, Wallet.create("Dr Lee", "practitioner")
     await import_chart(cluster, allergy("Penicillin"))
     await grant_general(cluster)
 

@@ -91,18 +91,18 @@ async def test_a_patient_reads_saves_and_erases_their_records(
 
 
 async def test_a_patient_downloads_a_video_keeps_a_record_and_erases_everything(
-    consilium_cluster: Any, visitor: Visitor, tmp_path: Path
+    one_node: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
-    page, ward, ada = visitor.page, consilium_cluster.session(0), consilium_cluster.patient
+    page, ward, ada = visitor.page, one_node.session(0), one_node.patient
     film = tmp_path / "film.bin"
     film.write_bytes(bytes(range(250)) * (FILM_BYTES // 250))
     await sdk.files.send(ward, ada.identity, film)
-    imported = await sdk.fhir.import_bundle(ward, ada.wallet, chart(), consilium_cluster.clients)
+    imported = await sdk.fhir.import_bundle(ward, ada.wallet, chart(), one_node.clients)
     await sdk.erasure.request(
         ward, "no-longer-needed", patient=ada.identity, record_ids=[imported.records[1]]
     )
 
-    await visitor.log_in(consilium_cluster, ada.wallet, "records")
+    await visitor.log_in(one_node, ada.wallet, "records")
     await page.get_by_role("button", name="Load the file").click()
     await page.get_by_role("button", name="Load the file").wait_for(state="detached")
     await page.get_by_role("tab", name="Documents").click()

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import hl7
 import pytest
+import pytest_asyncio
 from hl7.mllp import open_hl7_connection
 from playwright.async_api import expect
 from typer.testing import CliRunner
@@ -16,6 +18,7 @@ from typer.testing import CliRunner
 from consilium import sdk
 from consilium.cli.main import app
 from consilium.client.wallet import Wallet
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of, gateway_command
 from tests.portal.at_work import NO_PASSWORD, lock, log_in
 from tests.portal.visitor import STOPPED_ENDPOINTS, Visitor
@@ -28,6 +31,13 @@ NORA = {3: "52247^^^ELM^MR", 5: "Gale^Nora", 7: "19810412", 8: "F"}
 MARKUP = "<img src=x onerror=alert(1)>"
 
 
+@pytest_asyncio.fixture(loop_scope="session")
+async def cluster() -> AsyncIterator[LocalCluster]:
+    """The test changes its node's configuration and counts the whole queue, so it shares no network."""
+    async with LocalCluster(nodes=1) as running:
+        yield running
+
+
 async def command(*words: object, status: int = 0) -> Any:
     done = await asyncio.to_thread(CliRunner().invoke, app, [*map(str, words), "--json"])
     assert done.exit_code == status, done.output
@@ -35,12 +45,12 @@ async def command(*words: object, status: int = 0) -> Any:
 
 
 async def test_a_reviewer_and_an_operator_empty_the_review_queue(
-    consilium_cluster: Any, visitor: Visitor, tmp_path: Path, reserved_port
+    cluster: LocalCluster, visitor: Visitor, tmp_path: Path, reserved_port
 ) -> None:
-    cluster, page, node = consilium_cluster, visitor.page, consilium_cluster.nodes[1].path
+    page, node = visitor.page, cluster.nodes[0].path
     lee, kim = Wallet.create("Lee", "practitioner"), Wallet.create("Kim", "practitioner")
     for one in (lee, kim):
-        await sdk.records.enrol(cluster.session(1), "practitioner", one)
+        await sdk.records.enrol(cluster.session(0), "practitioner", one)
         await gateway_command(
             "staff", "add", one.label, one.identity.hex(), "--node", str(node), "--name", one.label, "--yes"
         )
@@ -48,7 +58,7 @@ async def test_a_reviewer_and_an_operator_empty_the_review_queue(
     with (node / "consilium.toml").open("a") as configuration:
         configuration.write('\n[[intake.hl7_senders]]\nunsupported_types = "hold"\n')
     async with endpoint_of(
-        cluster, 1, None, NO_PASSWORD, mllp_port=str(port), reviewers=lee.identity.hex()
+        cluster, 0, None, NO_PASSWORD, mllp_port=str(port), reviewers=lee.identity.hex()
     ) as endpoint:
         origin = endpoint.url.removesuffix("/fhir")
         STOPPED_ENDPOINTS.discard(origin)
@@ -78,7 +88,7 @@ async def test_a_reviewer_and_an_operator_empty_the_review_queue(
             assert response.status == 401
 
         async with page.expect_request("**/staff/review/access") as access:
-            await log_in(visitor, cluster, 1, "Kim")
+            await log_in(visitor, cluster, 0, "Kim")
         await expect(page.get_by_role("link", name="Console")).to_have_count(0)
         token = {"Authorization": await (await access.value).header_value("Authorization")}
         for method, path in (("GET", ""), ("GET", "/1"), ("POST", "/1")):
@@ -88,7 +98,7 @@ async def test_a_reviewer_and_an_operator_empty_the_review_queue(
                 assert response.status == 403
         await lock(visitor)
 
-        await log_in(visitor, cluster, 1, "Lee")
+        await log_in(visitor, cluster, 0, "Lee")
         await page.get_by_role("link", name="Console").click()
         await page.get_by_role("link", name="Open (3)").wait_for()
         await visitor.look("review-list")

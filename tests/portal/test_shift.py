@@ -15,14 +15,14 @@ from tests.portal.visitor import Visitor
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
-async def test_a_shift_ends_when_the_screen_is_locked(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_a_shift_ends_when_the_screen_is_locked(one_node: Any, visitor: Visitor) -> None:
     lee = Wallet.create("Dr Lee", "practitioner")
-    async with endpoint_with(consilium_cluster, 1, lee):
-        await log_in(visitor, consilium_cluster, 1, "Dr Lee")
+    async with endpoint_with(one_node, 0, lee):
+        await log_in(visitor, one_node, 0, "Dr Lee")
         await visitor.look("patients")
 
         async def keys() -> int:
-            found = await consilium_cluster.session(1).state(SESSIONS, lee.identity)
+            found = await one_node.session(0).state(SESSIONS, lee.identity)
             return 0 if found is None else len(found.keys)
 
         assert await keys() == 2  # the browser's, and the endpoint's
