@@ -114,9 +114,15 @@ async def record_pulse(endpoint, taker, patient, value):
     return (await taker.next())["events"][0][0]
 
 
+@pytest.mark.parametrize(
+    "database_url",
+    [pytest.param("postgresql", id="postgresql-then-sqlite"), pytest.param("sqlite", marks=pytest.mark.soak)],
+    indirect=True,
+)
 async def test_a_lost_institution_is_restored_with_one_command(
     network, database_url, tmp_path, monkeypatch, request
 ):
+    """Using every application is the expensive part, so one institution is lost once on each database engine."""
     west, backups, recovery_key = network.folders["west"], tmp_path / "backups", tmp_path / "recovery.key"
     monkeypatch.setenv("CONSILIUM_NODE", str(west))
     monkeypatch.setenv("CONSILIUM_NAMES", str(tmp_path / "names"))
@@ -125,23 +131,18 @@ async def test_a_lost_institution_is_restored_with_one_command(
     environment["CONSILIUM_GATEWAY_PORT"] = "0"
     doctor = Wallet.create("Kim", "practitioner")
     keys = tmp_path / "client.jwks"
-    keys.write_text(
-        json.dumps(
-            {"keys": [ECKey.generate_key("P-384", {"kid": "1", "alg": "ES384"}).as_dict(private=False)]}
-        )
-    )
+    public_key = ECKey.generate_key("P-384", {"kid": "1", "alg": "ES384"}).as_dict(private=False)
+    keys.write_text(json.dumps({"keys": [public_key]}))
 
-    async with hook() as (taker, address):
-        async with AsyncExitStack() as stack:
-            sessions = [await stack.enter_async_context(session_at(one)) for one in network.folders.values()]
-            walker = Walker(network.folders, sessions, tmp_path)
-            assert await walker.use_every_application() == {*plugins.names()}
-            await sdk.records.enrol(sessions[0], "practitioner", doctor)
-        for client in ("kept", "stolen"):
-            access = ("--keys", keys, "--answers", doctor.identity.hex(), "--scope", "system/*.rs")
-            await command("gateway", "clients", "add", client, "--name", client, *access)
+    async def add_client(name):
+        access = ("--keys", keys, "--answers", doctor.identity.hex(), "--scope", "system/*.rs")
+        await command("gateway", "clients", "add", name, "--name", name, *access)
+
+    async def lose_and_restore(taker, address, first):
+        """Add a patient and a backup before the loss, and another of each after them. `first` numbers the former."""
+        await add_client(f"stolen-{first}")
         async with endpoint_at(west, doctor.identity, environment) as endpoint:
-            written = await send(endpoint, "POST", "", chart(1), 200)
+            written = await send(endpoint, "POST", "", chart(first), 200)
             places = [one["response"]["location"].split("/_history")[0] for one in written["entry"]]
             for place in places[1:]:
                 await anchored(endpoint, place)
@@ -155,26 +156,27 @@ async def test_a_lost_institution_is_restored_with_one_command(
             await command("vaccination", "rotate-key", "--node", west)
             # The node and the endpoint keep running during the backup.
             answers = await command_answers(walker.variables)
-            await command("backup", "init", west, "--to", backups, "--recovery-key", recovery_key)
-            assert (await command("backup", "create", west, "--verify"))["intact"] == [1]
+            if first == 1:
+                await command("backup", "init", west, "--to", backups, "--recovery-key", recovery_key)
+            assert (await command("backup", "create", west, "--verify"))["intact"] == [*range(1, first + 1)]
             rows = await asyncio.to_thread(stored_rows, west)
             assert [store for store, tables in rows.items() if not any(tables.values())] == []
 
             # Only the journal knows of these changes.
-            written = await send(endpoint, "POST", "", chart(2), 200)
+            written = await send(endpoint, "POST", "", chart(first + 1), 200)
             newcomer = written["entry"][0]["response"]["location"].split("/")[1]
             lost = written["entry"][1]["response"]["location"].split("/")[1]
             await anchored(endpoint, f"Observation/{lost}")
             durable = ("records", "status", lost, "--node", west, "--wait", "120")
             await command(*durable)
         await asyncio.to_thread(network.kill, "west")
-        await command(
-            "gateway", "clients", "remove", "stolen"
-        )  # With the node down, the command ships the change.
+        # With the node down, the command ships the change.
+        await command("gateway", "clients", "remove", f"stolen-{first}")
         clients = await command("gateway", "clients", "list")
 
+        is_postgresql = bool(node_config(west).database.url)
         shutil.rmtree(west)
-        if database_url:
+        if is_postgresql:
             server = request.getfixturevalue("postgresql")
             server.drop_database(database_url)
             server.execute(f"CREATE DATABASE {database_url.rsplit('/', 1)[1]}")
@@ -196,7 +198,25 @@ async def test_a_lost_institution_is_restored_with_one_command(
             await command(*durable)
             _, listed = await consilium("backup", "missing", str(west))
             assert lost not in {one["record"] for one in listed["missing"]}
-            again = await send(endpoint, "POST", "", chart(2), 200)
+            again = await send(endpoint, "POST", "", chart(first + 1), 200)
             assert again["entry"][0]["response"]["location"].split("/")[1] == newcomer
         await command("database", "check", west)
-        assert (await command("backup", "create", west, "--verify"))["intact"] == [1, 2]
+        assert (await command("backup", "create", west, "--verify"))["intact"] == [*range(1, first + 2)]
+
+    async with AsyncExitStack() as stack:
+        sessions = [
+            await stack.enter_async_context(session_at(folder)) for folder in network.folders.values()
+        ]
+        walker = Walker(network.folders, sessions, tmp_path)
+        assert await walker.use_every_application() == {*plugins.names()}
+        await sdk.records.enrol(sessions[0], "practitioner", doctor)
+    await add_client("kept")
+
+    async with hook() as first_hook, hook() as second_hook:
+        await lose_and_restore(*first_hook, first=1)
+        if database_url:
+            await asyncio.to_thread(network.kill, "west")
+            await command("database", "copy", west, "--to", "sqlite")
+            await asyncio.to_thread(network.start, "west")
+            await wait_healthy(west)
+            await lose_and_restore(*second_hook, first=3)
