@@ -15,6 +15,15 @@ from tests.portal.visitor import PATIENCE_MS
 
 ELEMENT = "element-6066-11e4-a52e-4f735466cecf"
 """The key of an element's id in the WebDriver protocol."""
+PREFERENCES = {
+    "intl.accept_languages": "en-GB",
+    # The rest save CPU time: Firefox starts no spare processes, and draws few frames.
+    "dom.ipc.processPrelaunch.enabled": False,
+    "browser.newtab.preload": False,
+    "layout.frame_rate": 10,
+    "ui.prefersReducedMotion": 1,
+    "ui.caretBlinkTime": 0,
+}
 
 
 class Firefox:
@@ -55,7 +64,7 @@ async def firefox(program: str, driver: str, folder: Path) -> AsyncIterator[Fire
                 "moz:firefoxOptions": {
                     "binary": program,
                     "args": ["-headless"],
-                    "prefs": {"intl.accept_languages": "en-GB"},
+                    "prefs": PREFERENCES,
                 },
                 "timeouts": {"implicit": PATIENCE_MS},
             }

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
+from playwright.async_api import Route
 
+from scripts._portal import BUILT
 from tests.portal.visitor import PASSPHRASE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -47,7 +50,15 @@ async def test_a_browser_that_saves_data_loads_only_the_pages_that_it_opens(
     consilium_cluster: Any, visitor: Visitor
 ) -> None:
     is_loaded = "() => Boolean(customElements.get('cs-erase'))"
-    await visitor.log_in(consilium_cluster, consilium_cluster.patient.wallet, "wallet")
+    scripts: set[str] = set()
+    visitor.page.on("request", lambda request: request.url.endswith(".js") and scripts.add(request.url))
+    await visitor.go(consilium_cluster)
+    await visitor.page.locator(".ways-in").wait_for()
+    assert len(scripts) <= FIRST_VIEW_SCRIPTS_MAX
+    await visitor.open_file(consilium_cluster.patient.wallet)
+    await visitor.loaded()
+    assert len(scripts) <= LOGIN_SCRIPTS_MAX
+    await visitor.turn_to("wallet")
     assert not await visitor.page.evaluate(is_loaded)
     await visitor.turn_to("erase")
     assert await visitor.page.evaluate(is_loaded)
@@ -71,15 +82,27 @@ async def test_the_real_key_stretching_locks_and_unlocks_a_wallet(
     assert patient.complaints == []
 
 
-async def test_the_first_view_and_a_login_load_few_scripts(consilium_cluster: Any, visitor: Visitor) -> None:
-    scripts: set[str] = set()
-    visitor.page.on("request", lambda request: request.url.endswith(".js") and scripts.add(request.url))
-    await visitor.go(consilium_cluster)
-    await visitor.page.locator(".ways-in").wait_for()
-    assert len(scripts) <= FIRST_VIEW_SCRIPTS_MAX
+async def test_the_previous_page_is_removed_while_the_next_one_loads(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
+    """The browser does not save data here, and the page's prefetch is still in progress."""
+    page, released = visitor.page, asyncio.Event()
+    script = next(path for path in BUILT.glob("parts/*.js") if b'define("cs-erase"' in path.read_bytes())
+
+    async def delay(route: Route) -> None:
+        await released.wait()
+        await route.continue_()
+
+    await page.route(f"**/{script.name}", delay)
+    await consilium_cluster.wait_level()
+    await page.goto(consilium_cluster.clients[0].urls[0].removesuffix("/rpc"))
     await visitor.open_file(consilium_cluster.patient.wallet)
     await visitor.loaded()
-    assert len(scripts) <= LOGIN_SCRIPTS_MAX
+    await page.evaluate("() => { location.hash = '#/erase'; }")
+    await page.locator(".page:not([data-shown])").wait_for(state="attached")
+    assert await page.locator(".page > *").count() == 0
+    released.set()
+    await page.locator(".page > cs-erase").wait_for()
 
 
 @pytest.mark.parametrize("media", ["max-width: 30rem", "prefers-color-scheme: dark"])
