@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime, time, timedelta
 from enum import IntFlag
+from functools import cache
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from zoneinfo import ZoneInfo
@@ -143,22 +144,29 @@ def _category(transaction: DatabaseTransaction, day: Day) -> bytes:
     return transaction.database.lookup("devices.category", day.person, day.sensitivity)
 
 
+@cache
+def _select_schedules() -> sa.Executable:
+    columns = tables.DAYS.c
+    return sa.select(columns.category, columns.due_ms, columns.version).where(
+        columns.patient.in_(sa.bindparam("people", expanding=True)), columns.day == sa.bindparam("day")
+    )
+
+
 def mark_days(transaction: DatabaseTransaction, arrival_ms_by_day: Mapping[Day, int], calendar: Days) -> None:
     """Schedule the daily records of these days to be written after each day ends.
 
     `arrival_ms_by_day` maps each day to the time at which its new data arrived.
     """
-    columns, days_by_number = tables.DAYS.c, defaultdict(list)
+    days_by_number = defaultdict(list)
     for day in arrival_ms_by_day:
         days_by_number[day.number].append(day)
     for day_number, same_date_days in days_by_number.items():
         over_ms = calendar.bounds(day_number)[1] + OVER_AFTER_MS
         for start in range(0, len(same_date_days), DAYS_PER_QUERY):
             batch = same_date_days[start : start + DAYS_PER_QUERY]
-            query = sa.select(columns.category, columns.due_ms, columns.version).where(
-                columns.patient.in_([day.person for day in batch]), columns.day == day_number
-            )
-            rows_by_category, new_rows = {row.category: row for row in transaction.execute(query)}, []
+            parameters = {"people": [day.person for day in batch], "day": day_number}
+            rows = transaction.execute(_select_schedules(), parameters)
+            rows_by_category, new_rows = {row.category: row for row in rows}, []
             for day in batch:
                 if (row := rows_by_category.get(_category(transaction, day))) is None:
                     new_rows.append(day_row(transaction, day, over_ms))

@@ -128,9 +128,7 @@ class _Device:
     def run(self, run: int) -> Run | None:
         """Return the state of one run of the device's sequence counter, or None if the run is unknown."""
         if run not in self.runs:
-            columns = tables.RUNS.c
-            query = tables.RUNS.select().where(columns.device == self.id, columns.run == run)
-            row = self._batch.transaction.execute(query).first()
+            row = self._batch.transaction.execute(_select_run(), {"device": self.id, "run": run}).first()
             self.runs[run] = None if row is None else _run_of(row)
         return self.runs[run]
 
@@ -152,20 +150,11 @@ class _Device:
         with a higher sequence number had arrived by `minute`.
         """
         self._batch.flush()
-        columns, log, execute = tables.READINGS.c, tables.ENTRIES.c, self._batch.transaction.execute
-        time_query = (
-            sa.select(columns.moment_ms)
-            .where(columns.device == self.id, columns.run == position.run, columns.nth == 0)
-            .limit(1)
-        )
-        later_query = time_query.where(
-            columns.number > position.number, log.number == columns.entry, log.minute <= minute
-        )
-        if (after_ms := execute(later_query.order_by(columns.number)).scalar()) is None:
+        execute = self._batch.transaction.execute
+        parameters = {"device": self.id, "run": position.run, "number": position.number}
+        if (after_ms := execute(_select_next_time(), {**parameters, "minute": minute}).scalar()) is None:
             return None
-        return execute(
-            time_query.where(columns.number < position.number).order_by(columns.number.desc())
-        ).scalar() or 0, after_ms
+        return execute(_select_previous_time(), parameters).scalar() or 0, after_ms
 
     def holder(self, time_ms: int) -> bytes | None:
         """Return the patient who had the device at a time, or ERASED, or None."""
@@ -286,12 +275,9 @@ class _Batch:
     def finish(self) -> None:
         """Write all changes."""
         self.flush()
-        transaction, columns = self.transaction, tables.READINGS.c
+        transaction = self.transaction
         if self._repeats:
-            repeat_update = (
-                tables.READINGS.update().where(_is_at(), columns.nth == 0).values(times=columns.times + 1)
-            )
-            transaction.execute(repeat_update, self._repeats)
+            transaction.execute(_count_repeat(), self._repeats)
         states = [
             {
                 "at_device": device.id,
@@ -302,9 +288,7 @@ class _Batch:
             }
             for device in self.devices.values()
         ]
-        transaction.execute(
-            tables.DEVICES.update().where(tables.DEVICES.c.id == sa.bindparam("at_device")), states
-        )
+        transaction.execute(_update_device(), states)
         runs = [
             run_row(device.id, *run)
             for device in self.devices.values()
@@ -458,6 +442,48 @@ def _select_at(*, rejected: bool) -> sa.Executable:
     columns = tables.READINGS.c
     rows = tables.READINGS.select().where(_is_at()).order_by(columns.nth)
     return rows.where(columns.nth < 0).limit(REFUSED_ALIKE_MAX) if rejected else rows.where(columns.nth >= 0)
+
+
+@cache
+def _count_repeat() -> sa.Executable:
+    columns = tables.READINGS.c
+    return tables.READINGS.update().where(_is_at(), columns.nth == 0).values(times=columns.times + 1)
+
+
+def _select_accepted_time() -> sa.Select[Any]:
+    columns = tables.READINGS.c
+    is_in_run = sa.and_(columns.device == sa.bindparam("device"), columns.run == sa.bindparam("run"))
+    return sa.select(columns.moment_ms).where(is_in_run, columns.nth == 0).limit(1)
+
+
+@cache
+def _select_next_time() -> sa.Executable:
+    columns, log = tables.READINGS.c, tables.ENTRIES.c
+    has_arrived = sa.and_(log.number == columns.entry, log.minute <= sa.bindparam("minute"))
+    return (
+        _select_accepted_time()
+        .where(columns.number > sa.bindparam("number"), has_arrived)
+        .order_by(columns.number)
+    )
+
+
+@cache
+def _select_previous_time() -> sa.Executable:
+    number = tables.READINGS.c.number
+    return _select_accepted_time().where(number < sa.bindparam("number")).order_by(number.desc())
+
+
+@cache
+def _select_run() -> sa.Executable:
+    columns = tables.RUNS.c
+    return tables.RUNS.select().where(
+        columns.device == sa.bindparam("device"), columns.run == sa.bindparam("run")
+    )
+
+
+@cache
+def _update_device() -> sa.Executable:
+    return tables.DEVICES.update().where(tables.DEVICES.c.id == sa.bindparam("at_device"))
 
 
 @cache

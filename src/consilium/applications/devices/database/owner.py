@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from functools import cache
 from typing import TYPE_CHECKING, NamedTuple
 from zoneinfo import ZoneInfo
 
-from consilium.applications.devices.database.sql import tables
+from consilium.applications.devices.database.sql import sa, tables
 
 if TYPE_CHECKING:
     from consilium.database import DatabaseTransaction
@@ -29,8 +30,13 @@ class Owner(NamedTuple):
 
 def owner_of(transaction: DatabaseTransaction) -> Owner | None:
     """Return the store's owner, or None if the store is new."""
-    row = transaction.execute(tables.OWNER.select()).first()
+    row = transaction.execute(_select_owner()).first()
     return None if row is None else transaction.unpack(row.details, Owner)
+
+
+@cache
+def _select_owner() -> sa.Executable:
+    return tables.OWNER.select()
 
 
 def claim(transaction: DatabaseTransaction, owner: Owner) -> Owner:
