@@ -77,6 +77,7 @@ class Replay(Adapter):
         self._open = AsyncExitStack()
         self._staff: dict[str, Session] = {}
         self._enrolling = asyncio.Lock()
+        self._parsing = asyncio.Lock()
         self._folder = Path()
 
     @classmethod
@@ -107,7 +108,11 @@ class Replay(Adapter):
     async def act(self, step: Step) -> Mapping[str, Any] | str | None:
         if "file" in step.said:
             name = str(step.said["file"])
-            step.case.notes["known"] = replay_files.read(name, step.case.read(name))
+            # Parsing takes seconds. On the event loop, it would make other cases' database calls time out.
+            async with self._parsing:
+                step.case.notes["known"] = await asyncio.to_thread(
+                    replay_files.read, name, step.case.read(name)
+                )
             return None
         return await super().act(step)
 
