@@ -29,6 +29,6 @@ async def admit_guest(members: Sequence[Session], name: str, *roles: Role) -> Se
 
 @pytest.fixture
 def two_hospitals(tmp_path: Path) -> Iterator[SharedCluster]:
-    """Provide what `consilium_cluster` does, on two nodes that only this test uses."""
+    """Provide a network like `two_nodes` that only this test uses, because an admitted guest stays a member."""
     with SharedCluster(2, tmp_path / "cluster") as cluster, cluster.for_one_test():
         yield cluster

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import shlex
@@ -30,6 +31,7 @@ from consilium.contracts.api import DAY_MS
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import gateway_of
 from tests.cluster.desk import Desk
+from tests.cluster.guests import admit_guest
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
@@ -47,16 +49,20 @@ async def test_the_directory_walkthrough_and_demo_run_on_a_cluster(
     visitor: Visitor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    async with LocalCluster(4, tmp_path / "town", observers=1) as cluster:
+    async with LocalCluster(2, tmp_path / "town", observers=1) as cluster:
         shown = StringIO()
-        stage = Stage([cluster.session(place) for place in range(4)], Teller(Console(file=shown, width=200)))
+        members = [cluster.session(0), cluster.session(1)]
+        guests = await asyncio.gather(
+            admit_guest(members, "Pharmacy", "issuer"), admit_guest(members, "Insurer", "authority", "issuer")
+        )
+        stage = Stage([*members, *guests], Teller(Console(file=shown, width=200)))
         clinic, university, pharmacy, insurer = stage.sessions
         await follow_walkthrough(Desk(cluster, tmp_path))
         doctor, licence = await demo.licensed_dermatologist(clinic, insurer)
         await list_clinic(clinic, insurer, doctor)
         async with gateway_of(cluster, 1) as gateway:
             await cluster.wait_level()
-            await visitor.go(cluster, 2)
+            await visitor.go(cluster, 1)
             code = await search_and_book(visitor)
             await cluster.wait_level()
             await attend(clinic, pharmacy, doctor, code)

@@ -22,16 +22,18 @@ from consilium.applications.visit import client
 from consilium.applications.visit.tests.portal.alone import Alone
 from consilium.applications.visit.tests.portal.talkers import sees, talkers as talkers, visitor_at
 from consilium.client.operations.network import documents
+from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of
+from tests.cluster.guests import admit_guest, two_hospitals as two_hospitals
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.conftest import browser_program as browser_program, portal_is_built as portal_is_built
 from tests.portal.visitor import CHEAP, PASSPHRASE, PHONE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
-CLINIC, BOARD = 1, 3
+CLINIC = 1
 PROGRAMME = "Kept appointments"
 FORM = b"I agree to be seen by video.\n\nNobody records it."
 NO_CAMERA = """navigator.mediaDevices.getUserMedia = async () => {
@@ -39,32 +41,38 @@ NO_CAMERA = """navigator.mediaDevices.getUserMedia = async () => {
 };"""
 
 
-async def opened(cluster: Any, lee: Wallet) -> voucher.Voucher:
+async def opened(cluster: Any, board: Session, lee: Wallet) -> voucher.Voucher:
     """Dr Lee may see patients in Germany, the clinic has a form, and Ada a voucher of 200 dollars."""
-    clinic, board = cluster.session(CLINIC), cluster.session(BOARD)
+    clinic = cluster.session(CLINIC)
     until_ms = await board.tip_ms() + 90 * DAY_MS
-    await sdk.credentials.issue(board, lee.identity, "licence", until_ms, holder=lee)
-    await client.permit(board, lee.identity, "DE", until_ms)
-    published, _ = await documents.publish(clinic, FORM, "visit.form", 1, "text/plain")
-    await client.form(clinic, published)
-    paper = voucher.new()
-    await accounts.open(board, "USD", 1_000_00)
-    usd = currency_of(board.identity, "USD")
-    await accounts.transfer(board, usd, [Part(clinic.identity, 250_00, None)])
+    paper, usd = voucher.new(), currency_of(board.identity, "USD")
+    (published, _), *_ = await asyncio.gather(
+        documents.publish(clinic, FORM, "visit.form", 1, "text/plain"),
+        sdk.credentials.issue(board, lee.identity, "licence", until_ms, holder=lee),
+        accounts.open(board, "USD", 1_000_00),
+    )
+    await asyncio.gather(
+        client.form(clinic, published),
+        client.permit(board, lee.identity, "DE", until_ms),
+        accounts.transfer(board, usd, [Part(clinic.identity, 250_00, None)]),
+    )
     await cluster.wait_level()  # The clinic's client checks the balance at its own node.
     await accounts.give(clinic, usd, [200_00], until_ms, vouchers=[paper])
     return paper
 
 
 async def test_a_complete_video_visit_works_in_the_portal(
-    consilium_cluster: Any, talkers: Alone, portal_is_built: None, tmp_path: Path
+    two_hospitals: Any, talkers: Alone, portal_is_built: None, tmp_path: Path
 ) -> None:
-    cluster, lee = consilium_cluster, Wallet.create("Dr Lee", "practitioner")
+    cluster, lee = two_hospitals, Wallet.create("Dr Lee", "practitioner")
     doctor, ada = [await visitor_at(talkers, tmp_path) for _ in range(2)]
     async with endpoint_with(cluster, CLINIC, lee) as endpoint:
         for url in (cluster.clients[0].urls[0], cluster.clients[CLINIC].urls[0], endpoint.url):
             await talkers.open(url)
-        paper = await opened(cluster, lee)
+        board = await admit_guest(
+            [cluster.session(0), cluster.session(CLINIC)], "Board", "authority", "issuer"
+        )
+        paper = await opened(cluster, board, lee)
         await log_in(doctor, cluster, CLINIC, "Dr Lee")
         await offer_hours(doctor, lee, tmp_path)
         await ada.log_in(cluster, cluster.patient.wallet, "visits")
@@ -74,7 +82,7 @@ async def test_a_complete_video_visit_works_in_the_portal(
         await talk(ada, doctor)
         await write_note(doctor)
         await end(ada, doctor)
-        await earn(ada, cluster)
+        await earn(ada, cluster, board)
         ben = await somebody_without(talkers, tmp_path)
         await book_by_link(ben, cluster, paper.code)
         await wait_for_nobody(doctor)
@@ -191,9 +199,9 @@ async def write_note(doctor: Visitor) -> None:
     await sees(page)
 
 
-async def earn(ada: Visitor, cluster: Any) -> None:
+async def earn(ada: Visitor, cluster: Any, board: Session) -> None:
     """A reward for the visit, with its slip, which Ada types nowhere."""
-    clinic, board = cluster.session(CLINIC), cluster.session(BOARD)
+    clinic = cluster.session(CLINIC)
     usd, programme = currency_of(board.identity, "USD"), programme_of(clinic.identity, PROGRAMME)
     rules = rewards.contract.Open(
         name=PROGRAMME,
