@@ -144,7 +144,7 @@ async def _read_response(
 async def _read_head(connection: socket.socket) -> tuple[int, dict[str, str], bytes]:
     """Return a response's status, its headers in lower case, and the bytes that arrived after them."""
     received, loop = b"", asyncio.get_running_loop()
-    await asyncio.sleep(0)  # A caller's loop must not starve other tasks if the node answers at once.
+    await asyncio.sleep(0)  # A caller's loop must not starve other tasks if the node answers immediately.
     while _HEAD_END not in received:
         if len(received) >= HEAD_BYTES_MAX:
             raise ConnectionError(f"the response's headers exceed {HEAD_BYTES_MAX} bytes")
