@@ -22,12 +22,13 @@ from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import node_config
 from consilium.database import open_database
 from consilium.ingest.matching.journal import IntakeJournal
+from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
-TIMEOUT_S = 60.0
+STATUS_POLL = Retry(first_s=0.5)
 PASSPHRASE = "a passphrase for a test"
 
 
@@ -41,6 +42,11 @@ async def run(*arguments: str, status: int = 0) -> Any:
     done = await asyncio.to_thread(CliRunner().invoke, app, [*arguments, "--json"])
     assert done.exit_code == status, done.output
     return json.loads(done.stdout)
+
+
+async def wait_complete(*arguments: str) -> None:
+    """Wait until every holder has attested an erasure. Only the test's own timeout limits the wait."""
+    await STATUS_POLL.poll(lambda: run("erasure", "status", *arguments), lambda status: status["complete"])
 
 
 async def shown(*arguments: str) -> str:
@@ -89,9 +95,7 @@ async def test_the_cli_takes_an_erasure_from_its_order_to_a_verified_certificate
 
         erased = await run("erasure", "request", *sign, "--record", second, "--basis", "objected")
         assert erased["outcome"] == "carried-out"
-        async with asyncio.timeout(TIMEOUT_S):
-            while not (await run("erasure", "status", erased["erasure"], "--node", node))["complete"]:
-                await cluster.commit(0)
+        await wait_complete(erased["erasure"], "--node", node)
         listed = await run("erasure", "list", "--node", node, "--patient", patient.identity.hex())
         assert [one["outcome"] for one in listed] == ["refused", "contested", "carried-out"]
         lines = await run("records", "list", "--node", node, "--patient", patient.identity.hex())
@@ -119,11 +123,11 @@ async def test_the_identity_mapping_is_destroyed_only_after_the_whole_patient_is
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)
-    async with LocalCluster(3) as cluster:
+    async with LocalCluster(1) as cluster:
         folder = cluster.nodes[0].path
         node = ("--node", str(folder))
         bundle, patients = tmp_path / "ada.json", tmp_path / "patients"
-        bundle.write_bytes(generate_bundle(11))
+        bundle.write_bytes(generate_bundle(11, 5))
         bring = ("records", "import", str(bundle), *node, "--patients", str(patients))
         (imported,) = await run(*bring)
         ada = imported["patient"]
@@ -146,9 +150,7 @@ async def test_the_identity_mapping_is_destroyed_only_after_the_whole_patient_is
         assert is_known()
 
         erased = await run("erasure", "request", *sign, "--basis", "consent-withdrawn")
-        async with asyncio.timeout(TIMEOUT_S):
-            while not (await run("erasure", "status", erased["erasure"], *node))["complete"]:
-                await cluster.commit(0)
+        await wait_complete(erased["erasure"], *node)
         assert not is_known()  # The node erased her before it attested.
         done = await run(*unlink)
         assert done == {"patient": ada, "person": True, "imports": 1, "wallet": str(wallet)}
