@@ -20,8 +20,9 @@ from consilium.node.stores.disk import (
 from consilium.storage.chain import ChainStore
 from consilium.storage.leveldb import LevelKV
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.module_cluster import MODULE_LOOP, cluster as cluster, module_cluster as module_cluster
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, MODULE_LOOP]
 
 WAIT_S = 60.0
 POLL_S = 0.05
@@ -79,80 +80,74 @@ async def needs(cluster: LocalCluster, voter: int, dead: int) -> None:
     await cluster.restart(dead)
 
 
-async def test_the_network_resumes_after_all_nodes_are_killed_and_restarted() -> None:
-    async with LocalCluster(4) as cluster:
-        before = await cluster.commit(0)
-        for index in range(4):
-            await cluster.kill(index)
-        await asyncio.gather(*(cluster.restart(index) for index in range(4)))
-        after = await cluster.commit(1)
-        assert after.height > before.height
-        for index in range(4):
-            assert (await voting(cluster, index))["memory"] == "intact"
-        await nobody_contradicted(cluster)
+async def test_the_network_resumes_after_all_nodes_are_killed_and_restarted(cluster: LocalCluster) -> None:
+    before = await cluster.commit(0)
+    for index in range(4):
+        await cluster.kill(index)
+    await asyncio.gather(*(cluster.restart(index) for index in range(4)))
+    after = await cluster.commit(1)
+    assert after.height > before.height
+    for index in range(4):
+        assert (await voting(cluster, index))["memory"] == "intact"
+    await nobody_contradicted(cluster)
 
 
-async def test_the_chain_continues_with_one_node_down_and_another_restarted() -> None:
-    async with LocalCluster(4) as cluster:
-        await cluster.commit(0)
-        await cluster.kill(3)
-        await cluster.kill(2)
-        await cluster.restart(2)
-        await cluster.commit(0)
-        assert (await voting(cluster, 2))["memory"] == "intact"
-        await nobody_contradicted(cluster, 0, 1, 2)
+async def test_the_chain_continues_with_one_node_down_and_another_restarted(cluster: LocalCluster) -> None:
+    await cluster.commit(0)
+    await cluster.kill(3)
+    await cluster.kill(2)
+    await cluster.restart(2)
+    await cluster.commit(0)
+    assert (await voting(cluster, 2))["memory"] == "intact"
+    await nobody_contradicted(cluster, 0, 1, 2)
 
 
-async def test_a_wiped_node_abstains_until_a_safe_height_and_then_votes_again() -> None:
-    async with LocalCluster(4) as cluster:
-        before = await cluster.commit(0)
-        await cluster.kill(3)
-        spoke_until = (
-            await cluster.height(0) + 1
-        )  # before it died it may have voted at the height being decided
-        config = cluster.nodes[3].config()
-        shutil.rmtree(config.data_dir)
-        init_stores(config)
-        await cluster.restart(3)
-        found = await voting(cluster, 3)
-        assert found["memory"] == "lost"
-        assert found["from_height"] > before.height + 2
-        status = await until_status(cluster, 3, lambda now: now["voting"]["silent"] == "")
-        assert status["height"] + 1 >= found["from_height"]
-        assert found["from_height"] > spoke_until + 1
-        await cluster.wait_level()
-        for height in range(spoke_until + 1, found["from_height"]):
-            assert node_key(cluster, 3) not in await sealers_at(cluster, 0, height)
-        told = await cluster.clients[0].events(kinds=["governance.returned"])
-        assert len(told) >= 1
-        await needs(cluster, voter=3, dead=0)
-        await nobody_contradicted(cluster)
+async def test_a_wiped_node_abstains_until_a_safe_height_and_then_votes_again(cluster: LocalCluster) -> None:
+    before = await cluster.commit(0)
+    await cluster.kill(3)
+    spoke_until = await cluster.height(0) + 1  # before it died it may have voted at the height being decided
+    config = cluster.nodes[3].config()
+    shutil.rmtree(config.data_dir)
+    init_stores(config)
+    await cluster.restart(3)
+    found = await voting(cluster, 3)
+    assert found["memory"] == "lost"
+    assert found["from_height"] > before.height + 2
+    status = await until_status(cluster, 3, lambda now: now["voting"]["silent"] == "")
+    assert status["height"] + 1 >= found["from_height"]
+    assert found["from_height"] > spoke_until + 1
+    await cluster.wait_level()
+    for height in range(spoke_until + 1, found["from_height"]):
+        assert node_key(cluster, 3) not in await sealers_at(cluster, 0, height)
+    returns = await cluster.clients[0].events(kinds=["governance.returned"])
+    assert any(event.cursor.height > before.height for event in returns)
+    await needs(cluster, voter=3, dead=0)
+    await nobody_contradicted(cluster)
 
 
-async def test_a_node_restored_from_a_stale_copy_rejoins_without_equivocating() -> None:
-    async with LocalCluster(4) as cluster:
-        await cluster.commit(0)
-        await cluster.stop_node(3)
-        data = cluster.nodes[3].config().data_dir
-        copy = data.with_name("an older copy")
-        shutil.copytree(data, copy)
-        await cluster.restart(3)
-        # So that its vote is needed, and the others have its seals in their certificates.
-        await cluster.kill(1)
-        for _ in range(3):
-            last = await cluster.commit(0)
-        assert node_key(cluster, 3) in await sealers_at(cluster, 0, last.height)
-        await cluster.restart(1)
-        await cluster.kill(3)
-        shutil.rmtree(data)
-        copy.rename(data)
-        await cluster.restart(3)
-        found = await voting(cluster, 3)
-        assert found["memory"] == "stale"
-        assert found["from_height"] > last.height + 2
-        await until_status(cluster, 3, lambda now: now["voting"]["silent"] == "")
-        await needs(cluster, voter=3, dead=2)
-        await nobody_contradicted(cluster)
+async def test_a_node_restored_from_a_stale_copy_rejoins_without_equivocating(cluster: LocalCluster) -> None:
+    await cluster.commit(0)
+    await cluster.stop_node(3)
+    data = cluster.nodes[3].config().data_dir
+    copy = data.with_name("an older copy")
+    shutil.copytree(data, copy)
+    await cluster.restart(3)
+    # So that its vote is needed, and the others have its seals in their certificates.
+    await cluster.kill(1)
+    for _ in range(3):
+        last = await cluster.commit(0)
+    assert node_key(cluster, 3) in await sealers_at(cluster, 0, last.height)
+    await cluster.restart(1)
+    await cluster.kill(3)
+    shutil.rmtree(data)
+    copy.rename(data)
+    await cluster.restart(3)
+    found = await voting(cluster, 3)
+    assert found["memory"] == "stale"
+    assert found["from_height"] > last.height + 2
+    await until_status(cluster, 3, lambda now: now["voting"]["silent"] == "")
+    await needs(cluster, voter=3, dead=2)
+    await nobody_contradicted(cluster)
 
 
 async def same_chain(cluster: LocalCluster, index: int, of: int) -> None:
@@ -174,57 +169,59 @@ def cut_log(chain: Path) -> int:
     return size - size // 2
 
 
-async def test_a_node_with_a_truncated_chain_log_catches_up_without_equivocating() -> None:
+async def test_a_node_with_a_truncated_chain_log_catches_up_without_equivocating(
+    cluster: LocalCluster,
+) -> None:
     """LevelDB opens it without a word, at an older height. The promise is whole: it keeps it silent up to there."""
-    async with LocalCluster(4) as cluster:
+    await cluster.commit(0)
+    await cluster.kill(1)  # so that 3 must vote, and has promised at the last heights
+    for _ in range(8):
+        last = await cluster.commit(0)
+    assert node_key(cluster, 3) in await sealers_at(cluster, 0, last.height)
+    await cluster.kill(3)
+    await cluster.restart(1)
+    config = cluster.nodes[3].config()
+    assert cut_log(config.data_dir / CHAIN_FOLDER) > 0
+    below = stored_height(config)
+    assert 0 <= below < last.height
+    for _ in range(3):
         await cluster.commit(0)
-        await cluster.kill(1)  # so that 3 must vote, and has promised at the last heights
-        for _ in range(8):
-            last = await cluster.commit(0)
-        assert node_key(cluster, 3) in await sealers_at(cluster, 0, last.height)
-        await cluster.kill(3)
-        await cluster.restart(1)
-        config = cluster.nodes[3].config()
-        assert cut_log(config.data_dir / CHAIN_FOLDER) > 0
-        below = stored_height(config)
-        assert 0 <= below < last.height
-        for _ in range(3):
-            await cluster.commit(0)
-        await cluster.restart(3)
-        assert (await voting(cluster, 3))["memory"] == "intact"
-        await until_status(cluster, 3, lambda now: now["voting"]["silent"] == "")
-        await same_chain(cluster, 3, of=0)
-        await needs(cluster, voter=3, dead=2)
-        await nobody_contradicted(cluster)
+    await cluster.restart(3)
+    assert (await voting(cluster, 3))["memory"] == "intact"
+    await until_status(cluster, 3, lambda now: now["voting"]["silent"] == "")
+    await same_chain(cluster, 3, of=0)
+    await needs(cluster, voter=3, dead=2)
+    await nobody_contradicted(cluster)
 
 
-async def test_a_node_with_an_old_chain_and_an_intact_vote_log_does_not_equivocate() -> None:
+async def test_a_node_with_an_old_chain_and_an_intact_vote_log_does_not_equivocate(
+    cluster: LocalCluster,
+) -> None:
     """Whoever puts back the chain's folder alone from a copy: its word is newer than its blocks."""
-    async with LocalCluster(4) as cluster:
-        await cluster.commit(0)
-        await cluster.stop_node(3)
-        config = cluster.nodes[3].config()
-        chain = config.data_dir / CHAIN_FOLDER
-        copy = config.data_dir.with_name("an older chain")
-        shutil.copytree(chain, copy)
-        below = stored_height(config)
-        await cluster.restart(3)
-        await cluster.kill(1)
-        for _ in range(5):
-            last = await cluster.commit(0)
-        assert node_key(cluster, 3) in await sealers_at(cluster, 0, last.height)
-        await cluster.kill(3)
-        await cluster.restart(1)
-        shutil.rmtree(chain)
-        copy.rename(chain)
-        assert stored_height(config) == below < last.height
-        await cluster.commit(0)
-        await cluster.restart(3)
-        assert (await voting(cluster, 3))["memory"] == "intact"
-        await until_status(cluster, 3, lambda now: now["voting"]["silent"] == "")
-        await same_chain(cluster, 3, of=0)
-        await needs(cluster, voter=3, dead=2)
-        await nobody_contradicted(cluster)
+    await cluster.commit(0)
+    await cluster.stop_node(3)
+    config = cluster.nodes[3].config()
+    chain = config.data_dir / CHAIN_FOLDER
+    copy = config.data_dir.with_name("an older chain")
+    shutil.copytree(chain, copy)
+    below = stored_height(config)
+    await cluster.restart(3)
+    await cluster.kill(1)
+    for _ in range(5):
+        last = await cluster.commit(0)
+    assert node_key(cluster, 3) in await sealers_at(cluster, 0, last.height)
+    await cluster.kill(3)
+    await cluster.restart(1)
+    shutil.rmtree(chain)
+    copy.rename(chain)
+    assert stored_height(config) == below < last.height
+    await cluster.commit(0)
+    await cluster.restart(3)
+    assert (await voting(cluster, 3))["memory"] == "intact"
+    await until_status(cluster, 3, lambda now: now["voting"]["silent"] == "")
+    await same_chain(cluster, 3, of=0)
+    await needs(cluster, voter=3, dead=2)
+    await nobody_contradicted(cluster)
 
 
 async def test_wiping_two_of_four_nodes_at_once_halts_the_chain() -> None:
