@@ -14,11 +14,11 @@ from tests.cluster.fhir_writing_fixtures import send
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
-ISSUER, WITHIN_S = 3, 60
+ISSUER, WITHIN_S = 1, 60
 
 
 async def test_the_authors_gateway_enforces_a_denial_and_a_revoked_licence():
-    async with LocalCluster(nodes=4) as cluster:
+    async with LocalCluster(nodes=2) as cluster:
         ward, kim = Ward(cluster), Wallet.create("Kim", "practitioner")
         await ward.admit(10)
         await sdk.records.enrol(ward.hospital, "practitioner", kim)

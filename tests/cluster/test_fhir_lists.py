@@ -67,7 +67,7 @@ async def a_hospital_names_its_patients_by_record_number(
 
 
 async def test_a_clinic_can_query_and_export_the_consenting_patients_of_a_group(tmp_path: Path) -> None:
-    async with LocalCluster(nodes=4) as cluster:
+    async with LocalCluster(nodes=2) as cluster:
         ward = Ward(cluster)
         await ward.admit(30)
         other = Wallet.create("Ben", "patient")

@@ -55,7 +55,7 @@ async def writes_with_its_own_ids(client: AsyncFHIRClient) -> None:
 
 
 async def test_a_clinic_learns_of_every_change_that_a_sender_makes() -> None:
-    async with LocalCluster(nodes=4) as cluster, hook() as (taker, address):
+    async with LocalCluster(nodes=2) as cluster, hook() as (taker, address):
         ward, kim = Ward(cluster), Wallet.create("Kim", "practitioner")
         await ward.admit(5)
         await sdk.records.enrol(ward.hospital, "practitioner", kim)

@@ -57,7 +57,7 @@ async def subscribed(endpoint: Endpoint, address: str) -> None:
 async def test_an_hl7v2_laboratory_result_reaches_an_application_at_another_institution(
     measured, reserved_port
 ):
-    async with LocalCluster(nodes=4) as cluster, hook() as (taker, address):
+    async with LocalCluster(nodes=2) as cluster, hook() as (taker, address):
         clinic, lee = cluster.session(CLINIC), Wallet.create("Lee", "practitioner")
         await sdk.records.enrol(clinic, "practitioner", lee)
         port = reserved_port()

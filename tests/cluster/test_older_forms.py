@@ -30,7 +30,7 @@ async def test_legacy_formats_are_imported_and_an_hl7_merge_leads_to_a_link(
     }
     for name, text in files.items():
         (tmp_path / name).write_bytes(text.encode())
-    async with LocalCluster(3) as cluster:
+    async with LocalCluster(2) as cluster:
         desk = Desk(cluster, tmp_path)
         place = ("--node", desk.node(0), "--patients", desk.file("patients"))
         summary, *day = await desk.run(

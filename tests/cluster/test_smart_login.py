@@ -48,9 +48,9 @@ async def log_in(http: aiohttp.ClientSession, fhir: str, scope: str) -> dict:
 
 async def test_the_access_log_names_the_practitioner_who_logged_in_with_smart(tmp_path) -> None:
     provider = Provider(subject="lee")
-    async with LocalCluster(nodes=4) as cluster, serving(provider.routes()) as provider.issuer:
+    async with LocalCluster(nodes=2) as cluster, serving(provider.routes()) as provider.issuer:
         ward = Ward(cluster)
-        await ward.admit()
+        await ward.admit(5)
         await ward.permit()
         node = str(cluster.nodes[CLINIC].path)
         await gateway_command(

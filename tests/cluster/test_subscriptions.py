@@ -53,7 +53,7 @@ async def code_of(taker: Hook, status: int = 200) -> tuple[int, str]:
 
 
 async def test_a_result_reaches_a_subscriber_at_another_hospital() -> None:
-    async with LocalCluster(nodes=4) as cluster, hook() as (taker, address):
+    async with LocalCluster(nodes=2) as cluster, hook() as (taker, address):
         ward = Ward(cluster)
         await ward.admit(10)
         async with endpoint_of(cluster, CLINIC, ward.lee.identity) as endpoint:

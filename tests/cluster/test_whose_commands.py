@@ -45,7 +45,7 @@ async def test_two_people_with_the_same_ssn_get_separate_accounts(
 ) -> None:
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)
     files = [str(test_data / "fhir-cases" / f"merge-ssn-{number}.json") for number in (1, 2)]
-    async with LocalCluster(3) as cluster:
+    async with LocalCluster(2) as cluster:
         await _one_consent_opens_one(Desk(cluster, tmp_path), *files)
 
 
@@ -55,7 +55,7 @@ async def test_a_shared_insurance_card_does_not_merge_accounts_and_unclear_match
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)
     card = {"system": "https://insurer.example/card", "value": "W7-4711"}
     numbers = [{"type": {"text": "MRN"}, "system": MRN, "value": value} for value in ("A-1001", "A-2002")]
-    async with LocalCluster(3) as cluster:
+    async with LocalCluster(2) as cluster:
         desk = Desk(cluster, tmp_path)
         father = chart(tmp_path / "father.json", "Northfield", "1951-02-03", card, numbers[0])
         await _one_consent_opens_one(
