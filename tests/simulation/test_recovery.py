@@ -15,8 +15,11 @@ from consilium.node.recovery.coordinator import RecoveryCoordinator
 from tests.simulation.recovery import run_recovery
 
 
-def test_recovery_schedules_have_no_violation_and_cover_every_case():
-    outcomes = [run_recovery(seed, 4) for seed in range(1, 17)] + [run_recovery(1, 7), run_recovery(100, 4)]
+@pytest.mark.parametrize("seed_count", [5, pytest.param(16, marks=pytest.mark.soak)])
+def test_recovery_schedules_have_no_violation_and_cover_every_case(seed_count):
+    """If a change alters the schedules so that a case is missing, raise the number of seeds."""
+    outcomes = [run_recovery(seed, 4) for seed in range(1, seed_count + 1)]
+    outcomes += [run_recovery(1, 7), run_recovery(100, 4)]
     assert [(one.command, one.violation) for one in outcomes if one.violation] == []
     seen = sum((one.faults + one.bites for one in outcomes), Counter())
     cases = ("restored-2", "restored-3", "restored-4", "absent", "competing", "diverged", "held", "lossless")
@@ -66,5 +69,6 @@ def trust_any_certificate(store, promise, keeper):
 )
 def test_a_planted_fault_is_found(monkeypatch, owner, name, fault, found):
     monkeypatch.setattr(owner, name, fault)
-    violations = (run_recovery(seed, 4).violation or "" for seed in range(1, 20))
+    seeds = (1, 5, 2, 3, 4, *range(6, 20))  # The first two show all of these faults.
+    violations = (run_recovery(seed, 4).violation or "" for seed in seeds)
     assert any(violation.startswith(found) for violation in violations)

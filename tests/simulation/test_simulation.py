@@ -86,20 +86,17 @@ def test_a_schedule_does_not_depend_on_how_fast_the_machine_is(monkeypatch: pyte
 @pytest.mark.integration
 def test_a_schedule_is_the_same_in_another_process_with_another_hash_seed() -> None:
     places = ["6 4", "5 7", f"{OBSERVED} 6"]
-    traces = [
-        subprocess.run(
-            [sys.executable, str(PROJECT / "scripts" / "_simulate.py"), "--traces"],
-            env={**os.environ, "PYTHONHASHSEED": seed},
-            input="\n".join(places if seed == "1" else places[::-1]),
-            capture_output=True,
-            text=True,
-            timeout=100,
-            check=True,
-        ).stdout.split()
-        for seed in ("1", "2")
-    ]
+    traces = subprocess.run(
+        [sys.executable, str(PROJECT / "scripts" / "_simulate.py"), "--traces"],
+        env={**os.environ, "PYTHONHASHSEED": "2" if os.environ.get("PYTHONHASHSEED") == "1" else "1"},
+        input="\n".join(places[::-1]),
+        capture_output=True,
+        text=True,
+        timeout=100,
+        check=True,
+    ).stdout.split()
     here = [run_schedule(6, 4).trace, run_schedule(5, 7).trace, run_schedule(OBSERVED, 6).trace]
-    assert traces[0] == traces[1][::-1] == here
+    assert traces[::-1] == here
 
 
 def test_a_network_starts_from_genesis_despite_a_byzantine_node() -> None:

@@ -71,6 +71,8 @@ def test_a_search_gives_the_same_result_in_another_process_and_hash_seed() -> No
         "--json",
         "--plain",
         "5",
+        "--heal-max",
+        "10",
     ]
     printed = [
         subprocess.run(

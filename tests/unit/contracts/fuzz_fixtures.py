@@ -45,6 +45,8 @@ from tests.unit.contracts.records.records_fixtures import _SHARED
 EXAMPLES = int(os.environ.get("CONSILIUM_FUZZ_EXAMPLES", "30"))
 SEEDS = st.integers(0, 2**32 - 1)
 SLOW = settings(max_examples=EXAMPLES)
+FEW_EXAMPLES = max(1, EXAMPLES // 4)
+"""For a test in which each example runs hundreds of operations. The soak tier repeats it with EXAMPLES."""
 FRESH_IDS: Mapping[type[codec.Wire], str] = {
     ballot.Propose: "proposal",
     consent.GrantConsent: "consent",

@@ -87,6 +87,7 @@ class Pool:
         self.registry = registry
         self.named: dict[str, list[bytes]] = {"point": [*POINTS, *NO_POINTS]}
         self.known: dict[bytes, bool] = {}
+        self._candidates: dict[tuple[str | None, int], list[bytes]] = {}
         for one in ACTORS:
             self._add("key", one.key.public)
         for one in SPARE:
@@ -113,16 +114,19 @@ class Pool:
     def draw(self, rng: random.Random, name: str, size: int) -> bytes:
         """Mostly something that could stand in this field, else any known bytes, else new ones."""
         chance = rng.random()
-        if chance < 0.75:
-            names = (name, *SYNONYMS.get(name, ()))
-            found = [one for other in names for one in self.named.get(other, ()) if len(one) == size]
-            if found:
-                return rng.choice(found)
-        if chance < 0.85:
-            found = [one for some in self.named.values() for one in some if len(one) == size]
-            if found:
-                return rng.choice(found)
+        if chance < 0.75 and (candidates := self._candidates_for(name, size)):
+            return rng.choice(candidates)
+        if chance < 0.85 and (candidates := self._candidates_for(None, size)):
+            return rng.choice(candidates)
         return rng.choice((bytes(size), b"\xff" * size, *(rng.randbytes(size) for _ in range(6))))
+
+    def _candidates_for(self, name: str | None, size: int) -> list[bytes]:
+        """Return the known values of this size for a field, or for all fields if `name` is None."""
+        if (name, size) not in self._candidates:
+            names = self.named if name is None else (name, *SYNONYMS.get(name, ()))
+            values = (value for field in names for value in self.named.get(field, ()))
+            self._candidates[name, size] = [value for value in values if len(value) == size]
+        return self._candidates[name, size]
 
     def _fields(self, value: codec.Wire) -> None:
         for name in value.__struct_fields__:
@@ -141,6 +145,7 @@ class Pool:
         found = self.named.setdefault(name, [])
         if value not in found and len(found) < 64:
             found.append(value)
+            self._candidates.clear()
 
 
 class Drawing:

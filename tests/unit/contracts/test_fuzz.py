@@ -18,7 +18,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 
 from consilium.appkit import plugins
 from consilium.contracts.registry import Registry
@@ -52,6 +52,8 @@ from tests.unit.contracts import (
     fuzzing,
 )
 from tests.unit.contracts.fuzz_fixtures import (
+    EXAMPLES,
+    FEW_EXAMPLES,
     SEEDS,
     SLOW,
     cases,
@@ -324,14 +326,18 @@ class Run:
 
 
 @pytest.mark.parametrize("application", SUBJECTS)
-@SLOW
-@given(SEEDS)
+@pytest.mark.parametrize("examples", [FEW_EXAMPLES, pytest.param(EXAMPLES, marks=pytest.mark.soak)])
 def test_operation_sequences_succeed_or_are_rejected_deterministically(
-    application: str | None, seed: int
+    application: str | None, examples: int
 ) -> None:
-    run = Run(seed, application)
-    for _ in range(BLOCKS):
-        run.block()
+    @settings(max_examples=examples)
+    @given(SEEDS)
+    def check(seed: int) -> None:
+        run = Run(seed, application)
+        for _ in range(BLOCKS):
+            run.block()
+
+    check()
 
 
 def digest_of_a_run(seed: int) -> str:

@@ -15,7 +15,7 @@ from types import FrameType
 from typing import Any, Final
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 
 from consilium.appkit import plugins
 from consilium.contracts.access.consent import (
@@ -42,7 +42,17 @@ from consilium.ledger.weight import BATCH_WEIGHT_MAX, BLOCK_WEIGHT_MAX, TRANSACT
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DORA, NORTH, PETRA, SOUTH, Actor, ContractHarness, some
 from tests.unit.contracts import care, golden_erasure_cases
-from tests.unit.contracts.fuzz_fixtures import SEEDS, SLOW, crowded, draw, forget, lived, pool_of, signer_of
+from tests.unit.contracts.fuzz_fixtures import (
+    EXAMPLES,
+    FEW_EXAMPLES,
+    SEEDS,
+    crowded,
+    draw,
+    forget,
+    lived,
+    pool_of,
+    signer_of,
+)
 
 pytestmark = pytest.mark.integration
 
@@ -137,9 +147,17 @@ def context_of(
     )
 
 
-@SLOW
-@given(SEEDS)
-def test_no_generated_operation_costs_more_than_its_weight(seed: int) -> None:
+@pytest.mark.parametrize("examples", [FEW_EXAMPLES, pytest.param(EXAMPLES, marks=pytest.mark.soak)])
+def test_no_generated_operation_costs_more_than_its_weight(examples: int) -> None:
+    @settings(max_examples=examples)
+    @given(SEEDS)
+    def check_seed(seed: int) -> None:
+        check_generated_operations(seed)
+
+    check_seed()
+
+
+def check_generated_operations(seed: int) -> None:
     pool = pool_of(lived())
     for number, name in enumerate(sorted(REGISTRY.operations)):
         for world in (lived(), crowded(0), crowded(1)):

@@ -25,7 +25,7 @@ from tests.unit.ingest.sources import NORA, Sources, allergies, export, observat
 
 pytestmark = pytest.mark.integration
 
-SEEDS = range(3)
+SEEDS = [0, 1, pytest.param(2, marks=pytest.mark.soak)]
 CRASHES = [None, "put_envelopes", "submit", "wait", "arrived"]
 DAY_9_MS = 1_773_014_400_000
 POTASSIUM, SODIUM, CHLORIDE = "2823-3", "2951-2", "2075-0"

@@ -136,11 +136,13 @@ def is_touched(
     )
 
 
-@settings(max_examples=150, deadline=None)
-@given(consents, consents, st.sampled_from((None, NORTH, SOUTH)))
-def test_copied_denials_apply_without_removing_existing_access(
-    here: list[Consent], there: list[Consent], treated_by: bytes | None
-) -> None:
+@pytest.mark.parametrize("examples", [50, pytest.param(150, marks=pytest.mark.soak)])
+def test_copied_denials_apply_without_removing_existing_access(examples: int) -> None:
+    check = given(consents, consents, st.sampled_from((None, NORTH, SOUTH)))(check_copied_denials)
+    settings(max_examples=examples)(check)()
+
+
+def check_copied_denials(here: list[Consent], there: list[Consent], treated_by: bytes | None) -> None:
     open_here = openings(here, treated_by)
     copies = copied(there, open_here)
     for reader in PARTIES:
@@ -160,11 +162,12 @@ def test_copied_denials_apply_without_removing_existing_access(
                             assert after.basis == "denied"
 
 
-@settings(max_examples=100, deadline=None)
-@given(consents, consents)
-def test_a_denial_made_after_linking_applies_fully_to_the_other_account(
-    here: list[Consent], there: list[Consent]
-) -> None:
+@pytest.mark.parametrize("examples", [40, pytest.param(100, marks=pytest.mark.soak)])
+def test_a_denial_made_after_linking_applies_fully_to_the_other_account(examples: int) -> None:
+    settings(max_examples=examples)(given(consents, consents)(check_later_denials))()
+
+
+def check_later_denials(here: list[Consent], there: list[Consent]) -> None:
     """Unless the denial itself has exceptions, whoever it shuts out there is shut out here."""
     copies = copied(there, [])
     for reader in PARTIES:
