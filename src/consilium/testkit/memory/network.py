@@ -26,7 +26,7 @@ from consilium.storage.kv import MemoryKV
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault
-from consilium.testkit.memory.chain import ORDINARY_ROLES, ChainHarness, HostedNode, wallet_of
+from consilium.testkit.memory.chain import ORDINARY_ROLES, ChainHarness, HostedNode, until, wallet_of
 from consilium.testkit.memory.rpc import LAG_S, LaggingRpcClient, MemoryRpcClient, NodeView
 from consilium.testkit.memory.service import FakeDisclosureLog, running, service_of
 from consilium.testkit.virtual_time import VirtualTimeLoop
@@ -35,6 +35,7 @@ HEADER = HeaderFields("Observation", "o", "application/fhir+json")
 STALENESS_MS = 60_000
 EVERY_ROLE: Roles = ["author", "authority", "custodian", "issuer", "manager"]
 DAY_MS = 86_400_000
+STEPPED_MS_MAX = 3_600_000
 
 
 @dataclass
@@ -91,12 +92,25 @@ class MemoryNetwork:
         return imported
 
     async def pass_time(self, ms: int) -> None:
-        """Advance block time in steps that are shorter than a transaction's validity."""
+        """Advance block time. The last hour passes in steps that are shorter than a transaction's validity."""
+        if ms > STEPPED_MS_MAX:
+            await self._skip_time(ms - STEPPED_MS_MAX)
+            ms = STEPPED_MS_MAX
         while ms > 0:
             step_ms = min(ms, 240_000)
             ms -= step_ms
             self.node.clock.wall_ms += step_ms
             await self.tick()
+
+    async def _skip_time(self, ms: int) -> None:
+        """Advance block time in one block. The transaction that triggers it has expired by then."""
+        store = self.node.executor.store
+        transaction = self.harness.transaction(
+            self.harness.wallets[0], valid_until=store.tip.time_ms + 500_000
+        )
+        self.node.clock.wall_ms += ms
+        await self.service.submit([transaction.raw])
+        await until(lambda: store.tip.time_ms >= self.node.clock.wall_ms)
 
     async def tick(self) -> None:
         """Commit one block, and the block that certifies it."""
