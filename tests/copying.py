@@ -38,7 +38,8 @@ def program_with(folder: Path, name: str, *, source: str = "recovery", version: 
     for one in (PROJECT / "src" / "consilium").iterdir():
         if one.name not in ("applications", "__pycache__"):
             (package / one.name).symlink_to(one.resolve())
-    hidden = shutil.ignore_patterns("__pycache__")
+    # The bytecode stays valid in the copy. A name like `x.pyc.123` is a file that another process is still writing.
+    hidden = shutil.ignore_patterns("*.pyc.*", "*-pytest-*")
     shutil.copytree(PROJECT / "src/consilium/applications", package / "applications", ignore=hidden)
     # Page names and demo roles are global, so the copy has no reception desk.
     desk = shutil.ignore_patterns("__pycache__", "portal", "routes", "demo", "*reception*")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -28,13 +29,16 @@ def node_program() -> Path:
 
 
 @pytest.fixture(scope="session")
-def run_node(node_program: Path) -> RunNode:
+def run_node(node_program: Path, tmp_path_factory: pytest.TempPathFactory) -> RunNode:
     """Runs a script of this folder with arguments and standard input; returns what it prints."""
+    # With a compile cache, only the first process strips the types and compiles the modules.
+    environment = {**os.environ, "NODE_COMPILE_CACHE": str(tmp_path_factory.mktemp("node-compile-cache"))}
 
     def run(script: str, *arguments: str, given: str = "") -> str:
         done = subprocess.run(
             [str(node_program), script, *arguments],
             cwd=Path(__file__).parent,
+            env=environment,
             input=given,
             capture_output=True,
             text=True,

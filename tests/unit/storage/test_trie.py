@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from contextlib import closing
+from functools import cache
 
 import msgspec
 import pytest
@@ -22,6 +23,13 @@ from consilium.storage.trie import OLD_BUCKETS_PER_COMMIT
 from tests.compiled_path import in_python, needs_compiled
 
 HEIGHTS = 90
+EXPECTED_ROOTS: dict[int, bytes] = {}
+"""The root of each state that was built from scratch. Most tests go through the same states."""
+
+
+@cache
+def hashed(entry: tuple[bytes, bytes]) -> tuple[bytes, bytes]:
+    return trie_proof.key_hash(entry[0]), trie_proof.value_hash(entry[1])
 
 
 class History:
@@ -68,13 +76,14 @@ class History:
 
     def pairs(self, height: int) -> list[tuple[bytes, bytes]]:
         values = self.values[height]
-        return sorted(
-            (trie_proof.key_hash(key), trie_proof.value_hash(value)) for key, value in values.items()
-        )
+        return sorted(map(hashed, values.items()))
 
     def root(self, height: int) -> bytes:
-        pairs = self.pairs(height)
-        return build(pairs, b"")[0].hash if pairs else trie_proof.EMPTY_STATE_ROOT
+        fingerprint = hash(frozenset(self.values[height].items()))
+        if fingerprint not in EXPECTED_ROOTS:
+            pairs = self.pairs(height)
+            EXPECTED_ROOTS[fingerprint] = build(pairs, b"")[0].hash if pairs else trie_proof.EMPTY_STATE_ROOT
+        return EXPECTED_ROOTS[fingerprint]
 
 
 def history(

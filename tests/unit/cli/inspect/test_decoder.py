@@ -91,6 +91,20 @@ def test_the_shape_table_matches_the_fields_of_the_wire_types() -> None:
         assert shapes().tags.get(name) == kind.__struct_config__.tag
 
 
+@cache
+def check_readers_agree(raw: bytes) -> None:
+    """Check some bytes only once, although many golden files repeat them."""
+    try:
+        value = decoder.unpack(raw)
+    except ShapeMismatch:
+        value = None
+    if value is None or not decoder.is_canonical(raw):
+        assert not any(by_the_product(kind, raw) for kind in product_types().values())
+        return
+    for name, kind in product_types().items():
+        assert by_msgpack(name, value) == by_the_product(kind, raw), name
+
+
 @pytest.mark.integration
 @for_each("path", GOLDEN, ids=lambda path: f"{path.parent.name}/{path.stem}")
 def test_the_inspect_decoder_agrees_with_the_product_codec(
@@ -100,15 +114,7 @@ def test_the_inspect_decoder_agrees_with_the_product_codec(
     for name in ("EMBEDDED_TYPES", "DEPENDENT_DECODERS", "SECRET_FIELDS", "IDENTIFIERS"):  # tested separately
         monkeypatch.setattr(decoder, name, {})
     for raw in {*recorded(json.loads(path.read_bytes()))}:
-        try:
-            value = decoder.unpack(raw)
-        except ShapeMismatch:
-            value = None
-        if value is None or not decoder.is_canonical(raw):
-            assert not any(by_the_product(kind, raw) for kind in product_types().values())
-            continue
-        for name, kind in product_types().items():
-            assert by_msgpack(name, value) == by_the_product(kind, raw), name
+        check_readers_agree(raw)
 
 
 @for_each(

@@ -27,10 +27,17 @@ from tests.unit.ingest.review.review_store_fixtures import finding
 
 
 @pytest.fixture
+def few_stores(monkeypatch):
+    """Leave out the stores that a test does not use. Checking or copying all of them takes a second each time."""
+    monkeypatch.setattr(plugins, "schemas", lambda: [CORE, SCHEMA, CLAIMS_SCHEMA])
+
+
+@pytest.fixture
 def node(tmp_path, database_url):
     return new_node(tmp_path / "node", database_url)
 
 
+@pytest.mark.usefixtures("few_stores")
 def test_check_finds_a_corrupt_value_and_a_lost_key(node):
     assert run("database", "check", node)["rows"]["discovery"] == 1
     with opened(node) as database:
@@ -44,6 +51,7 @@ def test_check_finds_a_corrupt_value_and_a_lost_key(node):
     assert "has no key" in run("database", "check", node, status=1)["faults"][0]
 
 
+@pytest.mark.usefixtures("few_stores")
 def test_check_finds_a_replaced_key_an_overwritten_value_and_a_missing_column(node):
     def faults():
         return run("database", "check", node, status=1)["faults"]
@@ -131,6 +139,7 @@ def test_doctor_reports_a_missing_database(tmp_path):
 
 
 @pytest.mark.parametrize("to", ["mysql://db/x", "postgresql://me:secret@db/x", "postgres", "sqlite"])
+@pytest.mark.usefixtures("few_stores")
 def test_copy_refuses_a_wrong_destination(tmp_path, to):
     node = new_node(tmp_path / "node")
     error = run("database", "copy", node, "--to", to, status=1 if to == "sqlite" else 2)["error"]
@@ -140,7 +149,9 @@ def test_copy_refuses_a_wrong_destination(tmp_path, to):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("crash", [None, "pages_of", "activate", "retire"])
-def test_copy_moves_everything_to_postgresql_and_back(tmp_path, postgresql, monkeypatch, crash):
+def test_copy_moves_everything_to_postgresql_and_back(tmp_path, postgresql, monkeypatch, request, crash):
+    if crash:
+        request.getfixturevalue("few_stores")
     node, url = new_node(tmp_path / "node"), postgresql.new_database()
     before = run("database", "check", node)["rows"]
     for to in (url, "sqlite"):
@@ -166,6 +177,7 @@ def test_copy_moves_everything_to_postgresql_and_back(tmp_path, postgresql, monk
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("few_stores")
 def test_copy_refuses_to_overwrite_an_existing_table_and_accepts_an_sql_ascii_database(tmp_path, postgresql):
     postgresql.execute("CREATE DATABASE without_encoding ENCODING 'SQL_ASCII' TEMPLATE template0")
     node, url = new_node(tmp_path / "node"), postgresql.url("without_encoding")

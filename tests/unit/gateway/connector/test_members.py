@@ -9,6 +9,7 @@ from aiohttp import web
 
 from consilium.gateway.connector.source import Source
 from consilium.ledger.errors import Refused
+from tests.tables import for_each
 from tests.unit.gateway.connector.conftest import allergy, patient
 
 pytestmark = pytest.mark.integration
@@ -30,6 +31,7 @@ MEMBERS = {
     "identifier beside a UUID": {"reference": "urn:uuid:0a", "identifier": NUMBER},
 }
 WITHOUT_SYSTEM = {"identifier": {"value": "a-1"}}
+TYPES = ("Patient", "Condition")
 FIRST, SECOND = ["Condition/c1", "Patient/1"], ["Condition/c2", "Patient/2"]
 
 
@@ -55,7 +57,7 @@ async def test_an_opted_out_patient_is_not_imported_until_the_opt_out_is_withdra
     hospital, road, follow, member, kind, can_export
 ):
     hospital.can_export = can_export
-    async with follow(opted_out=(put_list(hospital, member, kind=kind),)) as rounds:
+    async with follow(opted_out=(put_list(hospital, member, kind=kind),), types=TYPES) as rounds:
         await rounds.run_cycle()
         assert sorted(road.came) == SECOND
         put_list(hospital, kind=kind)
@@ -63,7 +65,7 @@ async def test_an_opted_out_patient_is_not_imported_until_the_opt_out_is_withdra
     assert sorted(road.came) == sorted(FIRST + SECOND)
 
 
-@pytest.mark.parametrize(
+@for_each(
     "member",
     [
         None,

@@ -16,6 +16,7 @@ from consilium.gateway.mllp.frames import Frame
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.review import store
 from consilium.ledger.errors import Refused
+from tests.tables import for_each
 from tests.unit.gateway.mllp.conftest import Desk
 from tests.unit.ingest.readers.hl7v2.messages import PERSON, header, message, result, segment
 
@@ -45,7 +46,7 @@ async def test_an_accepted_message_gets_aa_with_sender_and_receiver_swapped(desk
     assert str(answer.segment("MSH")[9]) == "ACK^R01^ACK"
 
 
-@pytest.mark.parametrize(
+@for_each(
     ("said", "code", "place"),
     [
         ({9: "QRY^A19"}, "AR", "MSH^1^9|200^"),
@@ -65,7 +66,7 @@ async def test_an_invalid_header_is_rejected_with_the_field_location(desk, said,
     assert not desk.road.deliveries
 
 
-@pytest.mark.parametrize(
+@for_each(
     ("text", "place"),
     [
         (f"{header('ORU^R01')}\rOBX|1|TX|1^A^L||{SECRET}||||||F\r", "PID^1^"),

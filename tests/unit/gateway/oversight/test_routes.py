@@ -26,6 +26,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import VALIDITY_MAX_MS
 from consilium.testkit.memory.network import network, staff
+from tests.tables import for_each
 
 
 def context_of(care, database):
@@ -82,7 +83,7 @@ async def test_the_explorer_reports_pruned_blocks_and_transactions_as_pruned(dat
             await explorer.read_receipt(context, Request("GET", {"id": first}))
 
 
-@pytest.mark.parametrize("text", ["9" * 15, "9" * 40, "-1", "²", "f" * 32, "f" * 64, " ", "<script>"])
+@for_each("text", ["9" * 15, "9" * 40, "-1", "²", "f" * 32, "f" * 64, " ", "<script>"])
 async def test_a_search_for_nonsense_finds_nothing(database, text):
     async with network() as care:
         found = await explorer.search(

@@ -13,6 +13,7 @@ from aiohttp.test_utils import make_mocked_request
 from consilium.gateway.rest.outcomes import outcome
 from consilium.gateway.rest.responses import encode, read_resource
 from consilium.ledger.errors import Refused
+from tests.tables import for_each
 from tests.unit.gateway.endpoints import PATIENT, FhirEndpoint
 
 pytestmark = pytest.mark.integration
@@ -20,7 +21,7 @@ pytestmark = pytest.mark.integration
 WHO = f"Patient/{PATIENT.hex()}"
 
 
-@pytest.mark.parametrize(
+@for_each(
     ("accepted", "media_type"),
     [
         ("", "application/fhir+json"),
@@ -75,7 +76,7 @@ async def test_large_responses_are_compressed(fhir_endpoint: FhirEndpoint) -> No
             assert json.loads(gzip.decompress(await answer.read()))["type"] == "searchset"
 
 
-@pytest.mark.parametrize(
+@for_each(
     ("method", "path", "headers", "status", "code"),
     [
         ("GET", WHO, {"Authorization": ""}, 401, "gateway.unauthorised"),

@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 import pytest
 
 from consilium.formats.fhir.values import references
+from tests.tables import for_each
 from tests.unit.gateway.endpoints import PATIENT, chart_of
 from tests.unit.gateway.us_core.requirements import (
     BETWEEN,
@@ -65,7 +66,7 @@ def cases(client, kind, names):
             yield [*(query | {name: f"lt{BETWEEN}"}).items(), (name, "ge2011")], set()
 
 
-@pytest.mark.parametrize("kind", [kind for kind, one in REQUIREMENTS.items() if one.searches])
+@for_each("kind", [kind for kind, one in REQUIREMENTS.items() if one.searches])
 async def test_each_search_finds_exactly_its_matches_by_get_and_post(client, kind):
     for combination in REQUIREMENTS[kind].searches.split():
         names = combination.split("+")

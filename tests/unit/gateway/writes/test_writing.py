@@ -14,6 +14,7 @@ from consilium.gateway.core import request_facts
 from consilium.gateway.smart import scopes
 from consilium.gateway.writes import incoming
 from consilium.ledger.errors import Refused
+from tests.tables import for_each
 from tests.unit.gateway.endpoints import FakeCharts, chart_of
 from tests.unit.gateway.writes.desk import FHIR, PATCH, Desk, open_desk
 
@@ -199,7 +200,7 @@ async def test_if_match_in_a_bundle_entry_is_checked_like_the_header(desk: Desk)
         assert told["entry"][0]["response"]["status"][:3] == status
 
 
-@pytest.mark.parametrize(
+@for_each(
     ("body", "status", "told"),
     [
         (b"{", 400, "bundle.not_json"),

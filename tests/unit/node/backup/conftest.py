@@ -165,4 +165,4 @@ def institution(template, tmp_path, database_url, request, monkeypatch):
         create.set_up(made.config, made.database, str(made.target), made.recovery_key)
         yield made
     for url in urls:
-        request.getfixturevalue("postgresql").drop_database(url)
+        request.getfixturevalue("postgresql").recycle_database(url)

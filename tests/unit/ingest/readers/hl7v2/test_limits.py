@@ -15,6 +15,8 @@ from tests.unit.ingest.readers.hl7v2.converting import Converted
 from tests.unit.ingest.readers.hl7v2.messages import message, result
 
 SIZE_BYTES = 512 * 1024
+SHORT_LINES = ("ab\n", "\rZZZ|")
+"""Tracing the memory of each line is slow, and a smaller message of these lines reaches the same limits."""
 MEMORY_FACTOR_MAX = 20
 MEMORY_FREE_BYTES = 16 * 1024**2
 
@@ -55,7 +57,8 @@ def errors_of(raw: bytes) -> str:
 )
 def test_dense_input_takes_bounded_memory(start, repeated, error):
     Converted(result())  # This loads the FHIR definitions.
-    raw = message("ORU^R01", start + repeated * (SIZE_BYTES // len(repeated))).encode()
+    size_bytes = SIZE_BYTES // 4 if repeated in SHORT_LINES else SIZE_BYTES
+    raw = message("ORU^R01", start + repeated * (size_bytes // len(repeated))).encode()
     tracemalloc.start()
     try:
         found = errors_of(raw)
