@@ -35,7 +35,7 @@ HEADER = HeaderFields("Observation", "o", "application/fhir+json")
 STALENESS_MS = 60_000
 EVERY_ROLE: Roles = ["author", "authority", "custodian", "issuer", "manager"]
 DAY_MS = 86_400_000
-STEPPED_MS_MAX = 3_600_000
+HOUR_MS = 3_600_000
 
 
 @dataclass
@@ -92,10 +92,13 @@ class MemoryNetwork:
         return imported
 
     async def pass_time(self, ms: int) -> None:
-        """Advance block time. The last hour passes in steps that are shorter than a transaction's validity."""
-        if ms > STEPPED_MS_MAX:
-            await self._skip_time(ms - STEPPED_MS_MAX)
-            ms = STEPPED_MS_MAX
+        """Advance block time in steps that are shorter than a transaction's validity.
+
+        For a day or more, all but the last hour passes in one block, in which pending transactions expire.
+        """
+        if ms >= DAY_MS:
+            await self._skip_time(ms - HOUR_MS)
+            ms = HOUR_MS
         while ms > 0:
             step_ms = min(ms, 240_000)
             ms -= step_ms
