@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from tests.suites import PROJECT
-from tests.tiers import TIERS
+from tests.tiers import ALL_FILES, TIERS
 
 pytestmark = pytest.mark.integration
 
 SETTINGS = f"""
 [pytest]
-addopts = -q -p tests.tiers -p tests.isolation -p no:cacheprovider
+addopts = -q --disable-plugin-autoload --assert=plain -p asyncio -p tests.tiers -p tests.isolation -p no:cacheprovider
 pythonpath = {PROJECT}
 asyncio_mode = auto
 markers =
@@ -33,10 +33,9 @@ LIST_TIERS = """
 import sys, pytest
 
 class Lister:
-    @pytest.hookimpl(trylast=True)
-    def pytest_collection_modifyitems(self, items):
-        from tests.tiers import tier_of
-        print("", *{f"tier {tier_of(item)} {item.nodeid.partition('::')[0]}" for item in items}, sep="\\n")
+    def pytest_collection_finish(self, session):
+        from tests.tiers import ALL_FILES
+        print("", *(f"tier {tier} {name}" for tier, name in session.config.stash[ALL_FILES]), sep="\\n")
 
 sys.exit(pytest.main(["--collect-only", "-qq"], plugins=[Lister()]))
 """
@@ -70,12 +69,19 @@ def sample(tmp_path: Path):
     return write
 
 
-@pytest.mark.timeout(600)
-def test_every_test_file_is_collected_and_the_default_tier_covers_every_package() -> None:
-    """A collection takes long, so one serves both purposes. It fails if a test is in two tiers."""
+def tiers_and_files(config: pytest.Config) -> set[tuple[str, str]]:
+    """Return this run's collection if it is complete, and otherwise collect the project in another process."""
+    if ALL_FILES in config.stash:
+        return config.stash[ALL_FILES]
     done = subprocess.run([sys.executable, "-c", LIST_TIERS], cwd=PROJECT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
-    found = set(re.findall(r"^tier (\w+) (\S+)$", done.stdout, re.MULTILINE))
+    return set(re.findall(r"^tier (\w+) (\S+)$", done.stdout, re.MULTILINE))
+
+
+@pytest.mark.timeout(600)
+def test_every_test_file_is_collected_and_the_default_tier_covers_every_package(pytestconfig) -> None:
+    """A collection takes long, so one serves both purposes. It fails if a test is in two tiers."""
+    found = tiers_and_files(pytestconfig)
     assert {tier for tier, _ in found} == set(TIERS)
 
     tracked = subprocess.check_output(["git", "ls-files", "*/test_*.py"], cwd=PROJECT, text=True).split()
@@ -172,10 +178,13 @@ def test_a_random_order_is_replayed_from_its_seed(sample) -> None:
     done = run_pytest(folder, "--collect-only", "--random-order")
     replay = re.search(r"--random-seed=\d+", done.stdout)[0]
     order = [line for line in done.stdout.splitlines() if "::" in line]
-    assert order != collected(folder)
-    assert sorted(order) == sorted(collected(folder))
+    usual_order = collected(folder)
+    assert order != usual_order
+    assert sorted(order) == sorted(usual_order)
     assert collected(folder, replay) == order
-    assert "30 passed" in run_pytest(folder, "--random-order", "-n", "2").stdout.splitlines()[-1]
+    assert (
+        "30 passed" in run_pytest(folder, "--random-order", "-p", "xdist", "-n", "2").stdout.splitlines()[-1]
+    )
 
 
 def test_strict_skips_fail_for_a_missing_tool(sample) -> None:
@@ -214,7 +223,14 @@ def test_safety(): ...
 def test_soak(): ...
 """
     )
-    command = [sys.executable, PROJECT / "scripts" / "_test.py", "--all", "-n0", folder]
+    command = [sys.executable, PROJECT / "scripts" / "_test.py", "--all", "-pxdist", "-n0", folder]
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 1
     assert re.fullmatch(r"=+ 1 failed, 2 passed in [\d.]+s =+", done.stdout.splitlines()[-1])
+
+
+def test_pytest_does_not_rewrite_the_product() -> None:
+    from consilium.storage import trie
+
+    assert "@pytest_ar" not in vars(trie)
+    assert "@pytest_ar" in globals()

@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+pytest_plugins = ["tests.rewriting"]
+
 DEFAULT, INTEGRATION, SAFETY, SOAK = TIERS = ("default", "integration", "safety", "soak")
 TIER_OF_MARKER = {"smoke": DEFAULT, "integration": INTEGRATION, "safety": SAFETY, "soak": SOAK}
 INTEGRATION_FIXTURES = {
@@ -31,6 +33,8 @@ INTEGRATION_FIXTURES = {
 PERMITTED_SKIP = re.compile(r"CONSILIUM_TEST_DATA|^(Skipped: )?(this (machine|system|Python)|only root) ")
 """The reasons that `--strict-skips` accepts: third-party data is absent, or the machine lacks a capability."""
 SEED = pytest.StashKey[int | None]()
+ALL_FILES = pytest.StashKey[set[tuple[str, str]]]()
+"""Each pair of a tier and a file that has tests in it. It is only set if the run has collected the whole project."""
 
 
 def tier_of(item: pytest.Item) -> str:
@@ -91,14 +95,25 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Iterator[None]:
     """Select and shuffle after the other plugins have added their markers."""
+    collected = list(items)
     yield
-    tiers = {item: tier_of(item) for item in items}
+    tiers = {item: tier_of(item) for item in collected}
+    if _collects_everything(config):
+        config.stash[ALL_FILES] = {(tier, item.nodeid.partition("::")[0]) for item, tier in tiers.items()}
     has_paths = config.args_source is pytest.Config.ArgsSource.ARGS
     if selected := config.getoption("tier") or (None if has_paths else DEFAULT):
         config.hook.pytest_deselected(items=[item for item in items if tiers[item] != selected])
         items[:] = [item for item in items if tiers[item] == selected]
     if config.stash[SEED] is not None:
         items[:] = shuffled(items, config.stash[SEED])
+
+
+def _collects_everything(config: pytest.Config) -> bool:
+    return (
+        config.args_source is pytest.Config.ArgsSource.TESTPATHS
+        and config.getoption("tier") not in (SAFETY, SOAK)
+        and not any(config.getoption(name, None) for name in ("ignore", "ignore_glob", "lf"))
+    )
 
 
 def pytest_terminal_summary(config: pytest.Config, terminalreporter) -> None:
