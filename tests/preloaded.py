@@ -88,6 +88,11 @@ def console_script() -> Path:
     return _servers.console_script() if _servers is not None and _servers.is_enabled else CONSOLE_SCRIPT
 
 
+def forking_script() -> Path:
+    """Return the program that `console_script` gives a cluster test. It suits any test that runs several commands."""
+    return CONSOLE_SCRIPT if _servers is None else _servers.console_script()
+
+
 def search_path() -> str:
     """Return a value for PATH in which a shell finds `console_script()` and this environment's other programs."""
     return f"{console_script().parent}:{CONSOLE_SCRIPT.parent}:{os.environ['PATH']}"

@@ -33,7 +33,9 @@ def test_the_deterministic_core_uses_no_nondeterministic_constructs() -> None:
 
 @pytest.mark.integration
 def test_product_code_has_no_asserts_unbounded_queues_or_bare_layer_imports() -> None:
-    assert _findings(rules.product_files(), rules.assert_statements, rules.bare_floor_imports) == []
+    may_import_a_layer = rf"(from|import) (\S+( as \w+)?, )*({'|'.join(rules.FLOORS)})\b"
+    assert _findings(rules.files_matching("assert"), rules.assert_statements) == []
+    assert _findings(rules.files_matching(may_import_a_layer), rules.bare_floor_imports) == []
     assert _findings(rules.files_matching("Queue"), rules.unbounded_queues) == []
 
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import ast
 import importlib
+import re
 import subprocess
 import sys
 
 import pytest
 
 from consilium._aliases import ALIASES, PACKAGES
-from tests.architecture.rules import PROJECT, parse, product_files, statements
+from tests.architecture.rules import PROJECT, parse, product_files, source_of, statements
 from tests.tables import for_each
 
 
@@ -41,11 +42,19 @@ def test_python_runs_an_alias_as_a_program():
     assert subprocess.run(command, capture_output=True, text=True, check=True).stdout.startswith("consilium ")
 
 
+def possible_imports(source):
+    """Return every name that a `from` statement in the text might import. This is much faster than parsing."""
+    imports = re.findall(r"from ([\w.]+) import (\([^)]*\)|.*)", re.sub(r"#.*", "", source))
+    names = {f"{module}.{name}" for module, listed in imports for name in re.findall(r"\w+", listed)}
+    return names | {module for module, _ in imports}
+
+
 def test_the_product_imports_no_alias():
     aliases = {f"consilium.{name}" for name in (*ALIASES, *PACKAGES)}
     found = [
         f"{path.relative_to(PROJECT)}:{node.lineno}"
         for path in product_files()
+        if aliases & possible_imports(source_of(path))
         for node in statements(parse(path))
         if isinstance(node, ast.ImportFrom)
         and aliases & {node.module, *(f"{node.module}.{one.name}" for one in node.names)}

@@ -5,30 +5,27 @@ from __future__ import annotations
 import ast
 import re
 from functools import cache
+from pathlib import Path
 from typing import get_type_hints
 
 import msgspec
 import pytest
 
 from consilium.config.sections import SECTIONS, Config
-from tests.architecture.rules import parse, product_files, walk
+from tests.architecture.rules import parse, product_files, source_of, walk
 
 TAKES_CONFIG = re.compile(r"\bconfig: Config\b")
 
 
-def _attributes(tree: ast.AST) -> set[str]:
-    return {node.attr for node in walk(tree) if isinstance(node, ast.Attribute)}
-
-
 @cache
-def _read() -> set[str]:
-    """Attributes that the node and its FHIR endpoint read, and those that the sections' own properties read."""
-    return set().union(
-        *(
-            _attributes(parse(path))
-            for path in product_files("node", "gateway", "config", "ingest", "cli", "runtime", "testkit")
-        )
-    )
+def _attributes(path: Path) -> set[str]:
+    return {node.attr for node in walk(parse(path)) if isinstance(node, ast.Attribute)}
+
+
+def _is_read(key: str) -> bool:
+    """Return whether the node, its FHIR endpoint or a section's own property reads an attribute of this name."""
+    paths = product_files("node", "gateway", "config", "ingest", "cli", "runtime", "testkit")
+    return any(f".{key}" in source_of(path) and key in _attributes(path) for path in paths)
 
 
 def test_every_configuration_section_that_the_code_reads_exists() -> None:
@@ -59,4 +56,4 @@ def test_every_configuration_key_has_a_description(section: str) -> None:
 
 @pytest.mark.parametrize("section", SECTIONS)
 def test_every_configuration_key_is_used_by_the_code(section: str) -> None:
-    assert sorted(set(SECTIONS[section].__struct_fields__) - _read()) == []
+    assert [key for key in SECTIONS[section].__struct_fields__ if not _is_read(key)] == []

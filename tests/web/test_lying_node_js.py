@@ -18,6 +18,7 @@ from aiohttp import web
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
+from consilium.client.wallet.file import LOCAL_COST
 
 PASSPHRASE = "a sentence of several words"
 BYTES_MAX = 64 * 1024 * 1024
@@ -109,7 +110,7 @@ async def test_a_large_record_downloads_intact_although_one_custodian_corrupts_i
     where = {
         "genesis": consilium_cluster.genesis_path.read_text("utf-8"),
         "passphrase": PASSPHRASE,
-        "file": ada.wallet.sealed(PASSPHRASE).hex(),
+        "file": ada.wallet.sealed(PASSPHRASE, LOCAL_COST).hex(),
         "record": sent.record.hex(),
     }
     honest = consilium_cluster.clients[0].urls[0]
@@ -137,7 +138,7 @@ async def test_a_new_consent_is_listed_although_the_only_configured_node_hides_i
             nodes=[url],
             genesis=consilium_cluster.genesis_path.read_text("utf-8"),
             passphrase=PASSPHRASE,
-            file=ada.wallet.sealed(PASSPHRASE).hex(),
+            file=ada.wallet.sealed(PASSPHRASE, LOCAL_COST).hex(),
             grantee=lee.identity.hex(),
             purposes=["TREAT"],
         )
@@ -151,7 +152,7 @@ async def test_a_tampered_access_log_is_rejected_with_a_specific_error(
     where = {
         "genesis": consilium_cluster.genesis_path.read_text("utf-8"),
         "passphrase": PASSPHRASE,
-        "file": ada.wallet.sealed(PASSPHRASE).hex(),
+        "file": ada.wallet.sealed(PASSPHRASE, LOCAL_COST).hex(),
     }
     for _ in range(2):
         await sdk.disclosures.consult(ada, ada.identity)

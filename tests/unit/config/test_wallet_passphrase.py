@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import msgspec
@@ -21,6 +20,7 @@ from consilium.config.wallet_passphrase import wallet_passphrase
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime import files
+from tests.preloaded import forking_script
 
 pytestmark = pytest.mark.integration
 
@@ -128,7 +128,7 @@ def test_a_copied_wallet_does_not_open_without_the_pkcs11_token(folder, tmp_path
         return environment
 
     def run(environment, *arguments):
-        command = [sys.executable, "-m", "consilium", *map(str, arguments), "--json"]
+        command = [forking_script(), *map(str, arguments), "--json"]
         return subprocess.run(
             command, env=environment, capture_output=True, text=True, timeout=120, check=False
         )

@@ -24,6 +24,8 @@ ID = "a" * 32
 VALUES = (ID, 2 * ID, "Observation", "Consent", "AuditEvent", "ward", "1", f"proposed-{ID}", f"granted-{ID}")
 VALUES += (f"summary-{ID}", f"devices-{ID}", "order-sign", "Group")
 """Candidates for the variables in a route's path."""
+FOUND_VALUES = {}
+"""The values that matched each route in an earlier test, which later tests try first."""
 WITHOUT_SCOPE = ("/fhir/Subscription", "/staff/", "/smart/shift", "/apps/permissions")
 """Routes that return the requester's own subscriptions or permissions, or that only the portal may use."""
 
@@ -38,11 +40,13 @@ async def path_to(app, route):
     """Return a path that the router resolves to this route."""
     template = route.resource.canonical.removesuffix("{slash}")
     names = re.findall(r"{(\w+)}", template)
-    for values in itertools.product(VALUES, repeat=len(names)):
+    earlier_values = FOUND_VALUES.setdefault((route.method, template), [])
+    for values in itertools.chain(earlier_values, itertools.product(VALUES, repeat=len(names))):
         path = template.format(**dict(zip(names, values, strict=True)))
         if (
             await app.router.resolve(blank_request().clone(method=route.method, rel_url=path))
         ).route is route:
+            earlier_values[:] = [values]
             return path
     pytest.fail(f"add a value for {route.method} {template} to VALUES")
 
