@@ -69,7 +69,7 @@ class LinkTimer:
     """A link's heartbeat and timeout timer.
 
     `reading_s` and `sending_s` are the loop times at which a pending read or write began, or None. `on_beat` is called
-    after `beat_s` without sending, and `on_timeout` with the reason if the peer times out.
+    at most `beat_s` after the last write, and `on_timeout` with the reason if the peer times out.
     """
 
     __slots__ = (

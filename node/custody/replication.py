@@ -41,7 +41,7 @@ from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.verification import Findings, Verification
 from consilium.node.peers.port import Peers
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.periodic import until_next_round_s
+from consilium.runtime.periodic import next_round_s, until_next_round_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore, Place
@@ -206,7 +206,7 @@ class Replicator:
             next_block = self._next_block()
             try:
                 await self._catch_up()
-                if monotonic_s() - collected_s >= PAUSE_S:
+                if monotonic_s() >= next_round_s(collected_s, PAUSE_S):
                     collected_s = monotonic_s()
                     await in_vault_thread(self._collect)
                 logged_reason = ""

@@ -346,7 +346,7 @@ class Service:
         """See `NodeApi.subscribe`."""
         while True:
             next_block = self._waiters.next_block
-            page = await self._page(after, subject, STREAM_PAGE)
+            page = await self._page(after, subject, STREAM_PAGE, is_stream=True)
             for event_at in page:
                 if kinds is None or event_at.event.kind in kinds:
                     yield event_at
@@ -466,15 +466,19 @@ class Service:
         await self._custody.confirm()
         return custodian
 
-    async def _page(self, after: Cursor, subject: bytes | None, size: int) -> list[EventAt]:
+    async def _page(
+        self, after: Cursor, subject: bytes | None, size: int, *, is_stream: bool = False
+    ) -> list[EventAt]:
         """Read a page of events. A client that is near the tip is served from memory, without a thread."""
         start = Place(after.height, max(-1, min(after.index, EVENT_INDEX_LAST)))
         limit, store = min(size, EVENTS_PAGE), self._store
         await asyncio.sleep(0)  # A series of cached pages must not starve other tasks.
         rows: list[tuple[Place, Event]] | None
         if subject is not None:
+            # Every block wakes all streams, so their reads must not queue ahead of queries.
+            in_thread = asyncio.to_thread if is_stream else self._subject_reads.run
             read = partial(store.events_of, subject, start, limit)
-            rows = await self._subject_reads.run(read) if store.may_have_events(start) else []
+            rows = await in_thread(read) if store.may_have_events(start) else []
         elif (rows := store.cached_events(start, limit)) is None:
             rows = await asyncio.to_thread(store.events, start, limit)
         return [EventAt(Cursor(position.height, position.index), event) for position, event in rows]

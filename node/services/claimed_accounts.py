@@ -66,7 +66,7 @@ class ClaimedAccounts:
         for event in events:
             self._drop_secrets(event.subjects[0])
         is_behind, self._cursor = (
-            next_cursor.height < self._chain.tip.height and next_cursor != self._cursor,
+            next_cursor != self._cursor and self._chain.may_have_events(next_cursor),
             next_cursor,
         )
         if self._scan_cursor is not None:

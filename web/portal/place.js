@@ -72,8 +72,9 @@ class Place extends Part {
 
   updated(changed) {
     // One person's records must never stand under another person's name.
-    // A page that is not loaded yet takes a moment, and the previous page must not appear under its heading.
-    if (changed.has("patient") || (changed.has("page") && !customElements.get(this.page.element))) this.querySelector(".page").replaceChildren();
+    // A page that waits for its script or for the roles takes a moment, and the previous page must not appear under its heading.
+    const isDelayed = this.#isOthers || !customElements.get(this.page.element);
+    if (changed.has("patient") || (changed.has("page") && isDelayed)) this.querySelector(".page").replaceChildren();
     if (["page", "path", "session", "patient"].some((one) => changed.has(one))) this.#show();
   }
 

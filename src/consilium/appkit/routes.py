@@ -202,6 +202,7 @@ class Role:
 class Job:
     """Background work that repeats `interval_s` after its last run, while the network runs the application.
 
+    A run can start up to a second early, so that it shares a wake-up with other work.
     Only one of an institution's gateways runs a job at a time. If a run fails, the gateway logs it and repeats the job.
     """
 
