@@ -16,7 +16,7 @@ from tests.portal.conftest import (
     portal_is_built as portal_is_built,
     visitor as visitor,
 )
-from tests.portal.demo import demo_of
+from tests.portal.demo import demo_of, few_people
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400), pytest.mark.asyncio(loop_scope="session")]
 
@@ -26,7 +26,10 @@ VIEW = {"title": "Sex", "resource": "Patient", "select": [{"column": [{"name": "
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def demo(tmp_path_factory, portal_is_built):
-    async with demo_of(tmp_path_factory.mktemp("research"), "questions", "datasets") as started:
+    people = few_people(8, chart_size=6)  # The sixth resource is the first diagnosis.
+    async with demo_of(
+        tmp_path_factory.mktemp("research"), "questions", "datasets", people=people
+    ) as started:
         yield started
 
 
@@ -48,9 +51,7 @@ async def downloaded(page, button):
 
 async def switch(demo, visitor, name):
     """Load a page anew in a role's own window, which is much faster than another login."""
-    await demo.wait_level()
-    await visitor.turn_to("proofs")
-    await visitor.turn_to(name)
+    await demo.reopen(visitor, name)
     return visitor, visitor.page
 
 
