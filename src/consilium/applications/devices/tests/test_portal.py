@@ -49,10 +49,8 @@ def pressure(number: int, hour: int, high: int, low: int) -> StoredReading:
     )
 
 
-async def test_a_patient_sees_a_day_of_readings_in_the_portal(
-    consilium_cluster: Any, visitor: Visitor
-) -> None:
-    session, patient = consilium_cluster.session(0), consilium_cluster.patient.wallet
+async def test_a_patient_sees_a_day_of_readings_in_the_portal(one_node: Any, visitor: Visitor) -> None:
+    session, patient = one_node.session(0), one_node.patient.wallet
     day = [glucose(number) for number in range(288) if not 140 < number < 160]
     gap = Gap(1, 1, 141, 159, day[140].moment_ms, day[141].moment_ms)
     day += [pressure(1, 8, 141, 90), pressure(2, 20, 132, 84)]
@@ -66,7 +64,7 @@ async def test_a_patient_sees_a_day_of_readings_in_the_portal(
             session, patient.identity, [Payload(raw, daily_record.header(found), (GENERAL,))], unsorted=True
         )
 
-    await visitor.log_in(consilium_cluster, patient, "measured")
+    await visitor.log_in(one_node, patient, "measured")
     page = visitor.page
     await page.get_by_role("heading", name="Blood sugar").wait_for()
     await page.get_by_text("269 readings from").wait_for()

@@ -13,8 +13,10 @@ from playwright.async_api import Route, expect
 from consilium import sdk
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.model import permits, slip
+from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
+from tests.cluster.guests import admit_guest, two_hospitals as two_hospitals
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.conftest import (
     browser_program as browser_program,
@@ -25,33 +27,36 @@ from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
-PRACTICE, LINDEN, _, BOARD = range(4)
+PRACTICE, LINDEN = range(2)
 FILL = "**/staff/desk/prescription/fill"
 LOOK = "**/staff/desk/prescription/look"
 MEDICINES = (("Ramipril 5 mg", "60 tablets"), ("Ibuprofen 400 mg", "20 tablets"))
 
 
-async def accredited(cluster: Any, task: contract.Task, *who: bytes) -> None:
+async def accredited(cluster: Any, board: Session, task: contract.Task, *who: bytes) -> None:
     """The board says who may do what."""
-    board = cluster.session(BOARD)
-    for one in who:
-        await client.accredit(board, one, task, await board.tip_ms() + 365 * DAY_MS)
+    await cluster.wait_level()
+    until_ms = await board.tip_ms() + 365 * DAY_MS
+    await asyncio.gather(*(client.accredit(board, subject, task, until_ms) for subject in who))
 
 
 async def test_a_doctor_prescribes_and_a_pharmacist_dispenses_in_the_portal(
-    consilium_cluster: Any, visitor: Visitor, tmp_path: Path
+    two_hospitals: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
+    cluster = two_hospitals
+    board = await admit_guest([cluster.session(PRACTICE), cluster.session(LINDEN)], "Board", "issuer")
     lee, sam = (Wallet.create(name, "practitioner") for name in ("Dr Lee", "Sam"))
     doctor, pharmacist = await visitor.somebody_else(), await visitor.somebody_else()
-    async with endpoint_with(consilium_cluster, PRACTICE, lee):
-        practice = consilium_cluster.session(PRACTICE).identity
-        await accredited(consilium_cluster, "prescribe", practice, lee.identity)
-        await log_in(doctor, consilium_cluster, PRACTICE, "Dr Lee")
-        codes = [await _prescribed(doctor, lee, tmp_path, *one) for one in MEDICINES]
-    async with endpoint_with(consilium_cluster, LINDEN, sam):
-        linden = consilium_cluster.session(LINDEN).identity
-        await accredited(consilium_cluster, "dispense", linden, sam.identity)
-        await _fetched(consilium_cluster, visitor, pharmacist, *codes)
+    async with endpoint_with(cluster, PRACTICE, lee):
+        practice = cluster.session(PRACTICE).identity
+        await accredited(cluster, board, "prescribe", practice, lee.identity)
+        await log_in(doctor, cluster, PRACTICE, "Dr Lee")
+        codes = [await _prescribed(doctor, lee, tmp_path, *medicine) for medicine in MEDICINES]
+        await doctor.page.close()
+    async with endpoint_with(cluster, LINDEN, sam):
+        linden = cluster.session(LINDEN).identity
+        await accredited(cluster, board, "dispense", linden, sam.identity)
+        await _fetched(cluster, board, visitor, pharmacist, *codes)
 
 
 async def _prescribed(doctor: Visitor, lee: Wallet, folder: Path, medicine: str, amount: str) -> str:
@@ -95,7 +100,7 @@ def _chart() -> bytes:
 
 
 async def _fetched(
-    cluster: Any, patient: Visitor, pharmacist: Visitor, ramipril: str, ibuprofen: str
+    cluster: Any, board: Session, patient: Visitor, pharmacist: Visitor, ramipril: str, ibuprofen: str
 ) -> None:
     mine, counter = patient.page, pharmacist.page
     await sdk.fhir.import_bundle(cluster.session(PRACTICE), cluster.patient.wallet, _chart(), cluster.clients)
@@ -194,7 +199,6 @@ async def _fetched(
 
     # Of what nobody vouches for any more, the patient reads why, and the page has all the others.
     assert found[0].text is not None
-    board = cluster.session(BOARD)
     await client.accredit(board, found[0].text.doctor, "prescribe", 1)
     await patient.turn_to("medicines")
     await mine.get_by_text("prescription.not_accredited").first.wait_for()
