@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 from dataclasses import dataclass, field
 from typing import Any
@@ -18,6 +19,7 @@ WAIT_MINUTES = 10
 BORN = "1980-05-17"
 FIRST, SECOND = 0, 1
 CLERKS = ("Rosa Lindgren", "Felix Baumann")
+REGISTRAR = "Registrar"
 ROLE = "recovery.receptionist"
 AUTHENTICATOR = {
     "protocol": "ctap2",
@@ -39,10 +41,18 @@ class Hospitals:
     registrar: Caller = field(init=False)
     clerks: list[Caller] = field(init=False)
 
+    async def employ(self) -> None:
+        """Enrol the registrar and the clerks, and log them in."""
+        self.registrar, *self.clerks = await asyncio.gather(
+            self.gateways[FIRST].person(REGISTRAR),
+            *(gateway.person(name, ROLE) for gateway, name in zip(self.gateways, CLERKS, strict=True)),
+        )
+
     async def log_in(self) -> None:
-        """Get new tokens, which a test also needs after it has advanced the clock."""
-        self.registrar = await self.gateways[FIRST].person(f"Registrar {secrets.token_hex(4)}")
-        self.clerks = [await one.person(f"Clerk {secrets.token_hex(4)}", ROLE) for one in self.gateways]
+        """Get new tokens, which a test needs after it has advanced the clock."""
+        self.registrar.token = await self.gateways[FIRST].log_in(REGISTRAR)
+        for clerk, gateway, name in zip(self.clerks, self.gateways, CLERKS, strict=True):
+            clerk.token = await gateway.log_in(name)
 
     async def patient(self, given: str) -> tuple[bytes, str]:
         """Register a patient at the first hospital, and return the account and the record number."""

@@ -17,9 +17,7 @@ from consilium.applications.recovery.client import category_backup
 from consilium.applications.recovery.routes.recoveries import recovery_number
 from consilium.applications.recovery.tests.reception_desk import (
     BORN,
-    CLERKS,
     FIRST,
-    ROLE,
     SECOND,
     WAIT_MINUTES,
     Hospitals,
@@ -83,10 +81,8 @@ async def hospitals(portal_is_built):
         gateways = [
             await stack.enter_async_context(gateway_of(cluster, one, SETTINGS)) for one in (FIRST, SECOND)
         ]
-        for gateway, name in zip(gateways, CLERKS, strict=True):
-            await gateway.person(name, ROLE)
         both = Hospitals(cluster, gateways, servers)
-        await both.log_in()
+        await both.employ()
         yield both
 
 
