@@ -26,7 +26,7 @@ TIERS_OF_FLAG = {
 }
 SERIAL_TIERS = ("safety", "soak")
 """Each test of these tiers uses the whole machine."""
-PLUGINS = ("-p", "scripts._test_bar", "-p", "tests.preloaded")
+PLUGINS = ("-p", "scripts._test_bar", "-p", "scripts._test_ci", "-p", "tests.preloaded")
 WORKERS_MAX = 8
 CHANGED = "--changed"
 PATHS_SHOWN_MAX = 5
