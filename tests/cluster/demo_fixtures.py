@@ -10,18 +10,22 @@ from pathlib import Path
 
 import pytest
 
+from tests import preloaded
+
 COLUMNS = 80
 
 
 @pytest.fixture
 def home(tmp_path: Path) -> Iterator[Path]:
     yield tmp_path
-    run(tmp_path, "consilium demo --stop")
+    run(tmp_path, f"{preloaded.console_script()} demo --stop")
 
 
 def environment(home: Path) -> dict[str, str]:
     programs = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    return {"HOME": str(home), "PATH": programs, "COLUMNS": str(COLUMNS), "LC_ALL": "C.UTF-8"}
+    # A process is forked from a preloaded server only if it has the server's Python settings.
+    python = {name: value for name, value in os.environ.items() if name.startswith("PYTHON")}
+    return {**python, "HOME": str(home), "PATH": programs, "COLUMNS": str(COLUMNS), "LC_ALL": "C.UTF-8"}
 
 
 def run(home: Path, command: str) -> subprocess.CompletedProcess[str]:

@@ -6,27 +6,40 @@ import os
 import re
 import signal
 import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import chdir, contextmanager
 from pathlib import Path
+from tempfile import TemporaryFile
+from typing import Any, TextIO
 
 import pytest
 
+from consilium.testkit.cluster import processes
+from tests import preloaded
 from tests.cluster.demo_fixtures import COLUMNS, environment, home as home, run
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
 STOP_TIMEOUT_S = 60
+ERROR_BYTES_MAX = 65_536
 
 
-def begun(home: Path) -> subprocess.Popen[str]:
-    return subprocess.Popen(
-        ["consilium", "demo"],
-        cwd=home,
-        env=environment(home),
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        process_group=0,
-    )
+@contextmanager
+def begun(home: Path, spawn: Callable[..., Any]) -> Iterator[tuple[Any, TextIO, Callable[[], str]]]:
+    """Start a demo with `spawn`. Yield the process, its output, and a reader of its errors."""
+    reader, writer = os.pipe()
+    with open(reader, encoding="utf-8") as output, TemporaryFile() as errors:
+        with open(writer, "wb"), chdir(home):
+            demo = spawn(
+                [*processes.CONSILIUM, "demo"],
+                stdin=subprocess.DEVNULL,
+                stdout=writer,
+                stderr=errors.fileno(),
+                env=environment(home),
+                start_new_session=False,
+                process_group=0,
+            )
+        yield demo, output, lambda: os.pread(errors.fileno(), ERROR_BYTES_MAX, 0).decode()
 
 
 def processes_below(home: Path) -> list[str]:
@@ -65,26 +78,25 @@ def test_the_demo_runs_and_its_suggested_commands_work(home: Path) -> None:
     ("moment", "presses"), [("Four hospitals", 1), ("Four hospitals", 3), ("1. ", 3), ("4. ", 1)]
 )
 def test_interrupting_the_demo_leaves_no_processes_or_files(moment: str, presses: int, home: Path) -> None:
-    with begun(home) as demo:
-        assert demo.stdout is not None
-        next(line for line in demo.stdout if line.startswith(moment))
+    # An interrupt before the story meets the start of the nodes, so those processes must start as a user's do.
+    spawn = subprocess.Popen if moment == "Four hospitals" else processes.spawn
+    with begun(home, spawn) as (demo, output, errors):
+        next(line for line in output if line.startswith(moment))
         for _ in range(presses):
             os.killpg(demo.pid, signal.SIGINT)
-        _, errors = demo.communicate(timeout=STOP_TIMEOUT_S)
-    assert (demo.returncode, errors) == (130, "interrupted\n")
+        assert (demo.wait(STOP_TIMEOUT_S), errors()) == (130, "interrupted\n")
     assert processes_below(home) == []
     assert list(home.iterdir()) == []
 
 
 def test_a_second_demo_is_rejected_while_the_first_is_running(home: Path) -> None:
-    with begun(home) as first:
-        assert first.stdout is not None
-        next(first.stdout)
-        first.send_signal(signal.SIGSTOP)  # however slowly the second one starts
-        for command in ("consilium demo", "consilium demo --stop"):
-            second = run(home, command)
+    with begun(home, processes.spawn) as (first, output, errors):
+        next(output)
+        os.kill(first.pid, signal.SIGSTOP)  # however slowly the second one starts
+        for arguments in ("demo", "demo --stop"):
+            second = run(home, f"{preloaded.console_script()} {arguments}")
             assert second.returncode == 1
             assert "demo.busy" in second.stderr
-        first.send_signal(signal.SIGCONT)
-        _, complaint = first.communicate(timeout=STOP_TIMEOUT_S)
-    assert first.returncode == 0, complaint
+        os.kill(first.pid, signal.SIGCONT)
+        output.read()
+        assert first.wait(STOP_TIMEOUT_S) == 0, errors()
