@@ -45,11 +45,13 @@ class HeldBack(Mesh):
 
 def move_clock(folder: Path) -> None:
     """From now on this process lives on a host whose clock the file moves."""
-    true_ns = time.time_ns
+    true_ns, clock_file = time.time_ns, str(folder / CLOCK_FILE)
 
     def wrong_ns() -> int:
+        if not os.access(clock_file, os.F_OK):  # This is many times cheaper than a failed read.
+            return true_ns()
         try:
-            return true_ns() + int((folder / CLOCK_FILE).read_text() or 0) * 1_000_000
+            return true_ns() + int(Path(clock_file).read_text() or 0) * 1_000_000
         except FileNotFoundError:
             return true_ns()
 

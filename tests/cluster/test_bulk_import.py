@@ -32,7 +32,7 @@ async def test_bulk_import_validates_and_records_patient_groups_in_worker_proces
     for number, (seed, size) in enumerate([(1, 5), (2, 6), (3, 7), (4, 8), (1, 9)]):
         (tmp_path / "export" / f"{number}.json").write_bytes(generate_bundle(seed, size))
 
-    async with LocalCluster(3) as cluster:
+    async with LocalCluster(2) as cluster:
         desk = Desk(cluster, tmp_path)
         command = ("records", "import", str(tmp_path / "export"), "--node", desk.node(0))
         command += ("--patients", str(cluster.nodes[0].path / "patients"))

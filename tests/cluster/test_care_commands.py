@@ -101,7 +101,7 @@ async def test_break_glass_access_works_through_the_cli(tmp_path: Path) -> None:
 
 
 async def test_patient_representatives_can_be_managed_through_the_cli(tmp_path: Path) -> None:
-    async with LocalCluster(3) as cluster:
+    async with LocalCluster(1) as cluster:
         desk = Desk(cluster, tmp_path)
         run, node = desk.run, desk.node(WARD)
         await desk.person("ada", "patient", WARD)

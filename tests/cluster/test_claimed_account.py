@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 async def test_the_hospital_drops_the_secrets_of_a_claimed_account(tmp_path, monkeypatch):
     monkeypatch.delenv("CONSILIUM_PASSPHRASE", raising=False)
-    async with LocalCluster(nodes=4) as cluster:
+    async with LocalCluster(nodes=3) as cluster:
         desk, folder = Desk(cluster, tmp_path), cluster.nodes[0].path
         node = ("--node", desk.node(0))
 

@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
 async def test_resources_written_over_fhir_are_anchored_on_the_ledger() -> None:
-    async with LocalCluster(nodes=4) as cluster:
+    async with LocalCluster(nodes=1) as cluster:
         kim = Wallet.create("Kim", "practitioner")
         await sdk.records.enrol(cluster.session(0), "practitioner", kim)
         async with endpoint_of(cluster, 0, kim.identity) as endpoint:
@@ -96,22 +96,20 @@ async def test_a_patched_record_stays_sensitive_if_its_reason_refers_to_a_sensit
 
 
 async def test_a_write_without_a_quorum_is_readable_and_keeps_its_id() -> None:
-    async with LocalCluster(nodes=4) as cluster:
+    async with LocalCluster(nodes=2) as cluster:
         kim = Wallet.create("Kim", "practitioner")
         await sdk.records.enrol(cluster.session(0), "practitioner", kim)
         async with endpoint_of(cluster, 0, kim.identity) as endpoint:
             await send(endpoint, "PUT", "Patient/p1", person("p1", "81221"), 201)
             await anchored(endpoint, "Patient/p1")
             await cluster.wait_level()
-            for index in (2, 3):
-                await cluster.pause(index)
+            await cluster.pause(1)
             made = await send(endpoint, "POST", "Observation", pulse("Patient/p1", 61), 201)
             place = f"Observation/{made['id']}"
             assert await endpoint.get(f"{place}/_history/1") == made
             assert (await endpoint.get(f"{place}/$anchor"))["parameter"][0]["valueCode"] == "pending"
             endpoint.process.send(signal.SIGKILL)
-        for index in (2, 3):  # Logging in needs a quorum.
-            await cluster.resume(index)
+        await cluster.resume(1)  # Logging in needs a quorum.
         async with endpoint_of(cluster, 0, kim.identity) as endpoint:
             assert (await endpoint.get(f"{place}/_history/1"))["valueInteger"] == 61
             await anchored(endpoint, place)

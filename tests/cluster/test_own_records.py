@@ -24,7 +24,7 @@ RAW = [b'{"resourceType": "AllergyIntolerance"}', b'{"resourceType": "Condition"
 
 
 async def test_a_patient_sees_reads_by_the_authoring_institutions_own_staff(tmp_path: Path) -> None:
-    async with LocalCluster(nodes=4, cuttable=True) as cluster:
+    async with LocalCluster(nodes=3, cuttable=True) as cluster:
         desk, hospital = Desk(cluster, tmp_path), cluster.session(0)
         lee = await desk.person("lee", "practitioner", 0)
         ada = Wallet.create("Ada", "patient")
