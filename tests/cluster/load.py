@@ -22,13 +22,14 @@ POLL_S = 0.02
 
 class Load:
     """Commits by way of some nodes, one after the other at each, until the end of the block. `pause_s` is between two
-    of a node."""
+    of a node, unless the test waits for a commit. A long pause therefore keeps the load small on a slow machine."""
 
-    def __init__(self, cluster: LocalCluster, nodes: Sequence[int], pause_s: float = POLL_S) -> None:
+    def __init__(self, cluster: LocalCluster, nodes: Sequence[int], pause_s: float = 0.0) -> None:
         self._cluster = cluster
         self._nodes = nodes
         self._pause_s = pause_s
         self._tasks: list[asyncio.Task[None]] = []
+        self._is_awaited = asyncio.Event()
         self.acknowledged: list[tuple[float, bytes]] = []
         """When (monotonic seconds), and the transaction's id."""
 
@@ -52,16 +53,28 @@ class Load:
             with contextlib.suppress(Refused, TimeoutError):
                 done = await self._cluster.commit(index, timeout_s=COMMIT_TIMEOUT_S)
                 self.acknowledged.append((time.monotonic(), done.id))
-            await asyncio.sleep(self._pause_s)
+            await asyncio.sleep(POLL_S)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self._pause_s):
+                    await self._is_awaited.wait()
+
+    async def _hurry_until(self, condition: Callable[[], bool], timeout_s: float) -> None:
+        self._is_awaited.set()
+        try:
+            await until(condition, timeout_s)
+        finally:
+            self._is_awaited.clear()
 
     async def more(self, count: int, timeout_s: float = 60.0) -> None:
         """Wait until so many further transactions are acknowledged."""
         reached = len(self.acknowledged) + count
-        await until(lambda: len(self.acknowledged) >= reached, timeout_s)
+        await self._hurry_until(lambda: len(self.acknowledged) >= reached, timeout_s)
 
     async def resumed_s(self, since_s: float) -> float:
         """Wait for an acknowledgement after `since_s`; how long after, in seconds."""
-        await until(lambda: bool(self.acknowledged) and self.acknowledged[-1][0] >= since_s, RESUME_S_MAX)
+        await self._hurry_until(
+            lambda: bool(self.acknowledged) and self.acknowledged[-1][0] >= since_s, RESUME_S_MAX
+        )
         return next(at_s for at_s, _ in self.acknowledged if at_s >= since_s) - since_s
 
     async def nothing_lost(self, nodes: Sequence[int]) -> None:

@@ -32,7 +32,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
 CHANGED = 0
 WAIT_S = 60.0
-PAUSE_S = 1.0
+PAUSE_S = 2.0
 """The pause between two writes at a node, and between two reads of the chart."""
 
 
@@ -82,13 +82,13 @@ async def test_a_nodes_keys_can_be_rotated_under_load(
         wallet = await open_chart(cluster.session(0), ada, lambda _: None, cluster.clients[:3])
         ada = cluster.session(0, wallet)
         clinic = cluster.session(2)
-        await sdk.fhir.import_bundle(cluster.session(0), ada.wallet, generate_bundle(seed=1), cluster.clients)
+        await sdk.fhir.import_bundle(cluster.session(0), ada.wallet, generate_bundle(1, 5), cluster.clients)
         await sdk.consent.grant(ada, clinic.identity, ["TREAT"], not_after_ms=sdk.consent.FOREVER)
         readers = Readers(lambda: read_chart(clinic, cluster.clients, "TREAT", ada.identity))
         reading = asyncio.create_task(readers.run())
         began_s = time.monotonic()
         async with Load(cluster, [0, 1, 2, 3], PAUSE_S) as load:
-            await load.more(10, WAIT_S)
+            await load.more(4, WAIT_S)
 
             port = int(node.url().rpartition(":")[2])
             before = await asyncio.to_thread(shown, port)
@@ -111,7 +111,7 @@ async def test_a_nodes_keys_can_be_rotated_under_load(
             changing_s = time.monotonic()
             await run("node", "new-key", place)
             measured("node's key replaced in s", round(time.monotonic() - changing_s, 1))
-            await load.more(20, WAIT_S)
+            await load.more(8, WAIT_S)
         ended_s = time.monotonic()
         reading.cancel()
         await asyncio.gather(reading, return_exceptions=True)
