@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+import pytest_asyncio
 
 from scripts import _portal
 from tests.gateway_clients.clinic import Clinic, opened
@@ -13,7 +14,7 @@ from tests.gateway_clients.clinic import Clinic, opened
 HERE = Path(__file__).parent
 
 
-@pytest.fixture
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def clinic() -> AsyncIterator[Clinic]:
     """See `clinic.opened`."""
     async with opened() as made:

@@ -13,7 +13,7 @@ from scripts import _portal
 from tests.gateway_clients import clients_in_python
 from tests.gateway_clients.clinic import RECORDS, Clinic
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="module")]
 
 TIMEOUT_S = 60
 

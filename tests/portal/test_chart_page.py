@@ -40,30 +40,30 @@ def known_here() -> bytes:
 
 
 async def test_a_clinician_finds_a_chart_requests_access_and_reads_it(
-    consilium_cluster: Any, visitor: Visitor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    two_nodes: Any, visitor: Visitor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONSILIUM_INTAKE_RECORD_NUMBER_SYSTEMS", NUMBERS)
-    page, ada, desk = visitor.page, consilium_cluster.patient, Desk(consilium_cluster, tmp_path)
+    page, ada, desk = visitor.page, two_nodes.patient, Desk(two_nodes, tmp_path)
     (tmp_path / "ada.wallet").write_bytes(ada.wallet.sealed(PASSPHRASE, CHEAP))
     (tmp_path / "ada.json").write_bytes(known_here())
     own = ("--node", desk.node(CLINIC), "--patient-wallet", desk.file("ada.wallet"))
     await desk.run("records", "import", desk.file("ada.json"), *own)
-    ben = await consilium_cluster.new_patient("Ben")
-    hospital = consilium_cluster.session(HOSPITAL)
+    ben = await two_nodes.new_patient("Ben")
+    hospital = two_nodes.session(HOSPITAL)
     for one in (ada, ben):
-        await sdk.fhir.import_bundle(hospital, one.wallet, findings(), consilium_cluster.clients)
-    clinic = consilium_cluster.institution(CLINIC).identity
+        await sdk.fhir.import_bundle(hospital, one.wallet, findings(), two_nodes.clients)
+    clinic = two_nodes.institution(CLINIC).identity
     await sdk.consent.grant(ada, clinic, ["TREAT"], not_after_ms=await ada.tip_ms() + DAY_MS)
     people = [
         {"entity": {"reference": f"Patient/{one.identity.hex()}", "display": name}}
         for one, name in ((ada, "Ada Lovelace"), (ben, "Ben Olsen"))
     ]
     ward = {"resourceType": "Group", "id": "ward-3", "type": "person", "actual": True, "name": "Ward 3"}
-    with database_of(consilium_cluster.nodes[CLINIC].path) as database:
+    with database_of(two_nodes.nodes[CLINIC].path) as database:
         PatientListStore(database).write("Group", "ward-3", {**ward, "member": people})
 
-    async with endpoint_with(consilium_cluster, CLINIC, Wallet.create("Dr Lee", "practitioner")):
-        await log_in(visitor, consilium_cluster, CLINIC, "Dr Lee")
+    async with endpoint_with(two_nodes, CLINIC, Wallet.create("Dr Lee", "practitioner")):
+        await log_in(visitor, two_nodes, CLINIC, "Dr Lee")
         await page.get_by_role("link", name="Ben Olsen").wait_for()
         await page.locator("input[name=typed]:focus").wait_for()
         await visitor.look("patients")

@@ -61,8 +61,8 @@ def hostile_html(url: str) -> bytes:
       {"<p>The lungs are clear.</p>" * 30}<p>Last finding</p></body></html>""".encode("cp1256")
 
 
-async def test_documents_are_read_in_the_page(consilium_cluster, visitor, tracker) -> None:
-    cluster, page, (url, requested) = consilium_cluster, visitor.page, tracker
+async def test_documents_are_read_in_the_page(one_node, visitor, tracker) -> None:
+    cluster, page, (url, requested) = one_node, visitor.page, tracker
     script = f"/OpenAction<</S/JavaScript/JS(app.launchURL('{url}/pdf'))>>"
     drawing = f"""<svg xmlns="http://www.w3.org/2000/svg" width="40" height="40"><image href="{url}/drawing"/>
       <script>fetch("{url}/drawing-script")</script></svg>"""

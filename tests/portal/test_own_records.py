@@ -73,8 +73,8 @@ async def add_cards(patient, *issuers):
     )
 
 
-async def test_a_patient_adds_each_kind_of_record_once(consilium_cluster, visitor, tmp_path):
-    cluster, ada, page = consilium_cluster, consilium_cluster.patient, visitor.page
+async def test_a_patient_adds_each_kind_of_record_once(one_node, visitor, tmp_path):
+    cluster, ada, page = one_node, one_node.patient, visitor.page
     await visitor.log_in(cluster, ada.wallet, "uploads")
     await visitor.look("uploads")
     await page.set_viewport_size({"width": PHONE, "height": 844})
@@ -278,12 +278,10 @@ async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_clust
     await expect(page.locator("cs-corrections")).to_contain_text("It has been replaced or removed")
 
 
-async def test_the_emergency_card_opens_offline_until_it_is_removed(consilium_cluster, visitor):
-    cluster, page = consilium_cluster, visitor.page
+async def test_the_emergency_card_opens_offline_until_it_is_removed(one_node, visitor):
+    cluster, page = one_node, visitor.page
     await import_chart(cluster, allergy("Penicillin"), medication("Ramipril"), SENSITIVE)
-    await visitor.go(cluster, 3)
-    await visitor.open_file(cluster.patient.wallet)
-    await visitor.turn_to("offline")
+    await visitor.log_in(cluster, cluster.patient.wallet, "offline")
     stored = "() => localStorage.getItem('consilium.emergency-cards')"
     assert await page.evaluate(stored) is None
     await visitor.look("emergency-card")
@@ -316,7 +314,7 @@ async def test_the_emergency_card_opens_offline_until_it_is_removed(consilium_cl
     await page.wait_for_function(f"() => ({stored})().includes('Latex')")
     portal = page.url.partition("#")[0]
     await page.goto("about:blank")
-    await cluster.stop_node(3)
+    await cluster.stop_node(0)
     await page.goto(portal)
     await page.get_by_text("The portal cannot be reached").wait_for()
     text = await page.locator(".emergency-card").inner_text()

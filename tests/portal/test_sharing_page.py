@@ -23,8 +23,8 @@ from consilium.contracts.access.disclosures import ConsultAccounting
 from consilium.contracts.registry import operation
 from consilium.formats.national_identifiers import official_number
 from consilium.testkit.synthetic.patients import generate_bundle
-from tests.cluster.emergencies import RECORDS, employ, until
-from tests.portal.records_fixtures import saved
+from tests.cluster.emergencies import RECORDS, employ
+from tests.portal.records_fixtures import saved, wait_for_log_entry
 from tests.portal.visitor import PASSPHRASE, Visitor
 
 LINES = 250
@@ -37,7 +37,7 @@ async def test_a_patient_shares_records_and_sees_who_read_them(
 ) -> None:
     page, ada = visitor.page, consilium_cluster.patient
     ward, clinic = consilium_cluster.session(0), consilium_cluster.session(1)
-    await sdk.fhir.import_bundle(ward, ada.wallet, generate_bundle(seed=1), consilium_cluster.clients)
+    await sdk.fhir.import_bundle(ward, ada.wallet, generate_bundle(1, 12), consilium_cluster.clients)
 
     async def read() -> int:
         return len(await sdk.charts.read_chart(clinic, consilium_cluster.clients, "TREAT", ada.identity))
@@ -72,12 +72,7 @@ async def test_a_patient_shares_records_and_sees_who_read_them(
     await sdk.patients.register(ward, ada.identity, number, members)
     await sdk.patients.find(clinic, number, await sdk.patients.all_members(clinic))
 
-    async def told() -> int:
-        await visitor.turn_to("wallet")
-        await visitor.turn_to("access")
-        return await page.get_by_text(f"node-1 read {count} records for treatment.").count()
-
-    await until(told, "the custodian reports what it handed out")
+    await wait_for_log_entry(visitor, f"node-1 read {count} records for treatment.")
     await page.get_by_text("Checked on this device, complete up to").wait_for()
     await page.get_by_text("Read by staff of the hospital that wrote it (1)").click()
     await page.get_by_text("Dr. Lee, node-0 read 1 record for treatment.").wait_for()
@@ -98,12 +93,12 @@ async def test_a_patient_shares_records_and_sees_who_read_them(
 
 
 async def test_the_page_detects_a_node_that_omits_an_access_log_entry(
-    consilium_cluster: Any, visitor: Visitor
+    two_nodes: Any, visitor: Visitor
 ) -> None:
-    page, ada = visitor.page, consilium_cluster.patient
+    page, ada = visitor.page, two_nodes.patient
     curious = operation("disclosure.consult", ConsultAccounting(ada.identity, None))
-    await consilium_cluster.session(1).submit([curious] * LINES)
-    await visitor.log_in(consilium_cluster, ada.wallet, "access")
+    await two_nodes.session(1).submit([curious] * LINES)
+    await visitor.log_in(two_nodes, ada.wallet, "access")
     await page.get_by_text("Checked on this device").wait_for()
     rows = page.get_by_text("node-1 wanted to see this list and was refused.")
     assert await rows.count() < LINES  # the others are drawn when somebody gets there
@@ -127,10 +122,10 @@ async def test_the_page_detects_a_node_that_omits_an_access_log_entry(
 
 
 async def test_a_reloaded_page_reports_the_outcome_of_a_pending_change(
-    consilium_cluster: Any, visitor: Visitor
+    two_nodes: Any, visitor: Visitor
 ) -> None:
-    page, ada = visitor.page, consilium_cluster.patient
-    await visitor.log_in(consilium_cluster, ada.wallet, "sharing")
+    page, ada = visitor.page, two_nodes.patient
+    await visitor.log_in(two_nodes, ada.wallet, "sharing")
 
     async def silent(route: Route) -> None:
         if "transaction.wait" not in (route.request.post_data or ""):
@@ -139,7 +134,7 @@ async def test_a_reloaded_page_reports_the_outcome_of_a_pending_change(
     await visitor.intercept("**/rpc", silent)
     await page.get_by_role("button", name="Block someone").click()
     dialog = page.get_by_role("dialog")
-    await dialog.get_by_label("Who?").select_option(label="node-2")
+    await dialog.get_by_label("Who?").select_option(label="node-1")
     async with page.expect_request(lambda one: "transaction.wait" in (one.post_data or "")):
         await dialog.get_by_role("button", name="Block them").click()
     await page.reload()
@@ -147,17 +142,17 @@ async def test_a_reloaded_page_reports_the_outcome_of_a_pending_change(
     await page.get_by_label("Passphrase").fill(PASSPHRASE)
     await page.keyboard.press("Enter")
     await page.get_by_text("Your change was saved.").wait_for()
-    await page.get_by_text("node-2 may not read anything").wait_for()
+    await page.get_by_text("node-1 may not read anything").wait_for()
 
 
-async def test_a_guardian_manages_her_childs_records(consilium_cluster: Any, visitor: Visitor) -> None:
-    page, child = visitor.page, consilium_cluster.patient
-    mother = await consilium_cluster.new_patient("Grace")
+async def test_a_guardian_manages_her_childs_records(two_nodes: Any, visitor: Visitor) -> None:
+    page, child = visitor.page, two_nodes.patient
+    mother = await two_nodes.new_patient("Grace")
     next_year = datetime.fromtimestamp(await child.tip_ms() / 1000, UTC).year + 1
     ends_ms = int(datetime(next_year + 1, 1, 1, tzinfo=UTC).timestamp()) * 1000
     body = await representation.appointment(child, mother.identity, "guardian", ends_ms)
     await representation.appoint(child, body)
-    ward = consilium_cluster.session(0)
+    ward = two_nodes.session(0)
     named = json.dumps(
         {"resourceType": "Patient", "name": [{"given": ["Adele"], "family": "Hopper"}]}
     ).encode()
@@ -166,8 +161,8 @@ async def test_a_guardian_manages_her_childs_records(consilium_cluster: Any, vis
         for content, kind in ((RECORDS[0], "Condition"), (named, "Patient"))
     ]
     await records.import_records(ward, child.identity, payloads)
-    dora, sam = [await employ(consilium_cluster, 1, 3, name) for name in ("dora", "sam")]
-    clinician = consilium_cluster.session(1, dora.wallet)
+    dora, sam = [await employ(two_nodes, 1, 0, name) for name in ("dora", "sam")]
+    clinician = two_nodes.session(1, dora.wallet)
     await emergency.declare(
         clinician,
         child.identity,
@@ -177,9 +172,9 @@ async def test_a_guardian_manages_her_childs_records(consilium_cluster: Any, vis
         second=sam.wallet,
         second_credential=sam.licence,
     )
-    await sdk.charts.read_chart(clinician, consilium_cluster.clients, emergency.PURPOSE, child.identity)
+    await sdk.charts.read_chart(clinician, two_nodes.clients, emergency.PURPOSE, child.identity)
 
-    await visitor.log_in(consilium_cluster, mother.wallet, "access")
+    await visitor.log_in(two_nodes, mother.wallet, "access")
     await page.get_by_text("No one has asked for them so far.").wait_for()
     await page.get_by_label("Whose records?").select_option(index=1)
     await page.get_by_text("Opened in an emergency").wait_for()

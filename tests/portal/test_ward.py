@@ -20,16 +20,16 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
 async def test_two_clinicians_use_break_glass_access_and_no_note_is_lost(
-    consilium_cluster: Any, visitor: Visitor, tmp_path: Path
+    two_nodes: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
-    cluster, page = consilium_cluster, visitor.page
+    cluster, page = two_nodes, visitor.page
     ada = cluster.patient
     await sdk.fhir.import_bundle(cluster.session(0), ada.wallet, chart(), cluster.clients)
     lee, kim = Wallet.create("Dr Lee", "practitioner"), Wallet.create("Dr Kim", "practitioner")
     async with endpoint_with(cluster, 1, lee, kim):
         for one in (lee, kim):
             until_ms = int(time.time() * 1_000) + DAY_MS
-            await sdk.credentials.issue(cluster.session(2), one.identity, "licence", until_ms, holder=one)
+            await sdk.credentials.issue(cluster.session(0), one.identity, "licence", until_ms, holder=one)
 
         await log_in(visitor, cluster, 1, "Dr Lee")
         await visitor.turn_to(f"glass/{ada.identity.hex()}")
