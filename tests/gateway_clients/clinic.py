@@ -39,13 +39,14 @@ class Clinic:
 
 @asynccontextmanager
 async def treated() -> AsyncIterator[Treated]:
-    """A real network of four."""
-    async with LocalCluster(nodes=4) as cluster:
+    """Start a real network of the hospital and the clinic."""
+    async with LocalCluster(nodes=2) as cluster:
         ada, lee = Wallet.create("Ada", "patient"), Wallet.create("Lee", "practitioner")
         kept: list[Wallet] = []
         bundle = generate_bundle(1, RECORDS)
-        custodians = cluster.clients[:3]
-        await sdk.fhir.import_bundle(cluster.session(HOSPITAL), ada, bundle, custodians, save=kept.append)
+        await sdk.fhir.import_bundle(
+            cluster.session(HOSPITAL), ada, bundle, cluster.clients, save=kept.append
+        )
         await sdk.records.enrol(cluster.session(CLINIC), "practitioner", lee)
         owner, clinic = cluster.session(HOSPITAL, kept[-1]), cluster.session(CLINIC)
         await sdk.consent.grant(

@@ -88,11 +88,11 @@ async def answer_too_late(visitor: Visitor, fhir: str, redirect: str) -> None:
 async def test_a_patient_approves_and_revokes_an_app(
     npm_clients: Path, visitor: Visitor, tmp_path: Path
 ) -> None:
-    async with LocalCluster(nodes=4) as cluster, site_of(npm_clients) as site:
+    async with LocalCluster(nodes=2) as cluster, site_of(npm_clients) as site:
         saved: list[Wallet] = []
         ada, bundle = Wallet.create("Ada", "patient"), chart()
         await sdk.fhir.import_bundle(
-            cluster.session(HOSPITAL), ada, bundle, cluster.clients[:3], save=saved.append
+            cluster.session(HOSPITAL), ada, bundle, cluster.clients, save=saved.append
         )
         desk = Desk(cluster, tmp_path)
         registration = ("--name", NAME, "--redirect", f"{site}/app.html", "--for-patients")
@@ -100,6 +100,7 @@ async def test_a_patient_approves_and_revokes_an_app(
         async with endpoint_of(cluster, CLINIC, None, origins=site) as endpoint:
             await cluster.wait_level()
             page = visitor.page
+            await visitor.save_data()
             await page.goto(f"{site}/app.html?iss={endpoint.url}&offline")
             await visitor.open_file(saved[-1])
             portal = page.url.partition("#")[0]

@@ -1,6 +1,8 @@
-"""Fixtures and sample data that `test_portal_listener.py` shares with other test modules."""
+"""A network whose first node serves the portal on a listener of its own."""
 
-import pytest
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
@@ -8,20 +10,13 @@ from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.shared_cluster import SharedCluster
 
 
-@pytest.fixture(scope="module")
-def network(tmp_path_factory):
+@contextmanager
+def network_with_listener(size: int, parent: Path) -> Iterator[tuple[SharedCluster, str]]:
+    """Start a network in a new folder below `parent`, and yield it with the listener's address."""
     with reserve_port("127.0.0.1", 0) as port:
 
         def configure(cluster):
             change_config(cluster.nodes[0].path / CONFIG_FILE, {"rpc.portal_port": str(port)}, {})
 
-        with SharedCluster(
-            folder=tmp_path_factory.mktemp("listener") / "cluster", prepare=configure
-        ) as cluster:
+        with SharedCluster(size, parent / "cluster", prepare=configure) as cluster:
             yield cluster, f"http://localhost:{port}"
-
-
-@pytest.fixture
-def cluster(network):
-    with network[0].for_one_test() as running:
-        yield running

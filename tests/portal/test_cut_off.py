@@ -35,14 +35,14 @@ def forgive(visitor: Visitor, *statuses: int) -> None:
 
 
 async def test_an_emergency_code_expires_for_both_clinicians_and_can_be_renewed(
-    consilium_cluster: Any, visitor: Visitor, tmp_path: Path
+    two_nodes: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
-    cluster, page = consilium_cluster, visitor.page
+    cluster, page = two_nodes, visitor.page
     lee, kim = Wallet.create("Dr Lee", "practitioner"), Wallet.create("Dr Kim", "practitioner")
     async with endpoint_with(cluster, 1, lee, kim):
         for one in (lee, kim):
             until_ms = await cluster.patient.tip_ms() + DAY_MS
-            await sdk.credentials.issue(cluster.session(2), one.identity, "licence", until_ms, holder=one)
+            await sdk.credentials.issue(cluster.session(0), one.identity, "licence", until_ms, holder=one)
         await log_in(visitor, cluster, 1, "Dr Lee")
         await visitor.turn_to(f"glass/{cluster.patient.identity.hex()}")
         await page.get_by_role("button", name="A life is in danger").click()
@@ -90,9 +90,9 @@ async def test_an_emergency_code_expires_for_both_clinicians_and_can_be_renewed(
 
 
 async def test_a_draft_survives_when_the_hospital_ends_the_login_session(
-    consilium_cluster: Any, visitor: Visitor
+    two_nodes: Any, visitor: Visitor
 ) -> None:
-    cluster, page = consilium_cluster, visitor.page
+    cluster, page = two_nodes, visitor.page
     provider = Provider(subject="Dr Lee")
     async with serving(provider.routes()) as provider.issuer:
         login = {"issuer": provider.issuer, "client_id": "consilium"}
@@ -137,8 +137,8 @@ async def test_a_draft_survives_when_the_hospital_ends_the_login_session(
             forgive(visitor, 401, 403)
 
 
-async def test_two_windows_keep_two_patients_data_separate(consilium_cluster: Any, visitor: Visitor) -> None:
-    cluster = consilium_cluster
+async def test_two_windows_keep_two_patients_data_separate(two_nodes: Any, visitor: Visitor) -> None:
+    cluster = two_nodes
     ada, ben = cluster.patient, await cluster.new_patient("Ben")
     clinic = cluster.institution(1).identity
     for one in (ada, ben):
@@ -199,10 +199,8 @@ async def test_two_windows_keep_two_patients_data_separate(consilium_cluster: An
         await windows[1].page.goto("about:blank")  # the chart there would miss the endpoint
 
 
-async def test_drafts_from_two_windows_on_one_patient_are_merged(
-    consilium_cluster: Any, visitor: Visitor
-) -> None:
-    cluster, who = consilium_cluster, consilium_cluster.patient.identity.hex()
+async def test_drafts_from_two_windows_on_one_patient_are_merged(two_nodes: Any, visitor: Visitor) -> None:
+    cluster, who = two_nodes, two_nodes.patient.identity.hex()
     async with endpoint_with(cluster, 1, Wallet.create("Dr Lee", "practitioner")):
         windows = [visitor, await visitor.another_window()]
         for window in windows:
@@ -229,12 +227,10 @@ async def test_drafts_from_two_windows_on_one_patient_are_merged(
         forgive(visitor, 403, 409)
 
 
-async def test_locking_the_page_removes_the_wallet_from_the_session(
-    consilium_cluster: Any, visitor: Visitor
-) -> None:
+async def test_locking_the_page_removes_the_wallet_from_the_session(one_node: Any, visitor: Visitor) -> None:
     """Also on a page that everybody may read."""
     page, held = visitor.page, "() => Boolean(document.querySelector('cs-place').session.wallet)"
-    await visitor.log_in(consilium_cluster, consilium_cluster.patient.wallet, "network")
+    await visitor.log_in(one_node, one_node.patient.wallet, "network")
     assert await page.evaluate(held)
     await page.get_by_role("button", name="Lock", exact=True).click()
     await page.get_by_role("button", name="Lock", exact=True).wait_for(state="detached")

@@ -18,13 +18,17 @@ from consilium.ledger.genesis import genesis_to_json
 from tests.cluster.desk import Desk
 from tests.cluster.export_fixtures import CLINIC, INSURER, SCAN, check_manifests, fill_chart, payload
 from tests.cluster.own_records_fixtures import PASSPHRASE
-from tests.portal import portal_listener_fixtures
+from tests.portal.portal_listener_fixtures import network_with_listener
 from tests.portal.records_fixtures import saved
 from tests.unit.client.operations.charts.export_verification_fixtures import continue_chain
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.xdist_group("portal export")]
 
-network, cluster = portal_listener_fixtures.network, portal_listener_fixtures.cluster
+
+@pytest.fixture
+def cluster(tmp_path):
+    with network_with_listener(4, tmp_path) as (running, _), running.for_one_test():
+        yield running
 
 
 def note(name, *classes, text=b"<img src=x>"):

@@ -45,11 +45,11 @@ async def read_chart(browser: Firefox, address: str) -> None:
     await browser.send("frame", id=None)
 
 
-async def test_a_clinician_and_a_patient_read_a_chart(consilium_cluster, portal_is_built, tmp_path) -> None:
+async def test_a_clinician_and_a_patient_read_a_chart(two_nodes, portal_is_built, tmp_path) -> None:
     program, driver = shutil.which("firefox-esr") or shutil.which("firefox"), shutil.which("geckodriver")
     if program is None or driver is None:
         pytest.skip("Firefox or geckodriver is not installed; .ci/install-tools installs both")
-    cluster, ada = consilium_cluster, consilium_cluster.patient
+    cluster, ada = two_nodes, two_nodes.patient
     await import_chart(
         cluster,
         allergy("Penicillin"),

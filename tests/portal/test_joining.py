@@ -17,9 +17,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 FIRST_VIEW_BYTES_MAX = 200_000
 
 
-async def test_a_new_patient_signs_up_with_a_code(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_a_new_patient_signs_up_with_a_code(one_node: Any, visitor: Visitor) -> None:
     page = visitor.page
-    await visitor.go(consilium_cluster)
+    await visitor.go(one_node)
     await page.get_by_role("button", name="I am new here").wait_for()
     assert 0 < await page.evaluate(BYTES_LOADED_SCRIPT) < FIRST_VIEW_BYTES_MAX
     await page.get_by_role("button", name="I am new here").press("Enter")  # no mouse is needed from here on
@@ -37,7 +37,7 @@ async def test_a_new_patient_signs_up_with_a_code(consilium_cluster: Any, visito
     await visitor.look("joining")
     await page.get_by_text("They have no scanner").click()
     code = json.loads(await page.get_by_label("Your sign-up code").last.input_value())
-    ward = consilium_cluster.session(0)
+    ward = one_node.session(0)
     patient = await sdk.records.enrol_signed(ward, code)
     await visitor.loaded()
     await visitor.turn_to("wallet")

@@ -12,9 +12,22 @@ from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.node.portal.access import token_digest
 from tests.portal import links_page_fixtures
-from tests.portal.portal_listener_fixtures import cluster as cluster, network as network
+from tests.portal.portal_listener_fixtures import network_with_listener
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.xdist_group("portal listener")]
+
+
+@pytest.fixture(scope="module")
+def network(tmp_path_factory):
+    """Three nodes are the smallest network that replicates, so each reader needs shares from other nodes."""
+    with network_with_listener(3, tmp_path_factory.mktemp("listener")) as running:
+        yield running
+
+
+@pytest.fixture
+def cluster(network):
+    with network[0].for_one_test() as running:
+        yield running
 
 
 def token_of(session):
@@ -61,7 +74,8 @@ async def test_the_portal_listener_requires_a_token_but_the_rpc_port_does_not(ne
 
 
 async def test_a_patient_and_a_guest_use_the_portal_through_the_listener(network, cluster, visitor):
-    await links_page_fixtures.share_by_link(cluster, visitor)
+    # `test_links_page.py` checks the layout of the same screens.
+    await links_page_fixtures.share_by_link(cluster, visitor, checks_layout=False)
     assert visitor.page.url.startswith(network[1])
 
 

@@ -32,12 +32,10 @@ BUSY_PAGE: Final = """() => {
 }"""
 
 
-async def test_a_route_intercepts_the_next_request_of_a_busy_page(
-    consilium_cluster: Any, visitor: Visitor
-) -> None:
+async def test_a_route_intercepts_the_next_request_of_a_busy_page(one_node: Any, visitor: Visitor) -> None:
     """A busy Chromium page can handle a key press before it applies a route that `Page.route` has added."""
     page = visitor.page
-    await visitor.go(consilium_cluster)
+    await visitor.go(one_node)
     await page.evaluate(BUSY_PAGE)
     for _ in range(ROUNDS):
         await visitor.intercept("**/?key", lambda route: route.fulfill(body="intercepted"))
@@ -47,15 +45,15 @@ async def test_a_route_intercepts_the_next_request_of_a_busy_page(
 
 
 async def test_a_browser_that_saves_data_loads_only_the_pages_that_it_opens(
-    consilium_cluster: Any, visitor: Visitor
+    one_node: Any, visitor: Visitor
 ) -> None:
     is_loaded = "() => Boolean(customElements.get('cs-erase'))"
     scripts: set[str] = set()
     visitor.page.on("request", lambda request: request.url.endswith(".js") and scripts.add(request.url))
-    await visitor.go(consilium_cluster)
+    await visitor.go(one_node)
     await visitor.page.locator(".ways-in").wait_for()
     assert len(scripts) <= FIRST_VIEW_SCRIPTS_MAX
-    await visitor.open_file(consilium_cluster.patient.wallet)
+    await visitor.open_file(one_node.patient.wallet)
     await visitor.loaded()
     assert len(scripts) <= LOGIN_SCRIPTS_MAX
     await visitor.turn_to("wallet")
@@ -65,13 +63,13 @@ async def test_a_browser_that_saves_data_loads_only_the_pages_that_it_opens(
 
 
 async def test_the_real_key_stretching_locks_and_unlocks_a_wallet(
-    consilium_cluster: Any, visitor: Visitor, tmp_path: Path
+    one_node: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
     """The contexts of `new_context` replace Argon2id, so this test opens a plain one."""
     context = await visitor.page.context.browser.new_context(locale="en-GB")
     patient = Visitor(await context.new_page(), tmp_path)
     page = patient.page
-    await patient.log_in(consilium_cluster, consilium_cluster.patient.wallet)
+    await patient.log_in(one_node, one_node.patient.wallet)
     await page.get_by_role("button", name="Lock", exact=True).click()
     await page.get_by_label("Passphrase").fill(PASSPHRASE.upper())
     await page.keyboard.press("Enter")
@@ -82,9 +80,7 @@ async def test_the_real_key_stretching_locks_and_unlocks_a_wallet(
     assert patient.complaints == []
 
 
-async def test_the_previous_page_is_removed_while_the_next_one_loads(
-    consilium_cluster: Any, visitor: Visitor
-) -> None:
+async def test_the_previous_page_is_removed_while_the_next_one_loads(one_node: Any, visitor: Visitor) -> None:
     """The browser does not save data here, and the page's prefetch is still in progress."""
     page, released = visitor.page, asyncio.Event()
     script = next(path for path in BUILT.glob("parts/*.js") if b'define("cs-erase"' in path.read_bytes())
@@ -94,9 +90,9 @@ async def test_the_previous_page_is_removed_while_the_next_one_loads(
         await route.continue_()
 
     await page.route(f"**/{script.name}", delay)
-    await consilium_cluster.wait_level()
-    await page.goto(consilium_cluster.clients[0].urls[0].removesuffix("/rpc"))
-    await visitor.open_file(consilium_cluster.patient.wallet)
+    await one_node.wait_level()
+    await page.goto(one_node.clients[0].urls[0].removesuffix("/rpc"))
+    await visitor.open_file(one_node.patient.wallet)
     await visitor.loaded()
     await page.evaluate("() => { location.hash = '#/erase'; }")
     await page.locator(".page:not([data-shown])").wait_for(state="attached")

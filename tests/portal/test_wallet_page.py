@@ -28,11 +28,11 @@ MOVED = """
 
 
 async def test_a_wallet_is_restored_from_recovery_words_and_exported_in_the_browser(
-    consilium_cluster: Any, visitor: Visitor
+    one_node: Any, visitor: Visitor
 ) -> None:
     page = visitor.page
-    ada = consilium_cluster.patient.wallet
-    await visitor.go(consilium_cluster)
+    ada = one_node.patient.wallet
+    await visitor.go(one_node)
     await visitor.look("welcome")
 
     await page.get_by_role("button", name="I have my 24 words").click()
@@ -48,7 +48,7 @@ async def test_a_wallet_is_restored_from_recovery_words_and_exported_in_the_brow
     await page.get_by_role("button", name="Open").click()
     await page.get_by_text("This is not a wallet file").wait_for()
 
-    await visitor.log_in(consilium_cluster, ada, "wallet")
+    await visitor.log_in(one_node, ada, "wallet")
     await visitor.look("wallet")
 
     await page.reload()
@@ -96,11 +96,9 @@ async def test_a_wallet_is_restored_from_recovery_words_and_exported_in_the_brow
     await page.get_by_role("heading", name="Your health records, in your hands").wait_for()
 
 
-async def test_a_wallet_from_another_network_cannot_be_unlocked(
-    consilium_cluster: Any, visitor: Visitor
-) -> None:
+async def test_a_wallet_from_another_network_cannot_be_unlocked(one_node: Any, visitor: Visitor) -> None:
     page = visitor.page
-    await visitor.log_in(consilium_cluster, consilium_cluster.patient.wallet)
+    await visitor.log_in(one_node, one_node.patient.wallet, "wallet")
     await page.evaluate(MOVED, genesis_to_json(GENESIS).decode())
     await page.reload()
     await page.get_by_label("Passphrase").fill(PASSPHRASE)
