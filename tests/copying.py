@@ -7,10 +7,12 @@ shared file is touched: the copy works because nothing else names an application
 from __future__ import annotations
 
 import io
+import os
 import re
 import shutil
 import subprocess
 import tarfile
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -19,16 +21,35 @@ from scripts._unpack import unpack
 
 PROJECT = Path(__file__).resolve().parent.parent
 RELEASED = "499cb9f"
+RELEASE_CACHE = (
+    Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "consilium" / "unpacked-releases"
+)
 
 
-def released(folder: Path, commit: str = RELEASED) -> Path:
-    """Unpack a release (by default the first) from this project's history, and return its import path."""
+def released(commit: str = RELEASED) -> Path:
+    """Return the import path of a release (by default the first) from this project's history. Do not change it.
+
+    The release is unpacked once into the user's cache, where all tests share its bytecode.
+    """
+    folder = RELEASE_CACHE / commit
+    if not folder.exists():
+        RELEASE_CACHE.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=RELEASE_CACHE) as staging:
+            _unpack_release(commit, Path(staging, commit))
+            try:
+                Path(staging, commit).rename(folder)
+            except OSError:
+                if not folder.exists():  # Otherwise another worker was faster.
+                    raise
+    return folder / "src"
+
+
+def _unpack_release(commit: str, folder: Path) -> None:
     known = subprocess.run(["git", "archive", commit], cwd=PROJECT, capture_output=True, check=False)
     if known.returncode != 0:
         pytest.skip(f"this checkout has no history back to {commit}: {known.stderr.decode()[:200]}")
     with tarfile.open(fileobj=io.BytesIO(known.stdout)) as archive:
         unpack(archive, folder)
-    return folder / "src"
 
 
 def program_with(folder: Path, name: str, *, source: str = "recovery", version: int = 1) -> Path:

@@ -69,8 +69,8 @@ asyncio.run(main(json.load(sys.stdin)))
 """
 
 
-def run_earlier_client(folder: Path, **given: object) -> list[object]:
-    environment = {**os.environ, "PYTHONPATH": str(released(folder, "ef180154"))}
+def run_earlier_client(**given: object) -> list[object]:
+    environment = {**os.environ, "PYTHONPATH": str(released("ef180154"))}
     done = subprocess.run(
         [sys.executable, "-P", "-c", EARLIER_CLIENT],
         input=json.dumps(given),
@@ -171,7 +171,6 @@ async def test_existing_records_reach_the_replication_factor_and_stay_readable(
         await cluster.wait_level()
         assert await asyncio.to_thread(
             run_earlier_client,
-            tmp_path / "earlier",
             genesis=str(cluster.genesis_path),
             wallet=desk.file("ada.wallet"),
             passphrase=PASSPHRASE,

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
@@ -18,6 +16,7 @@ from consilium.node.consensus.rule_watch import SILENT_BEFORE_MS
 from consilium.node.membership.genesis import ceremony
 from consilium.testkit.cluster.processes import PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
+from tests import preloaded
 from tests.cluster.upgrade_fixtures import node_of
 from tests.copying import released
 
@@ -29,10 +28,8 @@ WAIT_S = 120.0
 pytestmark = pytest.mark.timeout(300)
 
 
-async def test_mixed_releases_commit_and_activate_an_application(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    old_program = node_of(released(tmp_path, "ac0df590"), precompile=False)
+async def test_mixed_releases_commit_and_activate_an_application(monkeypatch: pytest.MonkeyPatch) -> None:
+    old_program = node_of(released("ac0df590"))
     genesis_rules = operation("rules.found", founded([Rules(SHARED, PROTOCOL_VERSION)]))
     monkeypatch.setattr(ceremony, "first_rules", lambda: [genesis_rules])  # No application is active yet.
     async with LocalCluster(
@@ -40,7 +37,7 @@ async def test_mixed_releases_commit_and_activate_an_application(
     ) as cluster:
         assert Rules(APPLICATION, 1) not in (await rules.overview(cluster.clients[0])).in_force
 
-        command = (sys.executable, "-m", "consilium", "doctor", str(cluster.nodes[0].path))
+        command = (preloaded.console_script(), "doctor", str(cluster.nodes[0].path))
         doctor = await asyncio.to_thread(
             subprocess.run, command, capture_output=True, text=True, check=False, timeout=WAIT_S
         )

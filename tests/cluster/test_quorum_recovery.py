@@ -194,7 +194,7 @@ async def attempt_text(*words):
 
 async def test_a_network_of_the_first_release_recovers_after_all_nodes_are_restored(tmp_path, monkeypatch):
     monkeypatch.setattr(ceremony, "first_rules", list)
-    source = released(tmp_path / "first")
+    source = released()
     first, is_upgraded = node_of(source), False
 
     def program(node):

@@ -106,10 +106,10 @@ async def test_wrong_clocks_do_not_block_reads_and_stale_custodians_release_noth
 
 
 async def test_custodians_can_check_freshness_with_first_release_validators(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(ceremony, "first_rules", list)  # founded as the first release founded
-    old = node_of(released(tmp_path))
+    old = node_of(released())
 
     def program(node: NodeFolder) -> Sequence[str]:
         return PROGRAM if node.index in (0, 1) else old

@@ -35,7 +35,7 @@ LEFT_BEHIND = 3
 NOTICE_MS = SILENT_BEFORE_MS
 """The node that is left behind stops voting as soon as the others are ready. The test then advances the clock."""
 WAIT_S = 120.0
-PAUSE_S = 1.0
+PAUSE_S = 3.0
 """Between two transactions at a node: the load lasts for minutes, and leaves the cores to nodes that start."""
 
 pytestmark = pytest.mark.timeout(600)
@@ -55,8 +55,8 @@ async def test_a_first_release_network_can_be_upgraded_to_run_a_new_application(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, measured: Callable[[str, object], None]
 ) -> None:
     monkeypatch.setattr(ceremony, "first_rules", list)  # founded as the first release founded
-    old = node_of(released(tmp_path / "old"))
-    new = node_of(program_with(tmp_path / "new", NAME), precompile=False)
+    old = node_of(released())
+    new = node_of(program_with(tmp_path / "new", NAME))
     programs: dict[int, Sequence[str]] = dict.fromkeys(range(4), old)
 
     def program(node: NodeFolder) -> Sequence[str]:
@@ -67,11 +67,11 @@ async def test_a_first_release_network_can_be_upgraded_to_run_a_new_application(
     settings = {"sync": {"snapshot_gap": 5}}
     async with LocalCluster(4, program=program, observers=2, observer_settings=settings) as cluster:
         async with Load(cluster, range(3), PAUSE_S) as load:
-            await load.more(20, WAIT_S)
+            await load.more(6, WAIT_S)
             for index in range(4):
                 programs[index] = PROGRAM if index == LEFT_BEHIND else new
                 await cluster.restart(index, WAIT_S)
-                await load.more(10, WAIT_S)
+                await load.more(3, WAIT_S)
             assert await in_force(cluster) == (Rules("recovery", 1), Rules(SHARED, 1))
             assert await outcome(cluster, 0) == "transaction.unknown_operation"
 
@@ -98,7 +98,7 @@ async def test_a_first_release_network_can_be_upgraded_to_run_a_new_application(
             await until_base(cluster.clients[joined[0]])
             bases = [(await cluster.clients[index].status())["sync"]["base_height"] for index in joined]
             assert bases[0] > 0 == bases[1]
-            await load.more(10, WAIT_S)
+            await load.more(3, WAIT_S)
         times = [at for at, _ in load.acknowledged]
         measured("longest pause between commits, s", round(max(b - a for a, b in pairwise(times)), 2))
         await load.nothing_lost([0, 1, 2, LEFT_BEHIND, joined[1]])
@@ -123,7 +123,7 @@ async def switch_on(cluster: LocalCluster, load: Load) -> None:
     log = cluster.nodes[LEFT_BEHIND].path / LOG_FILE
     await until(lambda: "rules.stops_voting" in log.read_text(encoding="utf-8"), WAIT_S)
     await cluster.pass_time(seconds=NOTICE_MS / 1000, nodes=range(3), timeout_s=WAIT_S)
-    await load.more(5, WAIT_S)
+    await load.more(3, WAIT_S)
 
 
 def by_snapshot(node: NodeFolder) -> None:

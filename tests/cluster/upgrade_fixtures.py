@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import compileall
 import re
 import sys
 from pathlib import Path
@@ -11,14 +10,8 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.testkit.cluster.folder import NodeFolder
 
 
-def node_of(source: Path, *, precompile: bool = True) -> tuple[str, ...]:
-    """Return the command that runs a node on the program in this folder.
-
-    Nodes that start together would each compile the program. Pass `precompile=False` if they start one at a time.
-    """
-    for package in (source / "consilium").iterdir():
-        if precompile and package.is_dir():
-            compileall.compile_dir(package.resolve(), quiet=2)
+def node_of(source: Path) -> tuple[str, ...]:
+    """Return the command that runs a node on the program in this folder."""
     program = (
         f"import sys; sys.path.insert(0, {str(source)!r}); from consilium.node.cli.main import run; run()"
     )

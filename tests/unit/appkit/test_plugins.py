@@ -207,7 +207,7 @@ def test_a_folder_without_a_manifest_is_loaded_by_its_legacy_file_names(tmp_path
     folder = source / "consilium" / "applications" / "remedy"
     shutil.rmtree(folder)
     folder.mkdir()
-    for path in (released(tmp_path / "old", "ef180154") / "consilium/applications/recovery").glob("*.py"):
+    for path in (released("ef180154") / "consilium/applications/recovery").glob("*.py"):
         (folder / path.name).write_text(path.read_text("utf-8").replace("recovery", "remedy"), "utf-8")
     (folder / "offers.py").write_text("def greeting():\n    return 'hello'\n")
     (folder / "staff.py").write_text("ACTS = {}\n")

@@ -152,7 +152,7 @@ def test_the_first_release_computes_the_same_block_results(
         (codec.encode(one.block), codec.encode(one.certificate), [batch.raw for batch in one.batches])
         for one in decisions(history, upto=golden["first_release"])
     ]
-    path = released(tmp_path)
+    path = released()
     done = subprocess.run(
         [sys.executable, "-P", "-c", FIRST_RELEASE, str(path)],
         input=codec.encode((codec.encode(history.genesis), known)),
