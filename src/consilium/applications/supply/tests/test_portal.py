@@ -20,22 +20,20 @@ from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
-ISSUER = 3
+ISSUER = 1
 
 
-async def test_a_patient_scans_a_pack(consilium_cluster: Any, visitor: Visitor, tmp_path: Path) -> None:
+async def test_a_patient_scans_a_pack(two_nodes: Any, visitor: Visitor, tmp_path: Path) -> None:
     page = visitor.page
     async with (
         InventoryDatabase(tmp_path / "maker.sqlite") as mine,
         InventoryDatabase(tmp_path / "pharmacy.sqlite") as theirs,
     ):
         maker, pharmacy = (
-            Trader(consilium_cluster.session(place), book) for place, book in enumerate((mine, theirs))
+            Trader(two_nodes.session(place), book) for place, book in enumerate((mine, theirs))
         )
         end_ms = maker.session.clock_ms + 400 * DAY_MS
-        done = await client.accredit(
-            consilium_cluster.session(ISSUER), PREFIX, maker.session.identity, end_ms
-        )
+        done = await client.accredit(two_nodes.session(ISSUER), PREFIX, maker.session.identity, end_ms)
         await maker.session.rpc.wait(done.id, certified=True)
         await maker.make(1001, 1002, "AB7")
         await maker.send(pharmacy, 1001, 1002, "AB7")
@@ -47,7 +45,7 @@ async def test_a_patient_scans_a_pack(consilium_cluster: Any, visitor: Visitor, 
             await page.get_by_role("button", name="Find out").click()
             await page.get_by_text(says).wait_for()
 
-        await visitor.log_in(consilium_cluster, consilium_cluster.patient.wallet, "packs")
+        await visitor.log_in(two_nodes, two_nodes.patient.wallet, "packs")
         await ask(code(1001), "handed it out by")
         await visitor.look("packs")
         await ask(f"https://id.gs1.org/01/{GTIN}/21/1002", "has not handed it out yet")

@@ -23,13 +23,13 @@ from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
-HOSPITAL, _, _, OFFICE = range(4)
+HOSPITAL, OFFICE = range(2)
 
 
 async def test_a_patient_discloses_only_the_entry_check_fields_in_the_portal(
-    consilium_cluster: Any, visitor: Visitor, tmp_path: Path
+    two_nodes: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
-    hospital, office = consilium_cluster.session(HOSPITAL), consilium_cluster.session(OFFICE)
+    hospital, office = two_nodes.session(HOSPITAL), two_nodes.session(OFFICE)
     until_ms = await office.tip_ms() + 30 * DAY_MS
     permitted = await client.permit(office, hospital.identity, "North Hospital", until_ms)
     await hospital.rpc.wait(permitted.id, certified=True)
@@ -39,7 +39,7 @@ async def test_a_patient_discloses_only_the_entry_check_fields_in_the_portal(
     file.write_bytes(certificate.write(issued.certificate))
 
     page = visitor.page
-    await visitor.log_in(consilium_cluster, consilium_cluster.patient.wallet, "vaccinations")
+    await visitor.log_in(two_nodes, two_nodes.patient.wallet, "vaccinations")
     await page.get_by_label("The certificate's file").set_input_files(file)
     await page.get_by_role("link", name="COVID-19").wait_for()
     await visitor.look("vaccinations")
@@ -50,7 +50,7 @@ async def test_a_patient_discloses_only_the_entry_check_fields_in_the_portal(
     await visitor.look("vaccinations-one")
 
     door = await visitor.somebody_else()
-    await door.go(consilium_cluster)
+    await door.go(two_nodes)
     await door.turn_to("vaccinated")
     texts = qr_codes.write(certificate.show(issued.certificate, ("name", "complete")))
     await door.page.get_by_label("Or what its code says").fill(" ".join(texts))
@@ -73,7 +73,7 @@ async def test_a_patient_discloses_only_the_entry_check_fields_in_the_portal(
     await door.page.context.set_offline(False)
     visitor.complaints.clear()  # of the network that was away
     done = await client.withdraw(hospital, certificate.signing_key(issued.certificate).public)
-    await consilium_cluster.clients[0].wait(done.id, certified=True)
+    await two_nodes.clients[0].wait(done.id, certified=True)
     await check()
     await door.page.get_by_text("The institution took this certificate back.").wait_for()
 
@@ -81,7 +81,7 @@ async def test_a_patient_discloses_only_the_entry_check_fields_in_the_portal(
     await door.page.context.set_offline(True)
     await door.page.goto((tmp_path / "portal.html").as_uri())
     await door.page.get_by_role("link", name="Vaccination").click()
-    await door.page.get_by_label("The network's genesis file").set_input_files(consilium_cluster.genesis_path)
+    await door.page.get_by_label("The network's genesis file").set_input_files(two_nodes.genesis_path)
     await check()
     await door.page.get_by_role("heading", name="Ada Example is completely vaccinated: COVID-19").wait_for()
     await door.look("vaccinated-offline")
