@@ -23,7 +23,7 @@ from consilium.testkit.cluster import processes
 from tests import preloaded
 from tests.portal.at_work import endpoint_with
 from tests.portal.demo import wait_for_login
-from tests.portal.visitor import Visitor
+from tests.portal.visitor import SAVE_DATA, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
@@ -91,9 +91,28 @@ async def log_in_as(visitor: Visitor, role: str, folder: Path) -> Visitor:
     return tab
 
 
+async def check_start_page(tab: Visitor, role: str) -> None:
+    """Check that staff without a licence start on their own page, and that only a doctor can offer hours."""
+    await tab.page.get_by_role("link", name="Consilium").click()
+    current_link = tab.page.locator("#navigation [aria-current=page]")
+    await expect(current_link).to_have_attribute("href", f"#/{FIRST_SCREENS[role][0]}")
+    assert await tab.page.locator("#navigation a[href='#/hours']").count() == (role == "doctor")
+
+
+async def check_chart_is_refused(tab: Visitor) -> None:
+    """Check that staff without a licence are told why they get no chart, and close the tab."""
+    assert tab.complaints == []
+    await tab.page.evaluate(f"location.hash = '#/chart/{'a' * 32}'")
+    await expect(tab.page.locator("cs-chart-status")).to_contain_text("no valid clinical licence")
+    await tab.page.close()
+    assert all("status of 403" in complaint for complaint in tab.complaints)
+    tab.complaints.clear()
+
+
 async def test_one_click_logs_in_as_every_role(
     visitor: Visitor, addresses: list[str], tmp_path: Path
 ) -> None:
+    await visitor.page.context.add_init_script(SAVE_DATA)
     await open_roles_page(visitor, addresses[-1])
     await visitor.look("demo-roles")
     offered = await visitor.page.locator("[data-role]").evaluate_all(
@@ -111,31 +130,11 @@ async def test_one_click_logs_in_as_every_role(
         assert await tab.page.locator(".refusal").all_inner_texts() == [], role
         assert not re.search(r"\b[0-9a-f]{32}\b", await tab.page.locator("main").inner_text()), role
         await tab.look(f"demo-{role}")
+        if role in ("pharmacist", "doctor"):
+            await check_start_page(tab, role)
+        elif role == "operator":
+            await check_chart_is_refused(tab)
         await tab.page.close()
-
-
-async def test_staff_without_a_licence_start_on_their_own_page(
-    visitor: Visitor, addresses: list[str], tmp_path: Path
-) -> None:
-    await open_roles_page(visitor, addresses[-1])
-    for role, first in (("pharmacist", "#/fill"), ("doctor", "#/patients")):
-        tab = await log_in_as(visitor, role, tmp_path)
-        await tab.page.get_by_role("link", name="Consilium").click()
-        await expect(tab.page.locator("#navigation [aria-current=page]")).to_have_attribute("href", first)
-        assert await tab.page.locator("#navigation a[href='#/hours']").count() == (role == "doctor")
-
-
-async def test_staff_without_a_licence_are_told_why_they_get_no_chart(
-    visitor: Visitor, addresses: list[str], tmp_path: Path
-) -> None:
-    await open_roles_page(visitor, addresses[-1])
-    tab = await log_in_as(visitor, "operator", tmp_path)
-    await tab.page.locator(".page[data-shown]").wait_for()
-    await tab.page.evaluate(f"location.hash = '#/chart/{'a' * 32}'")
-    await expect(tab.page.locator("cs-chart-status")).to_contain_text("no valid clinical licence")
-    await tab.page.close()
-    assert all("status of 403" in complaint for complaint in visitor.complaints)
-    visitor.complaints.clear()
 
 
 async def test_the_roles_page_rejects_other_host_names(addresses: list[str]) -> None:
@@ -194,13 +193,13 @@ async def test_a_restarted_demo_offers_the_same_roles(
     await expect(tab.page.get_by_role("button", name="Atorvastatin 20 mg")).to_have_count(1)
 
 
-async def test_another_network_has_no_one_click_login(consilium_cluster: Any, visitor: Visitor) -> None:
-    cluster, page, clerk = consilium_cluster, visitor.page, Wallet.create("Pat Doe", "practitioner")
+async def test_another_network_has_no_one_click_login(one_node: Any, visitor: Visitor) -> None:
+    cluster, page, clerk = one_node, visitor.page, Wallet.create("Pat Doe", "practitioner")
     role = RoleState(
-        name="clerk", title={}, description={}, person=clerk.label, site=1, page="", root=clerk.root
+        name="clerk", title={}, description={}, person=clerk.label, site=0, page="", root=clerk.root
     )
-    async with endpoint_with(cluster, 1, clerk):
-        await visitor.go(cluster, 1)
+    async with endpoint_with(cluster, 0, clerk):
+        await visitor.go(cluster)
         portal = page.url
         await page.goto("about:blank")
         await page.goto(login_link(portal, role, {}))
