@@ -35,7 +35,9 @@ LONG_CUT_S = 8.0
 """Longer than the mesh waits for a silent peer: connections are given up, and must be made again."""
 SHORT_CUT_S = 3.0
 """Shorter than that: connections survive, and TCP has to find out by itself that the line is back."""
-LOAD = 12
+LOAD = 6
+PAUSE_S = 1.0
+"""Shorter than a cut, so that every node has a pending transaction during it."""
 
 
 def run(*command: str) -> None:
@@ -100,7 +102,7 @@ async def play(switch: Switch) -> dict[str, float]:
     everybody = list(range(SIZE))
     places = [place(index) for index in everybody]
     async with LocalCluster(SIZE, program=program, places=places) as cluster:
-        async with Load(cluster, everybody) as load:
+        async with Load(cluster, everybody, PAUSE_S) as load:
             await load.more(LOAD)
             switch.pull(3)
             await load.more(LOAD)

@@ -207,8 +207,13 @@ def _private_data(secret, stored):
                     yield from _decompressed(_without_authentication(boxed, stored[at + 1 :]))
 
 
-@lru_cache(maxsize=500_000)
 def _unboxed(secret, sealed):
+    """Open a sealed box, or return None. A box begins with an X25519 public key, whose highest bit is always 0."""
+    return _try_box(secret, sealed) if sealed[31:32] < b"\x80" else None
+
+
+@lru_cache(maxsize=500_000)
+def _try_box(secret, sealed):
     with suppress(Refused):
         return boxes.open_sealed(_box_key(secret), sealed)
     return None

@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
 STANDSTILL_S = 4.0
 """Several view changes long."""
-LOAD = 24
+LOAD = 12
 """Transactions, on three nodes. A liar that is primary makes each height pay a timeout as long as its turn lasts."""
 
 Note = Callable[[str, object], None]

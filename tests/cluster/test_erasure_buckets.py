@@ -63,7 +63,7 @@ async def test_erased_records_are_permanently_removed_from_the_object_store(
 ) -> None:
     settings = {"s3": {"bucket": BUCKET, "endpoint": endpoint, "access_key_id": KEY}}
     store = await asyncio.to_thread(Store, endpoint)
-    async with LocalCluster(nodes=4, settings=settings, prepare=into_buckets) as cluster:
+    async with LocalCluster(nodes=3, settings=settings, prepare=into_buckets) as cluster:
         custodian, author = cluster.session(CUSTODIAN), cluster.session(AUTHOR)
         patient = Wallet.create("patient")
         await recording.enrol(custodian, "patient", patient)

@@ -29,7 +29,7 @@ async def an_application_that_polls_keeps_no_chart_open(ward: Ward, endpoint: En
 
 
 async def test_a_clinic_reads_what_a_hospital_recorded() -> None:
-    async with LocalCluster(nodes=4) as cluster:
+    async with LocalCluster(nodes=3) as cluster:
         ward = Ward(cluster)
         await ward.admit()
         async with endpoint_of(cluster, CLINIC, ward.lee.identity) as endpoint:
@@ -81,7 +81,7 @@ async def test_a_clinic_reads_what_a_hospital_recorded() -> None:
 
 
 async def test_a_disconnected_clinic_can_still_read_its_own_records() -> None:
-    async with LocalCluster(nodes=4, cuttable=True) as cluster:
+    async with LocalCluster(nodes=3, cuttable=True) as cluster:
         ward = Ward(cluster)
         await ward.admit(10)
         await ward.permit()

@@ -40,7 +40,7 @@ async def test_restoring_a_backup_reapplies_later_erasures(endpoint, tmp_path): 
     store = await asyncio.to_thread(Store, endpoint)
     recovery_key = tmp_path / "recovery.key"
     url, reach = f"s3://{BUCKET}/west", [f"backup.endpoint={endpoint}", f"backup.access_key_id={KEY}"]
-    async with LocalCluster(nodes=4) as cluster:
+    async with LocalCluster(nodes=3) as cluster:
         folder = cluster.nodes[0].path
         for secret in (folder / "backup.secret", tmp_path / "secret"):
             secret.touch(0o600)

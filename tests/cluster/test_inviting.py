@@ -12,6 +12,7 @@ import pytest
 from consilium.cli.doctor import host_checks
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
+from tests import preloaded
 from tests.cluster.founded_network import wait_visible
 from tests.cluster.governance_commands_fixtures import run
 
@@ -44,7 +45,12 @@ async def test_a_fifth_institution_joins_by_invitation(tmp_path: Path, reserved_
         assert listed["change"].startswith("admit St. Anna, institution ")
         await run("node", "set", folder, f"rpc.port={reserved_port()}")
         newcomer = await asyncio.create_subprocess_exec(
-            "consilium", "node", "start", folder, "--stop-on-eof", stdin=asyncio.subprocess.PIPE
+            preloaded.console_script(),
+            "node",
+            "start",
+            folder,
+            "--stop-on-eof",
+            stdin=asyncio.subprocess.PIPE,
         )
         try:
             for node in nodes[1:3]:
@@ -80,7 +86,12 @@ async def test_an_observer_is_healthy_when_connected_only_to_the_inviting_node(
         told = (await run("node", "join", file, folder, "--address", address))["progress"]
         await run("node", "set", folder, f"rpc.port={reserved_port()}")
         newcomer = await asyncio.create_subprocess_exec(
-            "consilium", "node", "start", folder, "--stop-on-eof", stdin=asyncio.subprocess.PIPE
+            preloaded.console_script(),
+            "node",
+            "start",
+            folder,
+            "--stop-on-eof",
+            stdin=asyncio.subprocess.PIPE,
         )
         try:
             own = ("node", "status", folder)

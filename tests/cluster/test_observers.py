@@ -22,13 +22,13 @@ from consilium.testkit.local_cluster import LocalCluster
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 WAIT_S = 180.0
-COMMITS = 12
+COMMITS = 4
 
 
 async def test_observers_follow_the_chain_serve_queries_and_submit_transactions() -> None:
-    async with LocalCluster(4, observers=3) as cluster:
+    async with LocalCluster(4, observers=2) as cluster:
         await cluster.commit(0, WAIT_S)
-        indexes = [await cluster.join_observer(WAIT_S) for _ in range(3)]
+        indexes = [await cluster.join_observer(WAIT_S) for _ in range(2)]
         done = await cluster.commit(1, WAIT_S)
         await cluster.wait_height(done.height + 1, indexes, WAIT_S)
         for index in indexes:

@@ -244,7 +244,7 @@ def test_institutions_create_a_network_by_exchanging_validator_descriptors(
         for name in names:
             joined = terminal.run("node", "join", name, "--genesis", "genesis.json", *cards)
             assert joined["chain_id"] == founded["chain_id"]
-            command = [*COMMAND, "node", "start", name]
+            command = [preloaded.console_script(), "node", "start", name]
             processes.append(
                 subprocess.Popen(
                     command, cwd=terminal.folder, env=ENVIRONMENT, stderr=subprocess.PIPE, text=True

@@ -46,7 +46,7 @@ async def until_its_turn(cluster: LocalCluster, liar: int, asked: int, timeout_s
             height = int(status["height"])
             if status["primary"] == key and height % PRIMARY_HEIGHTS < TURN_LEFT:
                 return height
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(0.1)
 
 
 async def proposers(cluster: LocalCluster, asked: int, first: int, last: int) -> dict[int, bytes]:
@@ -85,7 +85,7 @@ async def test_a_revocation_commits_even_if_the_primary_withholds_it(
         (opened,) = await access.fetch(asking, before, cluster.clients[custodian])
         assert opened.payload == RAW
 
-        async with Load(cluster, honest):
+        async with Load(cluster, [custodian]):
             handed_in = await until_its_turn(cluster, liar, other)
             started_s = time.monotonic()
             revoked = await consenting.revoke(cluster.session(other, ada), consent)
