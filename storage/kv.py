@@ -75,7 +75,7 @@ class KeyValue(KeyValueReader, Protocol):
     def purge(self, prefixes: Sequence[bytes]) -> bool:
         """Remove deleted data under these prefixes from all of the store's files. This is slow.
 
-        Return False if a concurrent reader may have kept some alive; call it again in that case.
+        Return False if a long reader may have kept some alive; call it again in that case.
         """
         ...
 

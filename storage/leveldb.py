@@ -15,7 +15,7 @@ from __future__ import annotations
 import itertools
 import os
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -48,6 +48,8 @@ DAMAGED_FILE: Final = "damaged"
 Without it, a damaged store could open and run until it reads the damaged row again.
 """
 PURGE_PASSES: Final = 2
+PURGE_WAIT_S: Final = 2.0
+"""How long a purge waits for open readers. A longer one, such as a backup, postpones it."""
 PURGE_MARK: Final = b"\xff" * 8
 """A suffix that sorts after every key under a purged prefix."""
 
@@ -156,18 +158,32 @@ def _seek_first_row(iterator: Any, prefix: bytes, start: bytes | None, *, revers
 
 
 class _Handles(dict[int, Any]):
-    """The open iterators and snapshots by identity. `opened_count` counts every handle ever opened."""
+    """The open iterators and snapshots by identity."""
 
-    __slots__ = ("opened_count",)
+    __slots__ = ("_changed",)
 
     def __init__(self) -> None:
         super().__init__()
-        self.opened_count = 0
+        self._changed = threading.Condition()
 
-    def register(self, handle: Any) -> None:
-        """Register an open handle."""
-        self.opened_count += 1
-        self[id(handle)] = handle
+    def open(self, create: Callable[..., Any], **options: bool) -> Any:
+        """Create and register a handle in one step, so that `wait_closed` cannot miss it."""
+        with self._changed:
+            handle = create(**options)
+            self[id(handle)] = handle
+        return handle
+
+    def close(self, handle: Any) -> None:
+        with self._changed:
+            self.pop(id(handle), None)
+            handle.close()
+            self._changed.notify_all()
+
+    def wait_closed(self, timeout_s: float) -> bool:
+        """Wait for the handles that are open now, and return whether all of them were closed in time."""
+        with self._changed:
+            open_handles = self.copy()
+            return self._changed.wait_for(lambda: self.keys().isdisjoint(open_handles), timeout_s)
 
 
 class _LevelReader:
@@ -198,8 +214,9 @@ class _LevelReader:
         try:
             with self._close_guard:
                 # Only the raw iterator always reports errors. The other mistakes a corrupt last block for the end.
-                iterator = self._source.raw_iterator(verify_checksums=True, fill_cache=False)
-                self._handles.register(iterator)
+                iterator = self._handles.open(
+                    self._source.raw_iterator, verify_checksums=True, fill_cache=False
+                )
             try:
                 advance = iterator.prev if reverse else iterator.next
                 for index in itertools.count() if limit is None else range(limit):
@@ -224,8 +241,7 @@ class _LevelReader:
         """Close an iterator or a snapshot, unless the store did so when it was closed."""
         try:
             with self._close_guard:
-                self._handles.pop(id(handle), None)
-                handle.close()
+                self._handles.close(handle)
         except GuardClosed:
             pass
 
@@ -307,8 +323,7 @@ class LevelKV(_LevelReader):
     def snapshot(self) -> LevelSnapshot:
         try:
             with self._close_guard:
-                source = self._source.snapshot()
-                self._handles.register(source)
+                source = self._handles.open(self._source.snapshot)
                 return LevelSnapshot(source, self.folder, self._close_guard, self._handles)
         except GuardClosed:
             raise _closed_error(self.folder) from None
@@ -333,8 +348,9 @@ class LevelKV(_LevelReader):
         LevelDB does not rewrite a bottom-level table that holds both a row and its deletion, so new deletion markers
         above it force the rewrite.
         """
-        had_no_readers = not self._handles
-        opened_before = self._handles.opened_count
+        # An older snapshot would keep the deleted rows alive.
+        if not self._handles.wait_closed(PURGE_WAIT_S):
+            return False
         for _ in range(PURGE_PASSES):
             deletion_markers = [
                 (marker_key, None) for prefix in prefixes for marker_key in (prefix, prefix + PURGE_MARK)
@@ -342,8 +358,11 @@ class LevelKV(_LevelReader):
             self.write(deletion_markers, sync=False)
             for prefix in prefixes:
                 self.compact(prefix)
-        # A concurrent reader may have kept old files open or old rows alive.
-        return had_no_readers and not self._handles and opened_before == self._handles.opened_count
+        # A reader that began meanwhile keeps old files, which LevelDB deletes at its next compaction.
+        if not self._handles.wait_closed(PURGE_WAIT_S):
+            return False
+        self.compact(PURGE_MARK)
+        return True
 
     def check(self) -> int:
         """Read the whole store, verify every checksum, and return the number of keys.

@@ -21,7 +21,7 @@ def scrub(store: KeyValue, key_prefixes: Sequence[bytes]) -> bool:
     """Compact the key ranges recorded under `schema.DELETED`, so that their bytes leave the disk. This is slow.
 
     If there are more than SCRUB_KEYS_MAX ranges, compact everything under the key prefixes `key_prefixes` instead.
-    Return False if a concurrent reader interfered or recorded ranges remain.
+    Return False if a long reader interfered or recorded ranges remain.
     """
     marker_keys = [key for key, _ in store.iterate(schema.DELETED, limit=SCRUB_NOTES_MAX)]
     if not marker_keys:

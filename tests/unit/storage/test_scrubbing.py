@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 import random
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from consilium.storage import schema, scrubbing
+from consilium.storage import leveldb, schema, scrubbing
 from consilium.storage.kv import KeyValue, MemoryKV
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.scrubbing import scrub, unscrubbed
@@ -79,7 +81,10 @@ def test_scrubbing_removes_deleted_rows_from_every_level(store: LevelKV, deleted
         assert any(sample(number) in raw for raw in files) == (number not in deleted), number
 
 
-def test_an_open_snapshot_delays_scrubbing_until_it_is_closed(store: LevelKV) -> None:
+def test_an_open_snapshot_delays_scrubbing_until_it_is_closed(
+    store: LevelKV, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(leveldb, "PURGE_WAIT_S", 0.01)
     store.write([row(1), row(2)], sync=True)
     held = store.snapshot()
     store.write(noted(row(1)[0]), sync=True)
@@ -91,7 +96,10 @@ def test_an_open_snapshot_delays_scrubbing_until_it_is_closed(store: LevelKV) ->
     assert found(store.folder, sample(1)) == []
 
 
-def test_an_open_iterator_delays_scrubbing_until_it_is_closed(store: LevelKV) -> None:
+def test_an_open_iterator_delays_scrubbing_until_it_is_closed(
+    store: LevelKV, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(leveldb, "PURGE_WAIT_S", 0.01)
     store.write([row(1), row(2)], sync=True)
     rows = store.iterate(schema.ENVELOPE)
     next(rows)
@@ -100,6 +108,39 @@ def test_an_open_iterator_delays_scrubbing_until_it_is_closed(store: LevelKV) ->
     rows.close()  # type: ignore[attr-defined]
     assert scrub(store, (schema.ENVELOPE,))
     assert found(store.folder, sample(1)) == []
+
+
+@pytest.mark.integration
+def test_overlapping_short_readers_do_not_prevent_scrubbing(
+    store: LevelKV, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """On a busy node, some reader is open at every moment, and each one keeps the files of its start."""
+    monkeypatch.setattr(leveldb, "PURGE_WAIT_S", 60.0)
+    store.write([row(number) for number in range(40)], sync=True)
+    store.compact(b"")
+    has_started, must_stop = threading.Event(), threading.Event()
+
+    def read_continuously() -> None:
+        readers = []
+        while not must_stop.wait(0.02):
+            readers.append(store.iterate(schema.ENVELOPE))
+            next(readers[-1])
+            has_started.set()
+            if len(readers) > 2:
+                readers.pop(0).close()
+        for reader in readers:
+            reader.close()
+
+    with ThreadPoolExecutor(1) as pool:
+        reading = pool.submit(read_continuously)
+        try:
+            has_started.wait()
+            store.write(noted(row(1)[0]), sync=True)
+            assert scrub(store, (schema.ENVELOPE,))
+            assert found(store.folder, sample(1)) == []
+        finally:
+            must_stop.set()
+        reading.result()
 
 
 def test_pending_scrub_markers_survive_a_crash() -> None:
