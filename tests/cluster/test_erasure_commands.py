@@ -123,7 +123,7 @@ async def test_the_identity_mapping_is_destroyed_only_after_the_whole_patient_is
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)
-    async with LocalCluster(1) as cluster:
+    async with LocalCluster(3) as cluster:
         folder = cluster.nodes[0].path
         node = ("--node", str(folder))
         bundle, patients = tmp_path / "ada.json", tmp_path / "patients"

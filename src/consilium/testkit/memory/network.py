@@ -94,9 +94,10 @@ class MemoryNetwork:
     async def pass_time(self, ms: int) -> None:
         """Advance block time in steps that are shorter than a transaction's validity.
 
-        For a day or more, all but the last hour passes in one block, in which pending transactions expire.
+        For a day or more, pending transactions commit first, and then all but the last hour passes in one block.
         """
         if ms >= DAY_MS:
+            await self.tick()
             await self._skip_time(ms - HOUR_MS)
             ms = HOUR_MS
         while ms > 0:
