@@ -21,9 +21,10 @@ from typing import Final
 
 PROJECT: Final = Path(__file__).resolve().parents[2]
 LEFT_OUT: Final = shutil.ignore_patterns(
-    ".git", ".venv*", ".*_cache", ".hypothesis", "node_modules", "build", "dist"
+    ".git", ".venv*", "*.pyc.*", ".*_cache", ".hypothesis", "node_modules", "build", "dist"
 )
-"""The copy keeps the cached bytecode, because compiling takes longer than most suites."""
+"""The copy keeps the cached bytecode, because compiling takes longer than most suites. A name like `x.pyc.123` is a
+file that another process is still writing, and it can vanish during the copy."""
 TEST_TIMEOUT_S: Final = 60
 SUITE_TIMEOUT_S: Final = 300.0
 
