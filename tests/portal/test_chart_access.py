@@ -22,6 +22,7 @@ from consilium.contracts.access import accounting
 from consilium.contracts.network import ballot
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
+from tests.cluster.guests import admit_guest, two_hospitals as two_hospitals
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.charts import allergy, document, import_chart, medication, open_document, write_record
 from tests.portal.visitor import Visitor
@@ -70,16 +71,6 @@ async def guardian_at(visitor: Visitor, cluster: Any) -> tuple[Visitor, Wallet]:
     await guardian.page.locator(".whose select").select_option(child.identity.hex())
     await guardian.page.get_by_text("Penicillin").first.wait_for()
     return guardian, mother.wallet
-
-
-async def admit_stranger(cluster: Any) -> Wallet:
-    """Admit an institution that runs no node and has no relationship with the patient."""
-    hospital, stranger = cluster.session(HOSPITAL), Wallet.create("Elm Practice", "institution")
-    admission = governance.admission(hospital.chain_id, stranger, ["author"])
-    proposal, tally = await governance.admit(hospital, stranger.label, admission)
-    if tally.outcome == "open":
-        await governance.vote(cluster.session(CLINIC), proposal)
-    return stranger
 
 
 async def write_note(page: Page, text: str) -> None:
@@ -149,11 +140,13 @@ async def test_a_clinician_requests_restricted_documents_until_the_patient_revok
         assert (await requests(cluster, lee)).count(False) == 1  # Only the deliberate request was refused.
 
 
-async def test_new_and_unconfirmed_records_reach_every_open_chart(two_nodes, visitor) -> None:
-    cluster, ada, lee = two_nodes, two_nodes.patient, Wallet.create("Dr Lee", "practitioner")
+async def test_new_and_unconfirmed_records_reach_every_open_chart(two_hospitals, visitor) -> None:
+    cluster, ada, lee = two_hospitals, two_hospitals.patient, Wallet.create("Dr Lee", "practitioner")
     await import_chart(cluster, allergy("Penicillin"), LETTER)
     await grant_general(cluster)
-    stranger = await admit_stranger(cluster)
+    stranger = await admit_guest(
+        [cluster.session(HOSPITAL), cluster.session(CLINIC)], "Elm Practice", "author"
+    )
     link = await sdk.guests.invite(
         ada, "Sam", not_after_ms=await ada.tip_ms() + DAY_MS, name="Ada", passcode="123"
     )
@@ -183,7 +176,7 @@ async def test_new_and_unconfirmed_records_reach_every_open_chart(two_nodes, vis
         for reader, most in ((lee, 4), (mother, 5)):
             assert 2 <= len(await requests(cluster, reader)) <= most
         for name in ("Warfarin", "Digoxin"):
-            await write_record(cluster, CLINIC, medication(name), author=stranger)
+            await write_record(cluster, CLINIC, medication(name), author=stranger.wallet)
         for page in pages:
             unconfirmed = section(page, "medications.current").locator(".unconfirmed")
             for name in ("Warfarin", "Digoxin"):
