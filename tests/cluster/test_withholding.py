@@ -25,7 +25,7 @@ from consilium.node.consensus.censorship import UNDECIDED_HEIGHTS_MAX
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.byzantine_fixtures import key_of, lies, sides, with_liar
 from tests.cluster.chains import common_chain
-from tests.cluster.load import Load, until
+from tests.cluster.load import POLL_S, Load, until
 
 TURN_LEFT = PRIMARY_HEIGHTS - UNDECIDED_HEIGHTS_MAX
 """A turn must be this young for the rule to end it before the calendar does."""
@@ -46,7 +46,7 @@ async def until_its_turn(cluster: LocalCluster, liar: int, asked: int, timeout_s
             height = int(status["height"])
             if status["primary"] == key and height % PRIMARY_HEIGHTS < TURN_LEFT:
                 return height
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(POLL_S)  # The load pauses this long between two commits.
 
 
 async def proposers(cluster: LocalCluster, asked: int, first: int, last: int) -> dict[int, bytes]:
