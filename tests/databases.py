@@ -166,15 +166,22 @@ def _compile_statements_once():
     """Hundreds of tests open a new database, and each would otherwise compile the same statements again."""
     import sqlalchemy as sa
 
-    create_engine, statements = sa.create_engine, SharedStatementCache()
+    create_engine, append_column = sa.create_engine, sa.Table.append_column
+    statements = SharedStatementCache()
 
     def create_sharing_engine(*arguments, **options):
         engine = create_engine(*arguments, **options)
         engine.update_execution_options(compiled_cache=statements)
         return engine
 
+    def append_column_and_forget_statements(*arguments, **options):
+        """A test of a migration changes a table in place, whereas a real upgrade starts a new process."""
+        statements.clear()
+        append_column(*arguments, **options)
+
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(sa, "create_engine", create_sharing_engine)
+        patch.setattr(sa.Table, "append_column", append_column_and_forget_statements)
         yield
 
 
