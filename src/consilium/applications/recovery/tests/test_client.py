@@ -6,11 +6,11 @@ import pytest
 
 from consilium.applications.recovery import client, contract
 from consilium.applications.recovery.tests.client_fixtures import proposed
-from consilium.applications.recovery.tests.settings_fixtures import with_veto_period
 from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel import settings
 from consilium.testkit.memory.network import code_of, network, staff
+from tests.network_settings import with_veto_period
 
 WAIT_MS = 600_000
 

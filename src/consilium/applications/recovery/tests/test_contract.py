@@ -9,7 +9,6 @@ from consilium.applications.recovery import contract
 from consilium.applications.recovery.contract import version_2
 from consilium.applications.recovery.tests import cases
 from consilium.applications.recovery.tests.contract_fixtures import WAIT_MS, registry_with
-from consilium.applications.recovery.tests.settings_fixtures import with_veto_period
 from consilium.contracts.kernel import settings
 from consilium.contracts.people import (
     identity,
@@ -18,6 +17,7 @@ from consilium.contracts.people import (
 from consilium.ledger import codec
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
+from tests.network_settings import with_veto_period
 from tests.unit.contracts import care
 from tests.unit.contracts.care import FRESH
 

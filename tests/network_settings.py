@@ -1,4 +1,7 @@
-"""Network settings for the tests of account recovery."""
+"""Network settings for the tests of account recovery.
+
+They are outside the application, because renaming a copy of it must not rename the shared setting.
+"""
 
 from __future__ import annotations
 
