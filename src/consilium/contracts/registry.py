@@ -156,6 +156,12 @@ _NEW_IN_SIXTH: Final[tuple[Contract, ...]] = (
 _SIXTH: Final = tuple(
     {contract.name: contract for contract in (*_FIFTH, *_CHANGED_IN_SIXTH, *_NEW_IN_SIXTH)}.values()
 )
+_CHANGED_IN_SEVENTH: Final[tuple[Contract, ...]] = ()
+"""The contracts that protocol version 7 changes. Each replaces version 6's contract of the same name."""
+_NEW_IN_SEVENTH: Final[tuple[Contract, ...]] = ()
+_SEVENTH: Final = tuple(
+    {contract.name: contract for contract in (*_SIXTH, *_CHANGED_IN_SEVENTH, *_NEW_IN_SEVENTH)}.values()
+)
 
 SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {
     1: _FIRST,
@@ -164,6 +170,7 @@ SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {
     4: _FOURTH,
     5: _FIFTH,
     6: _SIXTH,
+    7: _SEVENTH,
 }
 """The shared contracts by protocol version. Old versions must remain, so that old blocks can be replayed."""
 CONTRACTS: Final = SHARED[max(SHARED)]

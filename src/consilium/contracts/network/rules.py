@@ -50,6 +50,8 @@ from consilium.ledger.weight import Weight
 
 CUSTODY_VERSION_MIN: Final = 5
 """The first protocol version with replication, re-sharing and the replacement of encryption keys."""
+POWERS_VERSION_MIN: Final = 7
+"""The first protocol version with the stricter rules for representatives, recoveries and the keys of the deceased."""
 SOLO_PROPOSALS_MAX: Final = 2
 """The maximum number of pending upgrades that only their proposer has approved, so that one institution cannot fill the
 list of pending upgrades.
