@@ -22,7 +22,7 @@ from tests.copying import released
 
 APPLICATION = "timestamps"
 OLD_NODE = 3
-PROTOCOL_VERSION = 7
+PROTOCOL_VERSION = 6
 WAIT_S = 120.0
 
 pytestmark = pytest.mark.timeout(300)
