@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
@@ -29,6 +30,8 @@ CALL_TIMEOUT_S: Final = 30.0
 GROUPED_CALLS_MAX: Final = 128
 """The number of grouped calls in one transaction, which bounds how long other writers wait."""
 DATA_SCRUB_TIMEOUT_S: Final = 0.1
+"""How long one attempt to empty the write-ahead log waits for readers. Writers wait with it."""
+DATA_SCRUB_ATTEMPTS: Final = 10
 LOCK_POLL: Final = Retry(first_s=0.005, max_s=0.1)
 
 _MOVED_TO: Final = IDENTITY.select().with_only_columns(IDENTITY.c.moved_to)
@@ -135,6 +138,15 @@ class Database:
                 transaction.store_written_rows()
             finally:
                 self._thread.transaction = None
+        if transaction.scrubs_log:
+            self._scrub_log()
+
+    def _scrub_log(self) -> None:
+        """Remove deleted rows from the write-ahead log. After a long read, the next erasure or checkpoint does so."""
+        for _ in range(DATA_SCRUB_ATTEMPTS):
+            if self.backend.scrub(DATA_SCRUB_TIMEOUT_S):
+                return
+            time.sleep(DATA_SCRUB_TIMEOUT_S)  # Writers get their turn, and another process's checkpoint ends.
 
     async def run(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
         """Run a blocking function in the database's threads.
@@ -268,8 +280,9 @@ class Database:
             if not keeps_key:
                 self.keys.destroy(patient_ref)
         self.destroy_retired_keys()
-        # While the key remains, it can decrypt the deleted rows in the write-ahead log.
-        if not self.backend.scrub(LOCK_TIMEOUT_S if keeps_key else DATA_SCRUB_TIMEOUT_S) and keeps_key:
+        if not keeps_key:
+            self._scrub_log()
+        elif not self.backend.scrub(LOCK_TIMEOUT_S):  # The key can decrypt the deleted rows in the log.
             raise Refused("database.locked", f"{self.backend.name}: a reader prevents the rows' destruction")
         return deleted_count
 

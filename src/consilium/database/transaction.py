@@ -38,6 +38,8 @@ class DatabaseTransaction:
         self.is_write = is_write
         self.counts_rows = True
         """Whether a restore reports this transaction's changes as lost if they are in no backup."""
+        self.scrubs_log = False
+        """Set this after deleting personal data that the institution's key encrypts, so that no copy remains."""
         self._keys: dict[tuple[str, bytes], Key] = {}
         self._written_rows: Counter[str] = Counter()
 

@@ -70,6 +70,8 @@ class SlipTables:
             return
         for table in (SLIPS, PREFIXES):
             self._transaction.execute(table.delete().where(table.c.key == self._key(slip)))
+        # An erased patient's slip is saved under the institution's key while an operation on it is pending.
+        self._transaction.scrubs_log |= row is not None
 
     def starting_with(self, name_prefix: str) -> list[tuple[str, Kept]]:
         """Return the slips with a local name that starts with `name_prefix`, which must consist of whole character

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from consilium.appkit import StoreLocation
-from consilium.applications.prescription.database.schema import SCHEMA
+from consilium.applications.prescription.database.schema import SCHEMA, SLIPS
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.formats.slip_files import Kept, SlipFiles
 from consilium.applications.prescription.model import slip as slips
@@ -115,6 +115,16 @@ async def test_slips_are_encrypted_and_erased_with_the_patient_whom_they_name(da
     )
     assert database.erase(ADA, [SCHEMA]) == 2
     assert [name for name, _ in await store.all_slips()] == [called]
+
+
+async def test_a_discarded_slip_leaves_no_copy_in_the_write_ahead_log(database):
+    store, slip = SlipStore(database), slips.new()
+    await store.save_summary(slip)
+    with database.read() as transaction:
+        ciphertext = transaction.execute(SLIPS.select()).one().slip
+    await store.save_summary(slips.new())
+    await store.discard(slip)
+    assert leaked(database, SCHEMA, ciphertext) == []
 
 
 async def test_the_accounting_names_each_pharmacy_of_the_patients_own_prescriptions(database):
