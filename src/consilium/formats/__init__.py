@@ -18,6 +18,7 @@ if TYPE_CHECKING:
         money,
         recognition,
         secret_codes,
+        signed_tokens,
         strict,
         terminology,
         text_files,
@@ -125,6 +126,7 @@ __all__ = [
     "reference",
     "refuse_repeated",
     "secret_codes",
+    "signed_tokens",
     "strict",
     "terminology",
     "text_files",
@@ -174,6 +176,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "read_slip",
         "write",
     ),
+    "signed_tokens": ("INVALID", "usable_keys", "verify"),
     "strict": (
         "collect",
         "institution_zone",

@@ -308,6 +308,10 @@ AREAS: Final = {
             "Log in again. If that fails, check that `[login]` matches this endpoint's registration at the "
             "provider.",
         ),
+        "smart.other_account": CatalogueEntry(
+            "The login is linked to another account at the identity provider.",
+            "If both accounts belong to one person, the operator runs `consilium gateway staff relink NAME`.",
+        ),
         "smart.no_login": CatalogueEntry(
             "No identity provider is configured for staff logins.",
             "Set `issuer` in `[login]` to the institution's OpenID Connect provider.",

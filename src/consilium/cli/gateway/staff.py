@@ -186,6 +186,29 @@ def list_(node: options.NodeFolder) -> Answer:
     return Answer(people, table(f"{len(people)} people", ("subject", "practitioner", "name"), rows))
 
 
+@app.command("relink", epilog=example("consilium gateway staff relink grace --node demo/node-1"))
+@reported
+def relink(
+    node: options.NodeFolder,
+    subject: Annotated[str | None, argument("SUBJECT", "The user's name in the login system.")] = None,
+    everyone: Annotated[
+        bool, option("--all", "Relink all logins, after the issuer's URL has changed.")
+    ] = False,
+) -> Answer:
+    """Let the same person log in from a new account at the identity provider. Their next login binds that account."""
+    if everyone == (subject is not None):
+        raise Refused("cli.bad_value", "give either a subject or --all")
+    with _open_logins(node) as store:
+        subjects = [person.subject for person in store.people() if everyone or person.subject == subject]
+        if not everyone and not subjects:
+            raise Refused("smart.unknown_person", f"the gateway has no login named {subject}")
+        with store.database.write():
+            for login_name in subjects:
+                store.release_account(login_name)
+        require_in_backup(store.database)
+    return Answer({"subjects": subjects}, f"The next login links the account of {subject or 'each person'}.")
+
+
 @app.command("remove", epilog=example("consilium gateway staff remove grace --node demo/node-1"))
 @reported
 def remove(subject: SubjectArgument, node: options.NodeFolder) -> Answer:

@@ -12,10 +12,10 @@ from authlib.oauth2.rfc6749 import (
     InvalidClientError,
 )
 from authlib.oauth2.rfc7523 import JWTBearerClientAssertion
-from joserfc import jwt
 from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
+from consilium.formats import signed_tokens
 from consilium.gateway.smart.clients import KEY_METHOD, AuthlibClient
 from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.oauth import EndpointUrls, Request
@@ -58,8 +58,8 @@ class Assertion(JWTBearerClientAssertion):
     def process_assertion_claims(self, assertion: str, resolve_key: KeySet) -> Any:
         """Verify the assertion with RS384 or ES384 and return its claims."""
         try:
-            token = jwt.decode(assertion, resolve_key, algorithms=ALGORITHMS)
-        except (JoseError, ValueError, TypeError) as error:
+            token = signed_tokens.verify(assertion, resolve_key, ALGORITHMS)
+        except signed_tokens.INVALID as error:
             message = (
                 f"The assertion is not signed with {' or '.join(ALGORITHMS)} by a registered key: {error}"
             )

@@ -9,10 +9,9 @@ from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
-from joserfc import jws, jwt
-from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
+from consilium.formats import signed_tokens
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.assertions import ASSERTION_S_MAX, JTI_CHARS_MAX, LEEWAY_S
@@ -50,13 +49,13 @@ class CdsClients:
     async def requester(self, token: str, audience: str) -> FhirRequester:
         """Return the service that signed a token for the URL `audience`. Raises Refused `gateway.unauthorised`."""
         try:
-            unverified_token = jws.extract_compact(token.encode())
+            unverified_token = signed_tokens.unverified(token)
             claims = msgspec.json.decode(unverified_token.payload, type=_Claims)
             client = await self._store.database.query(self._client_with_issuer, claims.iss)
-            jwt.decode(token, await self._keys(client, unverified_token.headers()), algorithms=ALGORITHMS)
+            signed_tokens.verify(token, await self._keys(client, unverified_token.headers()), ALGORITHMS)
         except msgspec.ValidationError as error:
             raise _unauthorised(f"the token's claims are invalid: {error}") from None
-        except (JoseError, msgspec.DecodeError, ValueError, TypeError, RecursionError):
+        except (msgspec.DecodeError, *signed_tokens.INVALID):
             raise _unauthorised(
                 f"a registered key must sign the token with {', '.join(ALGORITHMS)}"
             ) from None

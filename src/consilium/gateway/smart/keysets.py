@@ -14,14 +14,16 @@ from typing import Any, Final
 
 import aiohttp
 import msgspec
-from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
+from consilium.formats import signed_tokens
 from consilium.gateway.smart.urls import is_safe
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
 
 KEYS_MAX: Final = 16
+PUBLISHED_KEYS_MAX: Final = 256
+"""The limit for a fetched set, whose size the operator does not control."""
 JSON_BYTES_MAX: Final = 256 * 1024
 FETCH_TIMEOUT_S: Final = 5.0
 CACHE_LIFETIME_S: Final = 3_600.0
@@ -76,7 +78,7 @@ class Fetcher:
                 ):
                     return key_set_at_url
             document, lifetime_s = await self._fetch(url)
-            key_set_at_url = key_set(document, url)
+            key_set_at_url = key_set(document, url, PUBLISHED_KEYS_MAX)
             if len(self._cache_by_url) >= CACHED_URLS_MAX:
                 self._cache_by_url.clear()
             self._cache_by_url[url] = (now_s, lifetime_s, key_set_at_url)
@@ -91,15 +93,20 @@ def _lifetime_s(cache_control: str) -> float:
     return CACHE_LIFETIME_S if age is None else float(age[1])
 
 
-async def read_object(response: aiohttp.ClientResponse, url: str) -> dict[str, Any]:
-    """Read a JSON object from a response, with a size limit. Raises Refused `smart.unreachable`."""
+async def read_body(response: aiohttp.ClientResponse, url: str) -> bytes:
+    """Read a response's body, with a size limit. Raises Refused `smart.unreachable`."""
     raw = b""
     async for chunk in response.content.iter_any():
         raw += chunk
         if len(raw) > JSON_BYTES_MAX:
             raise Refused("smart.unreachable", f"{url}: more than {JSON_BYTES_MAX} bytes")
+    return raw
+
+
+async def read_object(response: aiohttp.ClientResponse, url: str) -> dict[str, Any]:
+    """Read a JSON object from a response, with a size limit. Raises Refused `smart.unreachable`."""
     try:
-        document = msgspec.json.decode(raw)
+        document = msgspec.json.decode(await read_body(response, url))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         document = None
     if response.status != 200 or not isinstance(document, dict):
@@ -113,22 +120,22 @@ async def read_object(response: aiohttp.ClientResponse, url: str) -> dict[str, A
     return document
 
 
-def key_set(document: dict[str, Any], source: str) -> KeySet:
-    """Validate and import a set of public keys. Raises Refused `smart.bad_keys`."""
+def key_set(document: dict[str, Any], source: str, keys_max: int = KEYS_MAX) -> KeySet:
+    """Validate a set of public keys, and import those that are usable. Raises Refused `smart.bad_keys`."""
     keys = document.get("keys")
     if (
         not isinstance(keys, list)
-        or not 0 < len(keys) <= KEYS_MAX
+        or not 0 < len(keys) <= keys_max
         or not all(isinstance(key, dict) for key in keys)
     ):
-        raise Refused("smart.bad_keys", f"{source}: expected a JWK set with 1 to {KEYS_MAX} keys")
+        raise Refused("smart.bad_keys", f"{source}: expected a JWK set with 1 to {keys_max} keys")
     if any("d" in key or key.get("kty") == "oct" for key in keys):
         raise Refused(
             "smart.bad_keys", f"{source}: the key set contains a secret key. Give only the public keys"
         )
     try:
-        return KeySet.import_key_set({"keys": keys})
-    except (JoseError, ValueError, TypeError, KeyError) as error:
+        return signed_tokens.usable_keys(keys)
+    except ValueError as error:
         raise Refused("smart.bad_keys", f"{source}: {error}") from None
 
 

@@ -120,7 +120,7 @@ class Logins:
         pending_login = await self._take_pending(parameters.get("state", ""), browser_cookie)
         try:
             user = await self._provider.identify_user(pending_login.attempt, parameters)
-            person = await self._staff.find(user.subject, user.name)
+            person = await self._staff.log_in(user)
             session_key = await self._session_keys.begin(person.practitioner)
         except Refused as refusal:
             return await self._access_denied_response(pending_login.parameters, refusal)

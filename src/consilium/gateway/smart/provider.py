@@ -2,7 +2,7 @@
 
 Authlib builds the requests and validates the tokens. This module sends the requests with aiohttp.
 
-Source: OpenID Connect Core 1.0, sections 3.1 and 5.3; Discovery 1.0, section 4; Back-Channel Logout 1.0, section
+Source: OpenID Connect Core 1.0, sections 3.1, 5.3, 10.1; Discovery 1.0, section 4; Back-Channel Logout 1.0, section
 2; RFC 6749, section 2.3.1; RFC 7636; RFC 9207.
 """
 
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
 from urllib.parse import quote
@@ -20,18 +21,26 @@ from authlib.oauth2.rfc6749.parameters import prepare_grant_uri, prepare_token_r
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 from authlib.oidc.core import CodeIDToken
 from authlib.oidc.discovery import get_well_known_url
-from joserfc import jws, jwt
+from joserfc import jwt
 from joserfc.errors import JoseError
+from joserfc.jwk import KeySet, OctKey
 from joserfc.jwt import JWTClaimsRegistry
 
+from consilium.formats import signed_tokens
 from consilium.gateway.smart.clients import BASIC_METHOD, POST_METHOD
-from consilium.gateway.smart.keysets import FETCH_TIMEOUT_S, Fetcher, read_object
+from consilium.gateway.smart.keysets import FETCH_TIMEOUT_S, Fetcher, read_body, read_object
 from consilium.gateway.smart.urls import is_safe
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
 
-ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
-"""The accepted ID token algorithms. Symmetric algorithms and `none` are excluded."""
+ALGORITHMS: Final = (
+    *("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
+    *("ES256", "ES256K", "ES384", "ES512", "EdDSA", "Ed25519"),
+)
+"""The accepted algorithms for the provider's published keys. An unsigned token is never accepted."""
+SECRET_ALGORITHMS: Final = ("HS256", "HS384", "HS512")
+"""The algorithms whose key is the client secret."""
+SIGNING_SECRET_BYTES_MIN: Final = 32
 SCOPE: Final = "openid profile"
 CLAIM_SCOPES: Final = {"email": "email", "phone_number": "phone"}
 """The standard claims that need another scope than `profile`."""
@@ -45,7 +54,7 @@ LOGOUT_S: Final = 300
 class AuthenticatedUser(NamedTuple):
     """An authenticated user. `login` and `browser` are the provider's `sub` and `sid`, used to match a logout.
 
-    `authenticated_s` is the provider's `auth_time`, or 0 if it sent none.
+    `authenticated_s` is the provider's `auth_time`, or 0 if it sent none. Only the demo login has no `issuer`.
     """
 
     subject: str
@@ -53,6 +62,7 @@ class AuthenticatedUser(NamedTuple):
     login: str = ""
     browser: str = ""
     authenticated_s: int = 0
+    issuer: str = ""
 
 
 class LogoutEvent(NamedTuple):
@@ -156,8 +166,11 @@ class OpenIdProvider:
         name, provider_subject, provider_session_id = (
             _text(claims.get(claim_name)) for claim_name in ("name", "sub", "sid")
         )
+        if not provider_subject:
+            raise Refused("smart.login_failed", "the id token is invalid: sub must be a text")
+        authenticated_s = int(claims.get("auth_time") or 0)
         return AuthenticatedUser(
-            subject, name, provider_subject, provider_session_id, int(claims.get("auth_time") or 0)
+            subject, name, provider_subject, provider_session_id, authenticated_s, self._issuer
         )
 
     async def validate_logout(self, token: str) -> LogoutEvent:
@@ -265,9 +278,23 @@ class OpenIdProvider:
                 allow_redirects=False,
                 timeout=aiohttp.ClientTimeout(total=FETCH_TIMEOUT_S),
             ) as response:
-                return await read_object(response, url)
+                if response.status != 200 or response.content_type != "application/jwt":
+                    return await read_object(response, url)
+                signed_response = (await read_body(response, url)).decode("ascii", "replace").strip()
         except (aiohttp.ClientError, TimeoutError) as error:
             raise Refused("smart.unreachable", f"{url}: {str(error) or 'no answer'}") from None
+        return await self._signed_user_info(signed_response)
+
+    async def _signed_user_info(self, encoded_token: str) -> dict[str, Any]:
+        claims = (await self._verify_token(encoded_token, "UserInfo response")).claims
+        claim_rules = JWTClaimsRegistry(
+            leeway=LEEWAY_S, iss={"value": self._issuer}, aud={"value": self._client_id}
+        )
+        try:
+            claim_rules.validate(claims)
+        except signed_tokens.INVALID as error:
+            raise Refused("smart.login_failed", f"the UserInfo response is invalid: {error}") from None
+        return claims
 
     async def _claims(self, tokens: dict[str, Any], attempt: Attempt) -> Mapping[str, Any]:
         id_token = tokens.get("id_token")
@@ -277,7 +304,8 @@ class OpenIdProvider:
             token = await self._verify_token(id_token, "id token")
             claims = CodeIDToken(
                 token.claims,
-                token.header,
+                # Authlib derives the hash function of `at_hash` from the name, and knows only the older names.
+                {"alg": token.header["alg"].replace("Ed25519", "EdDSA").removesuffix("K")},
                 {
                     "iss": {"essential": True, "value": self._issuer},
                     "aud": {"essential": True, "value": self._client_id},
@@ -296,12 +324,17 @@ class OpenIdProvider:
 
     async def _verify_token(self, encoded_token: str, token_name: str) -> jwt.Token:
         """Verify a token's signature with the provider's keys, and decode it."""
-        metadata = await self._provider_metadata()
+        url = (await self._provider_metadata())["jwks_uri"]
         try:
-            key_id = jws.extract_compact(encoded_token.encode()).headers().get("kid")
-            keys = await self._fetcher.keys(metadata["jwks_uri"], key_id if isinstance(key_id, str) else None)
-            return jwt.decode(encoded_token, keys, algorithms=ALGORITHMS)
-        except (JoseError, ValueError, TypeError) as error:
+            header, secret = signed_tokens.unverified(encoded_token).headers(), self._client_secret.encode()
+            if header.get("alg") in SECRET_ALGORITHMS and len(secret) >= SIGNING_SECRET_BYTES_MIN:
+                secret_key = OctKey.import_key(secret, {"kid": _text(header.get("kid"))})
+                return signed_tokens.verify(encoded_token, KeySet([secret_key]), SECRET_ALGORITHMS)
+            with suppress(*signed_tokens.INVALID):
+                return signed_tokens.verify(encoded_token, await self._fetcher.keys(url), ALGORITHMS)
+            # The provider may have replaced a key, even under the same id. No key has the empty id.
+            return signed_tokens.verify(encoded_token, await self._fetcher.keys(url, ""), ALGORITHMS)
+        except signed_tokens.INVALID as error:
             raise Refused("smart.login_failed", f"the {token_name} is invalid: {error}") from None
 
 

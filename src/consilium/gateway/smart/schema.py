@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
 from consilium.database import DatabaseTransaction, StoreSchema, patient_column, suspensions
+
+if TYPE_CHECKING:
+    from alembic.operations import Operations
 
 CLIENT_ACCESS: Final = "clients"
 """The name under which a restore suspends all client applications."""
@@ -30,6 +33,14 @@ STAFF: Final = SCHEMA.table(
     sa.Column("value", sa.LargeBinary, nullable=False),
     journaled=True,
 )
+ACCOUNTS: Final = SCHEMA.table(
+    "accounts",
+    sa.Column("subject", sa.LargeBinary, primary_key=True),
+    sa.Column("account", sa.LargeBinary, nullable=False, index=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+"""The account at the identity provider that each staff login is bound to. `value` is the login's name."""
 SIGNING_KEYS: Final = SCHEMA.table(
     "signing_keys",
     sa.Column("purpose", sa.Text, primary_key=True),
@@ -86,6 +97,11 @@ ASSERTIONS: Final = SCHEMA.table(
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
     backed_up=False,
 )
+
+
+@SCHEMA.migration
+def _add_accounts(operations: Operations, transaction: DatabaseTransaction) -> None:
+    ACCOUNTS.create(transaction.connection)
 
 
 @SCHEMA.after_restore

@@ -16,6 +16,8 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.people import identity
 from consilium.gateway.shared import locks, rows
+from consilium.gateway.smart import accounts
+from consilium.gateway.smart.provider import AuthenticatedUser
 from consilium.gateway.smart.store import Person, Store
 from consilium.ledger.errors import Refused
 
@@ -36,6 +38,25 @@ class Staff:
         self._store = store
         self._enrols = enrols
         self._on_enrolled = on_enrolled
+
+    async def log_in(self, user: AuthenticatedUser) -> Person:
+        """Return the staff member for a provider's user, and bind their login to the user's account.
+
+        A user whom the provider has renamed stays the same practitioner, so that patients' blocks still apply.
+
+        Raises:
+            Refused: `smart.other_account`, or as `find`.
+        """
+        if not user.issuer:
+            return await self.find(user.subject, user.name)
+        database, account = self._store.database, accounts.ProviderAccount(user.issuer, user.login)
+        person = (
+            await database.query(self._store.person, user.subject)
+            or await database.query(accounts.bound_person, self._store, account)
+            or await self.find(user.subject, user.name)
+        )
+        await database.run(accounts.bind, self._store, person, account)
+        return person
 
     async def find(self, subject: str, name: str = "") -> Person:
         """Return the staff member for a subject, enrolling them if allowed.

@@ -17,7 +17,7 @@ import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction
 from consilium.gateway.shared import rows
-from consilium.gateway.smart.schema import ASSERTIONS, GRANTS, SCHEMA, SESSION_KEYS, STAFF, TOKENS
+from consilium.gateway.smart.schema import ACCOUNTS, ASSERTIONS, GRANTS, SCHEMA, SESSION_KEYS, STAFF, TOKENS
 from consilium.gateway.smart.scopes import OFFLINE
 from consilium.ledger.errors import Refused
 
@@ -224,6 +224,8 @@ class Store:
         with self.database.write() as transaction:
             if rows.count(transaction, STAFF) >= STAFF_MAX:
                 raise Refused("smart.busy", f"at most {STAFF_MAX} staff members can be registered")
+            if (previous := self.person(person.subject)) and previous.practitioner != person.practitioner:
+                self.release_account(person.subject)
             save_person(transaction, person)
             revoke_grants(transaction, self._equals(GRANTS.c.subject, person.subject))
 
@@ -232,8 +234,14 @@ class Store:
         with self.database.write() as transaction:
             if not transaction.execute(STAFF.delete().where(self._equals(STAFF.c.subject, subject))).rowcount:
                 return False
-            revoke_grants(transaction, self._equals(GRANTS.c.subject, subject))
+            self.release_account(subject)
         return True
+
+    def release_account(self, subject: str) -> None:
+        """Let the next login bind this name to its account at the identity provider, and revoke the name's tokens."""
+        with self.database.write() as transaction:
+            transaction.execute(ACCOUNTS.delete().where(self._equals(ACCOUNTS.c.subject, subject)))
+            revoke_grants(transaction, self._equals(GRANTS.c.subject, subject))
 
     # --- session keys -------------------------------------------------------------------------------------------------
 

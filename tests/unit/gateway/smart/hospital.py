@@ -66,7 +66,8 @@ class Provider:
     alg: str = "RS256"
     key: Any = field(default_factory=lambda: RSA)
     issuer: str = ""
-    user_info: dict[str, Any] = field(default_factory=dict)
+    user_info: dict[str, Any] | str = field(default_factory=dict)
+    more_keys: list[dict[str, Any]] = field(default_factory=list)
     asked: dict[str, dict[str, str]] = field(default_factory=dict)
     last_request: dict[str, str] = field(default_factory=dict)
     token_requests: list[dict[str, str]] = field(default_factory=list)
@@ -92,10 +93,12 @@ class Provider:
         )
 
     async def _user_info(self, request: web.Request) -> web.Response:
+        if isinstance(self.user_info, str):
+            return web.Response(text=self.user_info, content_type="application/jwt")
         return web.json_response(self.user_info)
 
     async def _keys(self, request: web.Request) -> web.Response:
-        return web.json_response({"keys": [RSA.as_dict(private=False)]})
+        return web.json_response({"keys": [*self.more_keys, RSA.as_dict(private=False)]})
 
     async def _authorize(self, request: web.Request) -> web.Response:
         code = secrets.token_urlsafe()

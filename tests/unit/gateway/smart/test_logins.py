@@ -7,15 +7,18 @@ import time
 
 import pytest
 from joserfc import jwt
-from joserfc.jwk import KeySet, OctKey, RSAKey
+from joserfc.jwk import KeySet, OctKey, OKPKey, RSAKey
 
 from consilium.client.operations.charts import access
 from consilium.client.operations.identity import sessions
 from consilium.client.operations.records import records
 from consilium.contracts.people import identity
+from consilium.gateway.smart import keysets
 from consilium.gateway.smart.logins import LOGIN_S
+from consilium.gateway.smart.provider import AuthenticatedUser
 from consilium.gateway.smart.session_keys import SHIFT_MS
 from consilium.gateway.smart.store import Store
+from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
 from tests.tables import for_each
 from tests.unit.gateway.smart.hospital import BACK, RSA, back, hospital, signed
@@ -312,6 +315,55 @@ async def test_an_id_token_with_an_unverified_address_is_refused(database) -> No
             north.provider.claims = {"email": "grace@north.example", **more}
             north.provider.user_info = {"sub": "grace"}
             assert "access_token" in await north.login()
+
+
+async def test_a_login_name_belongs_to_the_first_account_that_used_it(database) -> None:
+    async with hospital(database, person_claim="email") as north:
+        store = Store(database, north.care.node.clock.now_ms)
+
+        async def log_in(subject, email):
+            north.provider.subject, north.provider.claims = subject, {"email": email}
+            response = await north.authorize()
+            if response.error:
+                return response.error_description
+            _, tokens = await north.exchange(response)
+            return (await north.smart.askers.asker(tokens["access_token"])).session.identity
+
+        grace = await log_in("1", "grace@north.example")
+        assert "another account has logged in" in await log_in("2", "grace@north.example")
+        assert await log_in("1", "hopper@north.example") == grace
+        await north.smart.staff.find("alan@north.example", "Alan")
+        assert "as another practitioner" in await log_in("1", "alan@north.example")
+        # Repeating `staff add` does not open the name to other accounts.
+        store.put_person(store.person("grace@north.example"))
+        assert "another account has logged in" in await log_in("2", "grace@north.example")
+        store.release_account("grace@north.example")
+        assert await log_in("2", "grace@north.example") == grace
+        with pytest.raises(Refused, match="another account has logged in"):
+            await north.smart.staff.log_in(
+                AuthenticatedUser("grace@north.example", "", "2", issuer="https://elsewhere.example")
+            )
+
+
+async def test_every_kind_of_valid_signature_logs_in(database, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(keysets, "REFRESH_MIN_S", 0)
+    secret = tmp_path / "login.secret"
+    secret.write_text("a client secret that is long enough to sign")
+    secret.chmod(0o600)
+    edwards = OKPKey.generate_key("Ed25519", auto_kid=True)
+    async with hospital(database, client_secret=str(secret), person_claim="email") as north:
+        north.provider.user_info = signed({"sub": "grace", "email": "grace@north.example"}, RSA, "RS256")
+        assert "access_token" in await north.login()
+        north.provider.more_keys = [{"kty": "EC", "crv": "BP-256"}] * 20 + [edwards.as_dict(private=False)]
+        for algorithm, key in (("Ed25519", edwards), ("HS256", OctKey.import_key(secret.read_text()))):
+            north.provider.alg, north.provider.key = algorithm, key
+            assert "access_token" in await north.login()
+        north.provider.key = OctKey.import_key("another secret that is long enough to sign")
+        assert "id token" in (await north.authorize()).error_description
+        north.provider.alg, north.provider.key = "RS256", RSA
+        claims = {"sub": "grace", "email": "grace@north.example", "aud": "another"}
+        north.provider.user_info = signed(claims, RSA, "RS256")
+        assert "UserInfo response is invalid" in (await north.authorize()).error_description
 
 
 async def test_the_provider_decides_when_the_user_last_authenticated(north) -> None:

@@ -17,12 +17,11 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from joserfc import jwt
-from joserfc.errors import JoseError, SecurityWarning
+from joserfc.errors import SecurityWarning
 from joserfc.jwk import KeySet, RSAKey
 
 from consilium.applications.datasets.errors import BAD_KEYS, BAD_PASSPORT
-from consilium.formats import as_utf8, dates
+from consilium.formats import as_utf8, dates, signed_tokens
 
 ALGORITHMS: Final = ("RS256", "ES256")
 """The signature algorithms that GA4GH specifies."""
@@ -119,8 +118,8 @@ def issuer(address: str, keys: Sequence[Any], *, short_keys: bool = False) -> Is
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", SecurityWarning)  # short keys are reported below, with a remedy
-            key_set = KeySet.import_key_set({"keys": list(keys)})
-    except (JoseError, ValueError, TypeError, KeyError) as error:
+            key_set = signed_tokens.usable_keys(keys)
+    except ValueError as error:
         raise BAD_KEYS(f"{address}: {error}") from None
     for key in key_set.keys:
         if isinstance(key, RSAKey) and key.raw_value.key_size < RSA_BITS_MIN and not short_keys:
@@ -174,8 +173,8 @@ def _read(token: str, issuers: Mapping[str, Issuer]) -> CheckedVisa:
     if trusted_issuer is None:
         return CheckedVisa(visa, ISSUER)
     try:
-        jwt.decode(token, trusted_issuer.keys, algorithms=list(ALGORITHMS))
-    except (JoseError, ValueError, TypeError):
+        signed_tokens.verify(token, trusted_issuer.keys, ALGORITHMS)
+    except signed_tokens.INVALID:
         return CheckedVisa(visa, SIGNATURE)
     if trusted_issuer.sources and visa.source not in trusted_issuer.sources:
         return CheckedVisa(visa, "its issuer is not trusted for this source")

@@ -14,11 +14,10 @@ import msgspec
 from aiohttp import hdrs, web
 from authlib.oauth2 import OAuth2Error
 from authlib.oauth2.rfc6749 import InvalidClientError
-from joserfc import jws
-from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
 from consilium.client.session import Session
+from consilium.formats import signed_tokens
 from consilium.gateway.smart.client_authentication import basic_credentials, require_one_method
 from consilium.gateway.smart.client_registry import Clients
 from consilium.gateway.smart.error_descriptions import sanitise_description
@@ -174,9 +173,9 @@ def _claimed_client(headers: Mapping[str, str], form: Mapping[str, str]) -> tupl
         credentials = basic_credentials(headers)
         return (form.get("client_id", "") if credentials is None else credentials[0]), {}
     try:
-        assertion = jws.extract_compact(encoded_assertion.encode())
+        assertion = signed_tokens.unverified(encoded_assertion)
         claims = msgspec.json.decode(assertion.payload)
         client_id, header = claims["sub"], assertion.headers()
-    except (JoseError, ValueError, TypeError, KeyError, RecursionError):
+    except signed_tokens.INVALID:
         raise InvalidClientError("The client_assertion is not a signed JWT with a sub claim.") from None
     return (client_id if isinstance(client_id, str) else ""), header
