@@ -5,6 +5,13 @@ from typing import Final
 from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 
 AREAS: Final = {
+    "Staff roles": {
+        "policy.denied": CatalogueEntry(
+            "None of the staff member's roles allows this action on this data for this purpose.",
+            "Use the pages of your role. The operator can see the reason with `consilium gateway staff explain`, "
+            "and assign another role.",
+        ),
+    },
     "Commands and configuration": {
         "cli.ambiguous": CatalogueEntry(
             "A name or id prefix matches more than one known entry.",

@@ -6,6 +6,7 @@ import hashlib
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
+from consilium.appkit.policy.access import UNLIMITED, Access
 from consilium.client.session import Session
 
 TREATMENT: Final = "TREAT"
@@ -92,6 +93,7 @@ class FhirRequester:
         outcome_as_tag: Whether search results carry the outcome in `Bundle.meta.tag` instead of an entry.
         is_service: Whether it is a registered backend service. `session` then signs as its responsible person.
         strict_search: Whether searches follow PDQm's rules, and FHIR's rule for unsupported modifiers.
+        access: What the practitioner's roles allow for this purpose. The gate sets it.
     """
 
     session: Session
@@ -107,6 +109,7 @@ class FhirRequester:
     outcome_as_tag: bool = False
     is_service: bool = False
     strict_search: bool = False
+    access: Access = UNLIMITED
 
     @property
     def is_development_token(self) -> bool:
