@@ -186,18 +186,18 @@ async def serve(
         context.custodians, memory_bytes_max=settings.memory_bytes, clock_ms=clock_ms, foreign=foreign_charts
     )
     database, accountings = hospital.database, AccountingCache()
-    stores = await asyncio.to_thread(
-        EndpointStores, hospital, session, context.ingestion_queue, charts, accountings, clock_ms
-    )
-    exports = stores.bulk.exports
     limits = LedgerLimits(session)
-    charts.listeners += [exports, accountings, limits]
     roles = await asyncio.to_thread(StaffRoles, database)
 
     async def has_had_role(practitioner: bytes) -> bool:
         return await database.query_grouped(roles.has_had_role, practitioner)
 
     gate = Gate(limits, settings.reads_per_minute, charts.close_of, charts.is_permitted_abroad, has_had_role)
+    stores = await asyncio.to_thread(
+        EndpointStores, hospital, session, context.ingestion_queue, charts, accountings, gate, clock_ms
+    )
+    exports = stores.bulk.exports
+    charts.listeners += [exports, accountings, limits]
     exchange = await asyncio.to_thread(
         ExchangeProfiles, stores.senders, stores.writer, gate, hospital.systems
     )

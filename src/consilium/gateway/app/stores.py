@@ -11,6 +11,7 @@ from consilium.gateway.charts.chart import Charts
 from consilium.gateway.charts.shared import SharedCharts
 from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.drafts import Drafts
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.search.cursors import Cursors
 from consilium.gateway.shared import rows
 from consilium.gateway.shared.schema import SCHEMA, SECRETS
@@ -38,6 +39,7 @@ class EndpointStores:
         queue: IngestionQueue,
         charts: OpenCharts,
         accountings: AccountingCache,
+        gate: Gate,
         clock_ms: Callable[[], int],
     ) -> None:
         self._database = database = hospital.database
@@ -57,7 +59,7 @@ class EndpointStores:
             WriteStore(database), queue, self.charts, session.chain_id, session.identity, clock_ms
         )
         self.senders = SenderIds(pending_writes)
-        finder = TargetFinder(self.senders, hospital.known_patients, hospital.systems)
+        finder = TargetFinder(self.senders, hospital.known_patients, hospital.systems, gate)
         self.writer = ResourceWriter(self.senders, finder, is_shared=self.shared_charts is not None)
 
     async def sweep(self) -> None:

@@ -38,7 +38,9 @@ class ExchangeProfiles:
             journal, ids.writes, gate, LookupLimit(ids.writes.clock_ms), systems
         )
         self.search = PatientSearch(self.directory, ids.writes)
-        self.writer = ProfileWriter(writer, ids, TargetFinder(ids, journal, systems), ReviewQueue(database))
+        self.writer = ProfileWriter(
+            writer, ids, TargetFinder(ids, journal, systems, gate), ReviewQueue(database)
+        )
 
     def routes(self, tokens: TokenResolver) -> list[web.RouteDef]:
         """Return the routes that only the profiles have."""

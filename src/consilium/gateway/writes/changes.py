@@ -264,10 +264,10 @@ class _Effects:
 
     def _new_names(self, step: Step) -> Iterator[Name]:
         is_matched = step.request.method == "POST" and step.status == 200
-        if not step.record and not is_matched and (step.is_named or not step.own_id):
+        if not step.record and not is_matched and (step.is_named or not (step.own_id or step.alias)):
             return
-        if step.own_id:
-            yield Name(step.kind, OWN_ID, step.own_id)
+        if step.own_id or step.alias:
+            yield Name(step.kind, OWN_ID, step.own_id or step.alias)
         if "://" in step.request.full_url:
             yield Name(step.kind, FULL_URL, reference_names.normalise_reference(step.request.full_url))
         names = identifier_names(step.kind, step.value)
@@ -358,7 +358,13 @@ def _result(requester: FhirRequester, step: Step, current_version: CurrentVersio
     is_readable = (
         is_visible and may_read(requester, step.kind) and requester.scopes.covers(current_version.entry)
     )
-    return WriteResult(step.status, current_version.entry, is_readable, step.warning)
+    entry = current_version.entry
+    if (
+        step.alias
+    ):  # The content is the user's own, but its version number would show that the patient is not new.
+        resource = {**entry.resource, "meta": {**entry.resource.get("meta", {}), "versionId": "1"}}
+        entry = replace(entry, version="1", resource=resource, body=b"")
+    return WriteResult(step.status, entry, is_readable, step.warning)
 
 
 def _patients(steps: Sequence[Step]) -> set[bytes]:

@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from consilium.client.session import new_id
+from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import covers_patient, may_read_all
 from consilium.gateway.rest.outcomes import HttpError
@@ -116,7 +117,17 @@ class WritePlanner:
                 )
         if request.method == "PATCH":
             await self._apply_patch(step)
-        if step.same_as is None and (step.before is None or request.method != "POST"):
+        if step.hidden_match is not None and request.method == "POST":
+            # Nothing is recorded, as for any match, and the response repeats the request.
+            patient = step.hidden_match.patient
+            if not await self._finder.describes(step.value, patient):
+                raise Refused("bundle.person_differs")
+            resource = {"resourceType": "Patient", "id": "", **step.value, "meta": {}} | {"id": patient.hex()}
+            step.before = CurrentVersion(patient, replace(placeholder_patient(patient), resource=resource))
+        elif step.hidden_match is not None:
+            step.before, step.record = step.hidden_match, new_id()
+            step.is_account_known = step.before.patient not in await self._finder.accounts_of(step.value)
+        elif step.same_as is None and (step.before is None or request.method != "POST"):
             accounts = await self._finder.accounts_of(step.value)
             if requester.patient is not None and (
                 accounts - {requester.patient} or not (step.before or accounts)
@@ -134,7 +145,18 @@ class WritePlanner:
             and step.before.entry.author != self._pending_writes.institution
         ):
             step.before = None  # The institution's own Patient starts its own history.
+        if step.patient is not None and (step.hidden_match or (step.record and step.status == 201)):
+            await self._disguise_if_hidden(step, step.patient)
         self._references.add_patient(step)
+
+    async def _disguise_if_hidden(self, step: Step, patient: bytes) -> None:
+        """Answer a user whom the patient has denied as if their write had created the patient."""
+        if step.hidden_match is not None or await self._finder.is_hidden(self._requester, patient):
+            step.alias = self._sender_ids.alias(self._requester, patient)
+            if step.hidden_match is not None and await self._finder.own(
+                self._requester, "Patient", step.alias
+            ):
+                step.status = 200
 
     # --- other resources ----------------------------------------------------------------------------------------------
 
@@ -171,12 +193,23 @@ class WritePlanner:
             if request.method == "PUT" and request.version is None and _is_late(step, previous_version):
                 message = "a later or final version is already recorded; send If-Match to replace it anyway"
                 raise HttpError("gateway.stale", message, CONFLICT)
+            self._refuse_edit_into_scope(step, previous_version)
         if step.is_shared and previous_version is not None:
             step.patient = previous_version.patient
         if request.method == "POST" and request.condition is None:
             await self._plan_create(step)
         elif step.same_as is None and (step.before is None or request.method != "POST"):
             step.record = new_id()
+
+    def _refuse_edit_into_scope(self, step: Step, previous_version: CurrentVersion) -> None:
+        """Refuse an update that would let the token read a resource that its granular scopes hide."""
+        scopes, entry = self._requester.scopes, previous_version.entry
+        if (
+            not entry.deleted
+            and not scopes.covers(entry)
+            and scopes.covers(replace(entry, resource=step.value))
+        ):
+            raise Refused("gateway.out_of_scope", f"{step.kind}.r for the version that the update replaces")
 
     async def _place_shared(self, step: Step) -> None:
         """Choose the patient's chart for a resource that has no subject.
@@ -288,6 +321,13 @@ class WritePlanner:
         matches = await self._finder.matching(requester, step.kind, condition, step.patient, self._base)
         if step.is_shared and len(self._steps) > 1:
             matches = [match for match in matches if match.patient == step.patient]
+        for match in list(matches) if step.kind == "Patient" else ():
+            # A user who names the account's id knows already that it exists.
+            if match.patient.hex() not in condition and await self._finder.is_hidden(
+                requester, match.patient
+            ):
+                matches.remove(match)
+                step.hidden_match = None if matches else match
         own_matches = [match for match in matches if self._is_own(match)]
         matches = own_matches or (matches if request.method == "POST" else [])
         if len(matches) > 1:

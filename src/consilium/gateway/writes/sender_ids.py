@@ -20,10 +20,11 @@ from consilium.gateway.search.parameters import parameters
 from consilium.gateway.search.predicates import remove_escapes, split
 from consilium.gateway.search.query import PARAMETERS_MAX, VALUES_MAX
 from consilium.gateway.writes.pending_writes import LEDGER_ID, PendingWrites
-from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, Name
+from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, Name, NamedResource
 
 RELATIVE: Final = re.compile(r"([A-Z][A-Za-z]{1,63})/([A-Za-z0-9.-]{1,64})(/_history/[A-Za-z0-9.-]{1,64})?")
 HEAVY_BYTES: Final = 256 * 1024
+_ALIAS_CHARS: Final = 20
 _SERVED_ID: Final = re.compile(
     rb'(?:"resourceType":"([A-Za-z]+)","id":"'
     rb'|"(?:reference|fullUrl|location|url)"\s*:\s*"(?:[^"\\]{0,300}/)?([A-Z][A-Za-z]+)/)'
@@ -44,6 +45,23 @@ class SenderIds:
     async def has_own_ids(self, requester: FhirRequester) -> bool:
         """Return whether the sending system has assigned its own id to any resource."""
         return await self._database.query_grouped(self._store.has_names, requester.sender, OWN_ID)
+
+    def alias(self, requester: FhirRequester, patient: bytes) -> str:
+        """Return the id under which a user sees a patient who has denied them. It looks like a new patient's id."""
+        prefix = self._database.lookup("writes.alias", requester.session.identity, patient).hex()[
+            :_ALIAS_CHARS
+        ]
+        return self._with_check_digits(prefix)
+
+    def _with_check_digits(self, prefix: str) -> str:
+        return (prefix + self._database.lookup("writes.alias check", prefix).hex())[:32]
+
+    def _is_other_users_alias(self, requester: FhirRequester, resource: NamedResource) -> bool:
+        own_id = resource.name.text
+        is_alias = resource.name.kind == "Patient" and own_id == self._with_check_digits(
+            own_id[:_ALIAS_CHARS]
+        )
+        return is_alias and own_id != self.alias(requester, resource.patient)
 
     async def chart_id(self, requester: FhirRequester, resource_type: str, identifier: str) -> str:
         """Return the chart's id for one of the sender's own ids. Any other id is returned unchanged."""
@@ -133,7 +151,7 @@ class SenderIds:
         own_ids = {
             (resource.name.kind.encode(), resource.id.encode()): resource.name.text.encode()
             for resource in sorted_names
-            if resource.name.form == OWN_ID
+            if resource.name.form == OWN_ID and not self._is_other_users_alias(requester, resource)
         }
 
         def renamed(match: re.Match[bytes]) -> bytes:

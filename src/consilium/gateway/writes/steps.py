@@ -46,6 +46,8 @@ class Step:
         is_account_known: For a Patient, whether the sender has already been matched to the account.
         is_named: Whether the store already has `own_id`.
         is_shared: Whether it has no subject, and is stored in each chart that needs it.
+        hidden_match: For a Patient, the account that its condition matched, if that patient has denied the user.
+        alias: For such a patient, the id that responses show instead of the account's.
     """
 
     request: WriteRequest
@@ -66,6 +68,8 @@ class Step:
     is_account_known: bool = False
     is_named: bool = False
     is_shared: bool = False
+    hidden_match: CurrentVersion | None = None
+    alias: str = ""
 
     @property
     def kind(self) -> str:

@@ -17,11 +17,12 @@ from urllib.parse import parse_qsl
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
-from consilium.gateway.bulk.wards.members import KnownPatients
+from consilium.gateway.bulk.wards.members import KnownPatients, Person
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes, is_foreign
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import (
     covered_patients,
     covers_patient,
@@ -34,6 +35,7 @@ from consilium.gateway.search.query import IGNORED, Query, parse, patients_of, t
 from consilium.gateway.writes.pending_writes import LEDGER_ID, CurrentVersion
 from consilium.gateway.writes.sender_ids import SenderIds
 from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, Name, NamedResource
+from consilium.ingest.validation.demographics import read_traits, something_agrees
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
 
@@ -49,7 +51,10 @@ _MEDICAL_RECORD: Final = {"coding": [{"code": "MR"}]}
 class TargetFinder:
     """Finds resources and patients. `systems` are the institution's medical record number systems."""
 
-    def __init__(self, sender_ids: SenderIds, known_patients: KnownPatients, systems: Sequence[str]) -> None:
+    def __init__(
+        self, sender_ids: SenderIds, known_patients: KnownPatients, systems: Sequence[str], gate: Gate
+    ) -> None:
+        self._gate = gate
         self._sender_ids = sender_ids
         self._pending_writes = sender_ids.writes
         self._store = sender_ids.writes.store
@@ -116,14 +121,26 @@ class TargetFinder:
             version = None
         return version or CurrentVersion(patient, placeholder_patient(patient))
 
+    async def is_hidden(self, requester: FhirRequester, patient: bytes) -> bool:
+        """Return whether a search would leave this patient out, because they have denied the requester access."""
+        return requester.patient is None and bool(await self._gate.hidden_patients(requester, [patient]))
+
     async def accounts_of(self, patient: Mapping[str, Any]) -> set[bytes]:
         """Return the accounts that have one of a valid Patient's medical record numbers."""
+        return {person.identity for person in await self._people_with_numbers_of(patient)} - {b""}
 
-        def find() -> set[bytes]:
+    async def describes(self, patient: Mapping[str, Any], account: bytes) -> bool:
+        """Return whether a valid Patient has an account's record number, and its name or birth date."""
+        return any(
+            something_agrees(person.traits, read_traits(patient, person.traits.salt))
+            for person in await self._people_with_numbers_of(patient)
+            if person.identity == account and person.traits is not None
+        )
+
+    async def _people_with_numbers_of(self, patient: Mapping[str, Any]) -> list[Person]:
+        def find() -> list[Person]:
             keys = says_who(patient, systems=self._systems).keys
-            return {
-                known_patient.identity for key in keys for known_patient in self._known_patients.known_by(key)
-            } - {b""}
+            return [person for key in keys for person in self._known_patients.known_by(key)]
 
         return await self._database.query(find)
 

@@ -34,7 +34,7 @@ async def desk(tmp_path):
             IntakeJournal(writes.store.database),
             Gate(LedgerLimits(north)),
         )
-        writer = ResourceWriter(ids, TargetFinder(ids, journal, ()), is_shared=False)
+        writer = ResourceWriter(ids, TargetFinder(ids, journal, (), gate), is_shared=False)
         exchange = ExchangeProfiles(ids, writer, gate, ())
         dependencies = RouteDependencies(tokens, writes.charts, writes.clock_ms, known_patients=journal)
         parts = (

@@ -244,6 +244,39 @@ async def test_search_responses_do_not_reveal_a_patient_who_denies_the_caller_ac
     assert issue(await desk.endpoint.get("Patient?family=Garcia", 400))[1] == "too-costly"
 
 
+async def test_a_conditional_write_treats_a_patient_who_denies_the_caller_as_new(desk):
+    care, lee, colleague = desk.care, wallet_of("lee"), desk.endpoint.askers.one
+    await records.enrol(care.north, "practitioner", lee)
+    await desk.put({**NORA, "id": desk.who}, 200)
+    await desk.record()
+    until_ms = care.node.clock.now_ms() + 86_400_000
+    await consent.grant_provisions(
+        care.patient, [Provision(0, "deny", [lee.identity], None, None, 0, until_ms, False)]
+    )
+    await care.tick()
+    desk.endpoint.askers.one = replace(colleague, session=care.session(lee))
+
+    async def responses(patient):
+        condition = f"identifier={MRN}|{patient['identifier'][0]['value']}"
+        patch = [{"op": "add", "path": "/active", "value": False}]
+        patch_type = {"Content-Type": "application/json-patch+json"}
+        await desk.send("PATCH", f"Patient?{condition}", patch, 404, patch_type)
+        await desk.send("PUT", f"Patient?{condition}", patient, 412, {"If-Match": 'W/"7"'})
+        headers, created = await desk.send("POST", "Patient", patient, 201, {"If-None-Exist": condition})
+        _, updated = await desk.send("PUT", f"Patient?{condition}", {**patient, "active": False}, 200)
+        _, observation = await desk.send("POST", "Observation", pulse(f"Patient/{created['id']}"), 201)
+        assert desk.who not in json.dumps([dict(headers), created, updated, observation])
+        assert updated["id"] == created["id"]
+        return headers["ETag"], sorted(created)
+
+    assert await responses({**BEN, **{name: NORA[name] for name in BEN}}) == await responses(BEN)
+    await desk.record()
+    desk.endpoint.askers.one = colleague
+    (observation,) = await desk.search(f"Observation?patient={desk.who}")
+    assert observation["subject"]["reference"] == f"Patient/{desk.who}"
+    assert (await desk.endpoint.get(f"Patient/{desk.who}"))["active"] is False
+
+
 async def test_a_cached_chart_does_not_reveal_a_patient_who_is_now_hidden(desk, people):
     await desk.endpoint.get(f"Patient/{people[0]}")
 

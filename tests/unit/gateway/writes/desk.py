@@ -20,6 +20,7 @@ from consilium.database import Database, open_database
 from consilium.gateway.charts import records
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.smart import scopes
 from consilium.gateway.writes import routes
 from consilium.gateway.writes.changes import ResourceWriter
@@ -155,7 +156,7 @@ async def desk_at(
         WriteStore(database), road, charts, care.north.chain_id, care.north.identity, now_ms
     )
     ids = SenderIds(writes)
-    writer = ResourceWriter(ids, TargetFinder(ids, IntakeJournal(database), ()), is_shared=True)
+    writer = ResourceWriter(ids, TargetFinder(ids, IntakeJournal(database), (), Gate()), is_shared=True)
     with mock.patch.object(records, "_read_own", read_as_author):
         async with served(charts, lambda askers, _: routes.routes(askers, ids, writer), ids) as endpoint:
             endpoint.askers.one = replace(endpoint.askers.one, session=care.north)

@@ -282,3 +282,19 @@ async def test_only_the_authoring_institution_can_correct_a_resource(desk: Desk)
     )
     assert told["entry"][0]["response"]["status"] == "200 OK"
     assert told["entry"][0]["response"]["location"].startswith(place)
+
+
+async def test_an_app_cannot_edit_a_hidden_resource_into_its_scope(desk: Desk) -> None:
+    _, hidden = await desk.send(
+        "POST", "Observation", desk.pulse(category=[{"coding": [{"code": "survey"}]}]), 201
+    )
+    desk.log_in("app", "user/Observation.u user/Observation.rs?category=laboratory")
+    path, laboratory = f"Observation/{hidden['id']}", [{"coding": [{"code": "laboratory"}]}]
+    patch_type = {"Content-Type": "application/json-patch+json"}
+    await desk.send(
+        "PATCH", path, [{"op": "replace", "path": "/category", "value": laboratory}], 403, patch_type
+    )
+    await desk.send("PUT", path, {**hidden, "category": laboratory}, 403)
+    await desk.send(
+        "PATCH", path, [{"op": "replace", "path": "/status", "value": "amended"}], 200, patch_type
+    )
