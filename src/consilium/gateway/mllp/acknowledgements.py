@@ -110,6 +110,8 @@ def refused(header: Header, refusal: Refused) -> list[bytes]:
     A message that gets CE or CR never reaches the application, so no application acknowledgement follows. At the
     application level, AE means that the message is at fault, and AR that it is unsupported or may be sent again.
     """
+    if header.is_answer:
+        return []
     if header.wants(ACCEPT, is_success=False):
         code = "CR" if refusal.code in _UNSUPPORTED else "CE"
     elif header.wants(APPLICATION, is_success=False):

@@ -1,7 +1,8 @@
 """Split a TCP stream into MLLP frames: `<VT> message <FS> <CR>`.
 
 Frames are independent of packet boundaries. The parser tolerates a missing final CR, an LF in its place, and a VT
-that a word processor left in a text. Bytes between frames are skipped, up to a limit.
+that a word processor left in a text. Bytes between frames are skipped, up to a limit, and so are frames without a
+message: a doubled frame's outer part, a keep-alive, or the commit acknowledgement of MLLP release 2.
 
 Source: MLLP release 1 (HL7 v2 transport specification).
 """
@@ -20,7 +21,8 @@ NOISE_BYTES_MAX: Final = 64 * 1024
 """The maximum number of stray bytes before a frame."""
 START: Final = b"\x0b"
 END: Final = b"\x1c"
-_LINE_ENDS: Final = b"\r\n"
+_FRAME_ENDS: Final = b"\x1c\r\n"
+_BLANKS: Final = bytes(range(33))
 _LIMIT: Final = re.compile(rb"\x1c|\x0b(?=MSH|BHS|FHS)")
 _LIMIT_BYTES: Final = 4
 
@@ -75,7 +77,8 @@ class FrameParser:
         """
         self._buffer += chunk
         while (frame := self._next()) is not None:
-            yield frame
+            if frame.content.strip(_BLANKS):
+                yield frame
 
     def _next(self) -> Frame | None:
         if not self.is_inside and not self._begin():
@@ -97,7 +100,7 @@ class FrameParser:
     def _begin(self) -> bool:
         start = self._buffer.find(START)
         skipped_bytes = self._buffer if start < 0 else self._buffer[:start]
-        self._stray_bytes += len(skipped_bytes.translate(None, _LINE_ENDS))
+        self._stray_bytes += len(skipped_bytes.translate(None, _FRAME_ENDS))
         if self._stray_bytes > NOISE_BYTES_MAX:
             raise Refused("mllp.not_framed", f"{NOISE_BYTES_MAX} bytes without a start character (VT)")
         if start < 0:

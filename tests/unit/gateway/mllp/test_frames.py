@@ -44,3 +44,11 @@ def test_oversized_frames_and_too_many_stray_bytes_are_rejected(monkeypatch):
     assert reader.is_waiting
     with pytest.raises(Refused, match=r"mllp\.not_framed"):
         [*reader.feed(b"GET / HTTP/1.1\r\n" * 1_000)]
+
+
+@pytest.mark.parametrize("empty", [b"", b"\r\n", b"\x06", b"\x15"], ids=["empty", "blank", "ACK", "NAK"])
+def test_a_frame_without_a_message_is_skipped(empty):
+    parser, keep_alive = FrameParser(), b"\x0b" + empty + b"\x1c\r"
+    doubled = b"\x0b\x0b" + ONE + b"\x1c\r\x1c\r"
+    assert list(parser.feed(keep_alive + doubled + keep_alive + doubled)) == [Frame(ONE), Frame(ONE)]
+    assert not parser.is_waiting
