@@ -8,6 +8,7 @@ from typing import Final
 from consilium.ingest.readers.hl7v2.resources.values import NARRATIVE, kind_of
 from consilium.ingest.readers.hl7v2.syntax.groups import Order
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+from consilium.ingest.readers.order_kinds import OrderKind, kind_of_order
 
 SECTIONS: Final = {
     **dict.fromkeys(
@@ -39,7 +40,8 @@ _VITAL_SIGNS: Final = frozenset(
 )
 """The LOINC codes of vital signs."""
 _RADIOLOGY: Final = re.compile(r"(?<![A-Z])(?:RIS|RAD|RADIOLOGY|PACS)(?![A-Z])")
-_LABORATORY: Final = re.compile(r"LAB|(?<![A-Z])LIM?S(?![A-Z])|PATH")
+_LABORATORY: Final = re.compile(r"LAB|(?<![A-Z])LIM?S(?![A-Z])")
+_PATHOLOGY: Final = re.compile(r"PATH")
 
 
 def category(obx: Segment, order: Order, application: str, *, is_result: bool) -> str | None:
@@ -56,7 +58,18 @@ def category(obx: Segment, order: Order, application: str, *, is_result: bool) -
         return SECTIONS[section]
     if _RADIOLOGY.search(application.upper()):
         return "imaging"
-    is_laboratory = (
-        order.specimens or _LABORATORY.search(application.upper()) or kind_of(obx) not in NARRATIVE
-    )
-    return "laboratory" if is_laboratory else None
+    if (
+        order_kind := _kind_of_service(order.request, 4) or _kind_of_service(obx, 3, by_name=False)
+    ) is not None:
+        return None if order_kind == "pathology" else order_kind  # FHIR has no category for pathology.
+    if kind_of(obx) not in NARRATIVE:
+        return "laboratory"
+    is_laboratory = order.specimens or _LABORATORY.search(application.upper())
+    return "laboratory" if is_laboratory and not _PATHOLOGY.search(application.upper()) else None
+
+
+def _kind_of_service(segment: Segment | None, field: int, *, by_name: bool = True) -> OrderKind | None:
+    if segment is None:
+        return None
+    codings = [(segment.peek(field, first), segment.peek(field, first + 2)) for first in (1, 4)]
+    return kind_of_order(codings, [segment.peek(field, part) for part in (2, 5)] if by_name else ())
