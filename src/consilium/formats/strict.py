@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from datetime import tzinfo
+from datetime import UTC, tzinfo
 from fnmatch import translate
 from functools import lru_cache
 from typing import Any, Final
@@ -44,6 +44,7 @@ class Notes:
 
 
 _NOTES: Final[ContextVar[Notes | None]] = ContextVar("reading_notes", default=None)
+_process_zones: Final[list[tzinfo]] = [UTC]
 
 
 @contextmanager
@@ -99,6 +100,21 @@ def use_institution_zone(configured_zone: tzinfo | None) -> None:
 def institution_zone() -> tzinfo | None:
     """Return the institution's time zone, or None if it is not set."""
     return None if (notes := _NOTES.get()) is None else notes.institution_zone
+
+
+@contextmanager
+def serving_in_zone(configured_zone: tzinfo | None) -> Iterator[None]:
+    """Set the zone of `date_zone` for all tasks and threads of a process that serves one institution."""
+    _process_zones.append(configured_zone or UTC)
+    try:
+        yield
+    finally:
+        _process_zones.remove(configured_zone or UTC)
+
+
+def date_zone() -> tzinfo:
+    """Return the zone in which a date without an offset begins and ends: the institution's, or else UTC."""
+    return institution_zone() or _process_zones[-1]
 
 
 def zone(device_zone: tzinfo | None = None) -> tzinfo:

@@ -32,6 +32,7 @@ from consilium.contracts.access.consent import CONSENTS, GRANTED, Consent, Grant
 from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
+from consilium.formats import strict
 from consilium.gateway.consent.actors import identities_in, reference_of_identity, references_in
 from consilium.gateway.consent.description import sentences
 from consilium.gateway.consent.fhir_export import write_consent
@@ -88,11 +89,12 @@ def _names(
 
 def _zone(
     zone: Annotated[
-        str, option("--zone ZONE", "The time zone of the file's dates, such as Europe/Berlin.")
-    ] = "UTC",
-) -> tzinfo:
+        str,
+        option("--zone ZONE", "The time zone of the file's dates. The default is the node's, or else UTC."),
+    ] = "",
+) -> tzinfo | None:
     try:
-        return ZoneInfo(zone)
+        return ZoneInfo(zone) if zone else None
     except (ZoneInfoNotFoundError, ValueError, OSError):
         raise Refused("cli.bad_value", f"--zone: {zone[:64]!r} is not a known time zone") from None
 
@@ -143,7 +145,7 @@ async def import_(
         parties={**identities_in(resource), **names},
         patients=patients,
         policies=frozenset(policies or []),
-        zone=zone or ZoneInfo("UTC"),
+        zone=zone or strict.date_zone(),
         default_purposes={**DEFAULT_PURPOSES, "patient-privacy": tuple(network_settings.policy_purposes)},
     )
     draft = read_consent(resource, context, await session.tip_ms())

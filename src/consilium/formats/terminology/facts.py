@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 from datetime import date
 from typing import Final
 
-from consilium.formats import dates
+from consilium.formats import dates, strict
 from consilium.formats.fhir import values
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology.codes import Code, Concept
@@ -120,7 +120,7 @@ def _span(observation: Resource) -> tuple[float, float]:
         if isinstance(time, dict):
             time = time.get("end") or time.get("start")
         try:
-            return dates.parse(values.text(time)).span_us()
+            return dates.parse(values.text(time)).span_us(strict.date_zone())
         except (ValueError, OverflowError):
             continue
     return -float("inf"), float("inf")

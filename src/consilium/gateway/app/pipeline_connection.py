@@ -12,7 +12,9 @@ from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
+from consilium.config.sections import time_zone_of
 from consilium.database import Database, open_database
+from consilium.formats import strict
 from consilium.gateway.smart.session_keys import stored_session
 from consilium.ingest.queue import wiring
 from consilium.ingest.queue.pipeline import IngestionPipeline
@@ -49,6 +51,7 @@ async def connect_pipeline(
 ) -> AsyncIterator[PipelineConnection]:
     """Open an institution's pipeline. Raises the same errors as `open_database` and `open_pipeline`."""
     async with AsyncExitStack() as stack:
+        stack.enter_context(strict.serving_in_zone(time_zone_of(config.node.time_zone)))
         database = await asyncio.to_thread(open_database, config, wallet)
         stack.push_async_callback(asyncio.to_thread, database.close)
         rpc = await stack.enter_async_context(node.client())

@@ -25,6 +25,7 @@ from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.people.teams import TEAMS
 from consilium.database import Database
+from consilium.formats import strict
 from consilium.gateway.consent.actors import identities_in, references_in
 from consilium.gateway.consent.description import sentences
 from consilium.gateway.consent.fhir_import import DEFAULT_PURPOSES, Known, read_consent
@@ -225,6 +226,7 @@ async def _validate(session: Session, resource: dict[str, Any]) -> tuple[bytes, 
         class_map=class_map,
         parties=ids_by_reference,
         patients=ids_by_reference,
+        zone=strict.date_zone(),
         default_purposes={**DEFAULT_PURPOSES, "patient-privacy": tuple(network_settings.policy_purposes)},
     )
     draft = read_consent(resource, context, await session.tip_ms())

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from aiohttp import hdrs, web
 
+from consilium.formats import strict
 from consilium.formats.fhir import definitions
 from consilium.formats.fhir.values import parts
 from consilium.gateway.rest.responses import read_resource
@@ -75,7 +76,7 @@ class OperationParameters:
         text = self.single_value(name)
         try:
             # An unescaped plus arrives as a space.
-            return None if text is None else moment(text.replace(" ", "+"))
+            return None if text is None else moment(text.replace(" ", "+"), strict.date_zone())
         except (ValueError, OverflowError):
             raise Refused("gateway.bad_request", f"{name} is not a valid FHIR date or dateTime") from None
 

@@ -1,6 +1,6 @@
 """Date search, which compares spans: `2024-03` is all of March.
 
-A span is a half-open pair of microseconds since 1970. Values without a time zone are UTC.
+A span is a half-open pair of microseconds since 1970. Values without an offset are in the institution's zone.
 
 Source: FHIR R4 search.html#date, search.html#prefix.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
-from consilium.formats import dates
+from consilium.formats import dates, strict
 from consilium.gateway.search.predicates import ValuePredicate, bad_value, split_prefix
 
 Span = tuple[int, int]
@@ -25,7 +25,7 @@ def span(text: str) -> Span:
     parsed_date = dates.parse(text.replace(" ", "+"))  # An unescaped plus in a URL arrives as a space.
     if parsed_date.precision == "hour":
         raise ValueError("FHIR requires the minutes with the hour")
-    return parsed_date.span_us()
+    return parsed_date.span_us(strict.date_zone())
 
 
 def read(element: Any, data_type: str) -> Iterator[Span]:

@@ -16,6 +16,7 @@ Values = Sequence[tuple[Any, ...]]
 """A parameter's values for each entry of a type."""
 
 IDENTIFIER: Final = "identifier"
+OF_TYPE: Final = "of-type"
 TEXT: Final = "text"
 WRITTEN: Final = "exact"
 PLAIN: Final = ""
@@ -44,6 +45,7 @@ _READERS: Final[Mapping[tuple[str, str], Reader]] = {
     ("string", PLAIN): lambda _, path, value: _folded(texts.read(value, path.data_type)),
     ("string", WRITTEN): lambda _, path, value: texts.read(value, path.data_type),
     ("token", PLAIN): lambda _, path, value: tokens.read(value, path.data_type, path.systems),
+    ("token", OF_TYPE): lambda _, path, value: tokens.typed_identifiers(value, path.data_type),
     ("token", TEXT): lambda _, path, value: _folded(tokens.texts(value, path.data_type)),
     ("uri", PLAIN): lambda _, path, value: iter((str(value),)),
 }

@@ -265,7 +265,8 @@ class _Reader:
                 ),
             )
         modifier_rule = _MODIFIERS.get((parameter.type, modifier))
-        if modifier_rule is None:
+        is_identifier = any(path.data_type == "Identifier" for path in parameter.paths)
+        if modifier_rule is None or (modifier == "of-type" and not is_identifier):
             raise _unsupported_modifier(parameter.name, modifier)
         predicates = tuple(
             self._parse_predicate(parameter, modifier_rule.parse_predicate, value_text)
@@ -337,6 +338,7 @@ _MODIFIERS: Final[Mapping[tuple[str, str], _Modifier]] = {
     ("string", "contains"): _Modifier(texts.containing),
     ("string", "exact"): _Modifier(texts.exactly, index.WRITTEN),
     ("token", "not"): _Modifier(negated=True),
+    ("token", "of-type"): _Modifier(tokens.parse_typed_identifier, index.OF_TYPE),
     ("token", "text"): _Modifier(texts.starting, index.TEXT),
     ("uri", "above"): _Modifier(texts.above),
     ("uri", "below"): _Modifier(texts.below),
@@ -383,6 +385,13 @@ def _total(query: Query, name: str, value: str) -> None:
     query.total = _require_choice(name, value, TOTALS) != "none"
 
 
+def _contained(query: Query, name: str, value: str) -> None:
+    if _require_choice(name, value, ("false", "true", "both")) != "false":
+        raise _unknown_parameter(
+            "_contained supports only false, because contained resources are not searched"
+        )
+
+
 def _elements(query: Query, name: str, value: str) -> None:
     query.elements += tuple(element_name.removeprefix(f"{query.type}.") for element_name in value.split(","))
 
@@ -413,6 +422,7 @@ def _including(query: Query, name: str, value: str) -> None:
 
 
 _RESULT_PARAMETER_HANDLERS: Final[Mapping[str, Callable[[Query, str, str], None]]] = {
+    "_contained": _contained,
     "_count": _count,
     "_elements": _elements,
     "_include": _including,

@@ -64,6 +64,21 @@ def texts(element: Any, data_type: str) -> Iterator[str]:
         yield element["type"]["text"]
 
 
+def typed_identifiers(element: Any, data_type: str) -> Iterator[tuple[str, str, str]]:
+    """Yield an identifier's value with the system and code of each of its types, for `:of-type`."""
+    if data_type == "Identifier" and "value" in element:
+        for coding in element.get("type", {}).get("coding", ()):
+            yield coding.get("system", ""), coding.get("code", "").casefold(), element["value"].casefold()
+
+
+def parse_typed_identifier(text: str) -> ValuePredicate:
+    """Parse `system|type|value`. Raises Refused `search.bad_value`."""
+    parts = [remove_escapes(part) for part in split(text, "|")]
+    if len(parts) != 3 or not all(parts):
+        raise bad_value(text, "must have three parts: the system of the type, the type, and the value")
+    return equal_to((parts[0], parts[1].casefold(), parts[2].casefold()))
+
+
 def parse_token_predicate(text: str, *, exact_case: bool = False) -> ValuePredicate:
     """Parse `code`, `system|code`, `|code` or `system|`. Raises Refused `search.bad_value`."""
     parts = [remove_escapes(part) for part in split(text, "|")]
