@@ -16,7 +16,7 @@ from consilium.client.rpc.portal_client import token_digest
 from consilium.contracts.access import death, relatives
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.contracts.people import identity, licences, representation, vital_status
+from consilium.contracts.people import identity, licences, representation, suspensions, vital_status
 from consilium.contracts.registry import default_registry
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
@@ -149,8 +149,13 @@ def _acts_for(state: StateReader, caller: bytes | None, subject: bytes, credenti
         return True
     if vital_status.has_died(state, subject, time_ms) or vital_status.has_died(state, caller, time_ms):
         return False
+    is_invited = (
+        caller_identity.kind == identity.GUEST
+        and caller_identity.sponsor == subject
+        and not suspensions.predates_loss(state, subject, caller_identity.since_ms)
+    )
     return (
-        (caller_identity.kind == identity.GUEST and caller_identity.sponsor == subject)
+        is_invited
         or representation.capacity_of(state, caller, subject, time_ms) is not None
         or (
             identity.standing(state, caller) is None

@@ -46,6 +46,8 @@ COMMANDS: Final[dict[str, str]] = {
     "keys.propose": "keys renew-patients",
     "keys.replace": "keys replace",
     "keys.replace_patient": "keys renew-patients",
+    "lost_keys.replace": "keys remove-device",
+    "lost_keys.review": "keys confirm",
     "mandate.issue": "mandates issue",
     "mandate.withdraw": "mandates withdraw",
     "preferences.change": "preferences set",

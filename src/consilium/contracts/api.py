@@ -6,6 +6,7 @@ The names in `__all__` are part of the application API (docs/reference/applicati
 from typing import Final
 
 from consilium.contracts.access.consent import Provision
+from consilium.contracts.access.lost_keys import has_strict_recovery, replace_keys
 from consilium.contracts.access.relatives import is_permitted
 from consilium.contracts.kernel import classes, facts, fields, settings, weights
 from consilium.contracts.kernel.calendar import DAY_MS, day_of, is_quarter_day
@@ -63,7 +64,7 @@ from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.people.licences import LICENCES
 from consilium.contracts.people.vital_status import has_died
 from consilium.contracts.records.reassignment import compartments_of, custody_of, replace_class_commitments
-from consilium.contracts.records.takeover import check_new_key, replace_keys
+from consilium.contracts.records.takeover import check_new_key
 
 __all__ = [
     "DAY_MS",
@@ -122,6 +123,7 @@ __all__ = [
     "foreign",
     "grant",
     "has_died",
+    "has_strict_recovery",
     "identity",
     "institution_of",
     "is_permitted",

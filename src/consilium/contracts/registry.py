@@ -16,6 +16,7 @@ from consilium.contracts.access import (
     delegation,
     disclosures,
     emergency,
+    lost_keys,
     mandates,
     readings,
     relatives,
@@ -158,7 +159,9 @@ _SIXTH: Final = tuple(
 )
 _CHANGED_IN_SEVENTH: Final[tuple[Contract, ...]] = ()
 """The contracts that protocol version 7 changes. Each replaces version 6's contract of the same name."""
-_NEW_IN_SEVENTH: Final[tuple[Contract, ...]] = ()
+_NEW_IN_SEVENTH: Final[tuple[Contract, ...]] = (
+    lost_keys.CONTRACT,  # removing a lost device, and reviewing what lost keys granted
+)
 _SEVENTH: Final = tuple(
     {contract.name: contract for contract in (*_SIXTH, *_CHANGED_IN_SEVENTH, *_NEW_IN_SEVENTH)}.values()
 )

@@ -54,6 +54,7 @@ from tests.unit.contracts import (
     golden_disclosure_cases,
     golden_erasure_cases,
     golden_key_cases,
+    golden_lost_key_cases,
     golden_writing_cases,
 )
 from tests.unit.contracts.records.records_fixtures import _SHARED, beginning, sharing
@@ -135,6 +136,7 @@ def build() -> dict[str, list[dict[str, Any]]]:
         **golden_disclosure_cases.CASES,
         **golden_erasure_cases.CASES,
         **golden_key_cases.CASES,
+        **golden_lost_key_cases.CASES,
         **golden_writing_cases.CASES,
     }
     for name in plugins.names():

@@ -83,6 +83,7 @@ def test_revocations_rank_first_and_access_requests_last() -> None:
         "identity.revoke_key",
         "identity.suspend",
         "keys.propose",
+        "lost_keys.replace",
         "mandate.withdraw",
         "preferences.change",
         "preferences.set",

@@ -2,27 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id, open_wallet, passphrase, when
-from consilium.appkit.cli.key_files import remove_if_rejected
+from consilium.appkit.cli.inputs import identity_id, when
 from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Second, anybody, committed, institution, signed
-from consilium.cli.context.custodians import custodian_targets, custodians
-from consilium.cli.context.nodes import target
-from consilium.client import wallet as wallets
+from consilium.cli.context.new_wallet import move_to_new_wallet
 from consilium.client.operations.consent import representation
-from consilium.client.operations.records import records
 from consilium.client.session import Session
-from consilium.client.wallet import Wallet
-from consilium.ledger.errors import Refused
 
 app = group()
 
@@ -141,42 +134,16 @@ def takeover(
     data that they obtained earlier. If the old wallet knows each compartment's sensitivity category, that knowledge
     moves to the new wallet. Otherwise, only the wallet that created the compartments has it.
     """
-    if out.exists():
-        raise Refused("wallet.exists", f"{out} exists")
-    node_target = target(node)
-    custodian_nodes = custodian_targets(custodian)
-    old_wallet = open_wallet(wallet_file, passphrase_file)
-    new_passphrase = passphrase(new_passphrase_file, f"the new wallet {out}", confirm=True)
-    new_wallet = Wallet.create(old_wallet.label, "patient")
-
-    async def run() -> dict[str, Any]:
-        async with (
-            node_target.connect() as (rpc, genesis),
-            custodians(rpc, custodian_nodes) as connected_custodians,
-        ):
-            session = Session(rpc, genesis, old_wallet, sender=speaks_for)
-            with remove_if_rejected(report, {"file": str(out)}) as written_files:
-
-                def save(wallet: Wallet) -> None:
-                    wallets.save(wallet, out, new_passphrase)
-                    written_files.append(out)
-
-                takeover_result = await representation.take_over(session, new_wallet, save)
-            json_output = {
-                "patient": session.identity.hex(),
-                "file": str(out),
-                **committed(takeover_result.committed),
-            }
-            report.stands(json_output)
-            clients_by_institution = {holder.institution: holder.rpc for holder in connected_custodians}
-            await records.deliver_begun(
-                takeover_result.session,
-                takeover_result.wallet,
-                takeover_result.committed,
-                clients_by_institution,
-            )
-        return json_output
-
-    json_output = asyncio.run(run())
+    json_output = move_to_new_wallet(
+        representation.take_over,
+        report,
+        node=node,
+        wallet_file=wallet_file,
+        out=out,
+        new_passphrase_file=new_passphrase_file,
+        custodian=custodian,
+        speaks_for=speaks_for,
+        passphrase_file=passphrase_file,
+    )
     message = f"the patient now controls account {json_output['patient']}: use {out} with --as {json_output['patient']}"
     return Answer(json_output, message)

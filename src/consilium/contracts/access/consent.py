@@ -62,6 +62,7 @@ from consilium.contracts.kernel.purposes import (
 from consilium.contracts.people import (
     identity,
     representation,
+    suspensions,
     teams,
 )
 from consilium.contracts.people.attestation import (
@@ -157,7 +158,7 @@ class Consent(codec.Wire, frozen=True):
 
     `granted_by` is the patient or a representative. `generation` is the account's generation at the time of the grant,
     which changes when the patient claims the account. `parent` is the consent from which this one was delegated, or
-    None.
+    None. `granted_ms` is the time of the grant, or of its confirmation after a loss of keys.
     """
 
     patient: fields.Patient
@@ -222,11 +223,11 @@ def stands(state: StateReader, consent: Consent) -> bool:
         is_parent_in_force = parent is not None and parent.parent is None and stands(state, parent)
         return (
             is_parent_in_force
-            and opens(state, consent)
+            and _is_of_this_generation(state, consent)
             and identity.standing(state, consent.granted_by) is None
         )
     has_denial = any(provision.effect == DENY for provision in consent.provisions)
-    return opens(state, consent) or (has_denial and consent.granted_by == consent.patient)
+    return _is_of_this_generation(state, consent) or (has_denial and consent.granted_by == consent.patient)
 
 
 def opens(state: StateReader, consent: Consent) -> bool:
@@ -234,8 +235,23 @@ def opens(state: StateReader, consent: Consent) -> bool:
     account that an organisation created.
 
     That organisation may have signed permits with the patient's first key, so the patient must grant them again.
-    Denials expose nothing and remain until revoked.
+    Denials expose nothing and remain until revoked. Permits are also invalid while they are suspended.
     """
+    return _is_of_this_generation(state, consent) and not is_suspended(state, consent)
+
+
+def is_suspended(state: StateReader, consent: Consent) -> bool:
+    """Return whether a consent's permits wait for confirmation, because the patient or the grantor has replaced lost
+    keys since (`lost_keys`). A delegated consent follows its parent.
+    """
+    original = consent if consent.parent is None else CONSENTS.get(state, consent.parent) or consent
+    return any(
+        suspensions.predates_loss(state, party, original.granted_ms)
+        for party in dict.fromkeys((original.patient, original.granted_by))
+    ) and _is_of_this_generation(state, consent)
+
+
+def _is_of_this_generation(state: StateReader, consent: Consent) -> bool:
     return consent.generation == representation.account_of(state, consent.patient).generation
 
 

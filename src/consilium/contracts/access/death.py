@@ -181,7 +181,8 @@ def _reverse(body: ReverseDeath, context: OperationContext) -> None:
         DISPUTED.emit(context, *_store(body.patient, disputed_status, context))
 
 
-def _name_executor(body: NameExecutor, context: OperationContext) -> None:
+def name_executor(body: NameExecutor, context: OperationContext) -> None:
+    """Execute `death.name_executor`."""
     state, patient = context.state, context.sender
     representation.require_patient(state, patient)
     _require_unattested(state, patient)
@@ -246,7 +247,7 @@ CONTRACT: Final = Contract(
         OperationSpec("death.attest", AttestDeath, _attest, quota=Quota.CARE),
         OperationSpec("death.veto", VetoDeath, _veto, quota=Quota.NEVER_REFUSED),
         OperationSpec("death.reverse", ReverseDeath, _reverse, quota=Quota.NEVER_REFUSED),
-        OperationSpec("death.name_executor", NameExecutor, _name_executor, quota=Quota.CARE),
+        OperationSpec("death.name_executor", NameExecutor, name_executor, quota=Quota.CARE),
         OperationSpec(
             "death.remove_executor",
             RemoveExecutor,

@@ -39,6 +39,7 @@ KEY_HISTORY: Final = b"("  # identity:16 -> key_history.KeyHistory, its former e
 RENEWAL: Final = b")"  # institution:16 -> ballot.Renewal, who may renew the keys that it held
 DEALER: Final = b"<"  # compartment:16 -> exposure.Dealer, who generated its secret under a vote
 ACCOUNT: Final = b"A"  # patient:16 -> representation.Account, a patient's representatives
+SUSPENSION: Final = b":"  # patient:16 -> suspensions.Suspension, what lost keys had granted
 DEATH: Final = b"."  # patient:16 -> vital_status.VitalStatus, who attests a death, and when it takes effect
 EXECUTOR: Final = b"/"  # patient:16 -> death.ExecutorChoice, the executor and their access
 GLASSES_OF: Final = b"B"  # patient:16 clinician:16 -> emergency.Opened, possibly active emergencies

@@ -122,7 +122,8 @@ def replace_keys(
     return patient_identity
 
 
-def _take_over(body: TakeOver, context: OperationContext) -> None:
+def replace_wallet(body: TakeOver, context: OperationContext) -> identity.Identity:
+    """Give the sending patient new keys, epochs and category commitments, and return their former identity entry."""
     state = context.state
     capacity = representation.capacity_of(state, context.sender, body.patient, context.time_ms)
     # The manager is excluded, because it could undetectably become the patient with a key of its own.
@@ -148,6 +149,12 @@ def _take_over(body: TakeOver, context: OperationContext) -> None:
         compartment_ids if class_commitments else [], class_commitments, strict=True
     ):
         records.hide_class(compartment_id, commitment, context)
+    return patient_identity
+
+
+def _take_over(body: TakeOver, context: OperationContext) -> None:
+    state = context.state
+    patient_identity = replace_wallet(body, context)
     account = representation.account_of(state, body.patient)
     generation = account.generation + 1
     claimed_account = representation.Account(None, [], generation, account.changes + 1)

@@ -44,10 +44,11 @@ from consilium.ledger.state import StateReader
 PURPOSE: Final = "PATRQT"
 """Guests read at the patient's request."""
 
-Standing = Literal["active", "ended", "over"]
+Standing = Literal["active", "ended", "over", "suspended"]
 """A link's status. `over` means expired.
 
 `ended` means that the patient cancelled it early, revoked its consent, erased everything or claimed the account.
+`suspended` means that the link waits for confirmation after a loss of keys (`lost_keys`).
 """
 
 
@@ -228,7 +229,15 @@ async def links(session: Session, clients: Sequence[RpcClient] = ()) -> list[Lin
         invitation, created_ms = invitation_event
         guest_entry = await session.state(guests.GUESTS, invitation.door)
         patient = patient_by_guest.get(invitation.guest, session.identity)
-        consent_end_ms = await _consent_end_ms(session, patient, invitation.guest, consent_lines, now_ms)
+        is_suspended = any(
+            consent_line.grantee == invitation.guest and consent_line.standing(now_ms) == "suspended"
+            for consent_line in consent_lines
+        )
+        consent_end_ms = (
+            codec.UINT_MAX
+            if is_suspended
+            else await _consent_end_ms(session, patient, invitation.guest, consent_lines, now_ms)
+        )
         end_ms = min(
             invitation.not_after if guest_entry is None else guest_entry.not_after,
             closed_ms_by_patient[patient],
@@ -237,7 +246,7 @@ async def links(session: Session, clients: Sequence[RpcClient] = ()) -> list[Lin
         status: Standing = (
             "ended"
             if end_ms < invitation.not_after
-            else "active"
+            else ("suspended" if is_suspended else "active")
             if now_ms < invitation.not_after
             else "over"
         )

@@ -178,6 +178,32 @@ async def take_over(
         Refused: `identity.bad_proof`, `identity.key_taken`, `records.*`, `takeover.epochs_incomplete`,
             `takeover.classes_incomplete`, and as `Session.submit`.
     """
+    return await replace_wallet(session, fresh, save, custodians, "takeover.complete", takeover.TakeOver)
+
+
+async def replace_wallet(
+    session: Session,
+    fresh: Wallet,
+    save: Callable[[Wallet], None],
+    custodians: Mapping[bytes, RpcClient],
+    operation: str,
+    body_type: type[takeover.TakeOver],
+) -> TakenOver:
+    """Move the session's patient to a new wallet. `take_over` and `lost_keys.remove_device` call this.
+
+    Args:
+        fresh: The patient's new wallet.
+        save: Stores the new wallet and its epoch secrets durably. It is called before anything is published.
+        custodians: The custodians that receive their shares immediately.
+        operation: The operation that replaces the keys.
+        body_type: The type of that operation's body.
+
+    Returns:
+        The new wallet, its session and the committed transaction.
+
+    Raises:
+        Refused: as `take_over`.
+    """
     patient_id = session.identity
     fresh = fresh.speaking_for(patient_id)
     category_commitments = await _recommit_categories(session, fresh)
@@ -190,10 +216,10 @@ async def take_over(
         epochs.append(records.BeginEpoch(compartment_id, list(secret.commitments), list(epoch.custodians)))
     proof = await new_key_proof(session, patient_id, fresh)
     await asyncio.to_thread(save, fresh)
-    body = takeover.TakeOver(
+    body = body_type(
         patient_id, fresh.signing.public, fresh.encryption_public, proof, epochs, category_commitments
     )
-    committed = await session.act("takeover.complete", body, certified=True)
+    committed = await session.act(operation, body, certified=True)
     new_session = Session(session.rpc, session.genesis, fresh, sender=patient_id)
     await deliver_begun(new_session, fresh, committed, custodians)
     return TakenOver(fresh, new_session, committed)

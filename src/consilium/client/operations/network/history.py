@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import astuple, dataclass, replace
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
@@ -106,12 +106,24 @@ class ConsentLine:
     stands: bool = True
 
     def standing(self, time_ms: int) -> str:
-        """Return the status at a block time: `revoked` (also if lapsed), `expired`, `pending` or `active`."""
+        """Return the status at a block time: `revoked` (also if lapsed), `expired`, `pending` or `active`.
+
+        After a loss of keys, a permit is `suspended` until the patient confirms it.
+        """
         if self.revoked_ms is not None or not self.stands:
             return "revoked"
         if time_ms >= self.not_after_ms:
             return "expired"
         return "pending" if time_ms < self.not_before_ms else "active"
+
+
+@dataclass(frozen=True, slots=True)
+class _SuspendedConsentLine(ConsentLine):
+    """A permit that waits for confirmation after a loss of keys."""
+
+    def standing(self, time_ms: int) -> str:
+        """Return the status at a block time: `expired` or `suspended`."""
+        return "expired" if time_ms >= self.not_after_ms else "suspended"
 
 
 @dataclass(frozen=True, slots=True)
@@ -490,6 +502,8 @@ def _refresh_consent_line(state: StateReader, consent_summary: ConsentLine) -> C
     if consent_state is None:  # its block is not certified yet
         return consent_summary
     is_denial = consent_summary.effect == consent.DENY
+    if not is_denial and consent.stands(state, consent_state) and consent.is_suspended(state, consent_state):
+        return _SuspendedConsentLine(*astuple(replace(consent_summary, stands=False)))
     return replace(
         consent_summary,
         stands=consent.stands(state, consent_state) and (is_denial or consent.opens(state, consent_state)),
