@@ -1,19 +1,16 @@
 """Refuse to admit an erasure by a guardian whom the patient has blocked.
 
-The contracts accept such an erasure, and they change only by vote. So this check applies only to what a client submits
-to this node. It must never judge a peer's batch or a block, or nodes of different releases would disagree.
+Before protocol version 7 the contracts accept such an erasure, and they change only by vote. So this check applies only
+to what a client submits to this node. It must never judge a peer's batch or a block, or nodes of different releases
+would disagree.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from consilium.contracts.access import consent
-from consilium.contracts.access.decision import REPRESENTATIVE_PURPOSE
-from consilium.contracts.access.personal_denials import denied_compartments
 from consilium.contracts.erasure.erasure_types import RequestErasure
 from consilium.contracts.people import representation
-from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
@@ -45,22 +42,10 @@ def refuse_blocked_erasure(transaction: Transaction, state: StateReader, tip_ms:
 
 
 def _is_blocked_guardian(state: StateReader, sender: bytes, patient: bytes, time_ms: int) -> bool:
-    """Return whether the patient's denial covers general records, the only ones that a guardian can erase."""
-    if representation.capacity_of(state, sender, patient, time_ms) != representation.GUARDIAN:
-        return False
-    patient_consents = (
-        stored_consent
-        for _, stored_consent in consent.consents_between(state, patient, sender)
-        if stored_consent.granted_by == patient and consent.stands(state, stored_consent)
+    # A blocked institution may still erase the records that it wrote, so only a guardian is refused.
+    account = representation.account_of(state, patient)
+    guardians = representation.current(account, representation.GUARDIAN, time_ms)
+    return (
+        any(guardian.identity == sender for guardian in guardians)
+        and representation.powers_of(state, sender, patient, time_ms, always_strict=True).is_blocked
     )
-    if not any(
-        provision.effect == consent.DENY
-        for stored_consent in patient_consents
-        for provision in stored_consent.provisions
-    ):
-        return False  # One guardian cannot suspend another.
-    denied_ids = denied_compartments(state, sender, patient, REPRESENTATIVE_PURPOSE, time_ms)
-    denied_compartment_states = (
-        records.COMPARTMENTS.get(state, compartment_id) for compartment_id in denied_ids
-    )
-    return any(compartment is not None and compartment.general for compartment in denied_compartment_states)

@@ -60,6 +60,7 @@ COMMANDS: Final[dict[str, str]] = {
     "replication.propose": "governance replication",
     "representation.appoint": "representation appoint",
     "representation.dismiss": "representation dismiss",
+    "representation.end": "representation end",
     "research.propose": "governance research",
     "retention.declare": "erasure retain",
     "retention.hold": "erasure hold",

@@ -32,6 +32,7 @@ from consilium.contracts.kernel.operation import (
 from consilium.contracts.kernel.payments import INSTALMENT_SUFFIX, PAID, PLEDGED, drawdown, payment, pledge
 from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.kernel.signaling_kinds import RoomKind
+from consilium.contracts.kernel.switches import protocol_version
 from consilium.contracts.kernel.workflow import Move, Workflow
 from consilium.contracts.network import documents
 from consilium.contracts.network.documents import (
@@ -43,7 +44,6 @@ from consilium.contracts.network.documents import (
     Supply,
     document_digest,
 )
-from consilium.contracts.network.switches import protocol_version
 from consilium.contracts.people import (
     attestation,
     carried,
@@ -187,8 +187,10 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "GUARDIAN",
         "REPRESENTATIVES_MAX",
         "account_of",
+        "acting",
         "capacity_of",
         "current",
+        "powers_of",
         "require_patient",
         "speaks_as",
     ),

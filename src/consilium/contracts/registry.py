@@ -20,10 +20,11 @@ from consilium.contracts.access import (
     mandates,
     readings,
     relatives,
+    representatives_consent,
     summaries,
     treatment,
 )
-from consilium.contracts.custody import members_attest, patient_authors, resharing
+from consilium.contracts.custody import guardian_erasure, members_attest, patient_authors, resharing
 from consilium.contracts.erasure import (
     erasure,
     retention,
@@ -57,6 +58,7 @@ from consilium.contracts.network import (
 from consilium.contracts.people import (
     carried,
     credentials,
+    guardianship,
     guests,
     identity,
     licences,
@@ -157,7 +159,11 @@ _NEW_IN_SIXTH: Final[tuple[Contract, ...]] = (
 _SIXTH: Final = tuple(
     {contract.name: contract for contract in (*_FIFTH, *_CHANGED_IN_SIXTH, *_NEW_IN_SIXTH)}.values()
 )
-_CHANGED_IN_SEVENTH: Final[tuple[Contract, ...]] = ()
+_CHANGED_IN_SEVENTH: Final[tuple[Contract, ...]] = (
+    guardianship.REPRESENTATION,  # two institutions end a guardianship
+    representatives_consent.CONSENT,  # a representative cannot lift a denial or exceed their own rights
+    guardian_erasure.ERASURE,  # a guardian's erasure waits, and authors can contest it
+)
 """The contracts that protocol version 7 changes. Each replaces version 6's contract of the same name."""
 _NEW_IN_SEVENTH: Final[tuple[Contract, ...]] = (
     lost_keys.CONTRACT,  # removing a lost device, and reviewing what lost keys granted
@@ -236,6 +242,7 @@ class Registry:
         if spec.founding != (context.height == 0):
             raise Refused("contract.founding_only", operation.name)
         body = codec.decode(operation.body, spec.body, OPERATION_BODY_BYTES_MAX)
+        death.require_permitted_after_death(operation.name, context)
         try:
             result = spec.handler(body, context)
             encoded_result = b"" if result is None and spec.result is None else _encode_result(spec, result)

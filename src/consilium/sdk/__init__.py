@@ -253,6 +253,7 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
     "replication.propose": governance.propose_replication,
     "representation.appoint": representation.appoint,
     "representation.dismiss": representation.dismiss,
+    "representation.end": representation.end,
     "retention.declare": erasure.retain,
     "retention.hold": erasure.hold,
     "retention.lift": erasure.lift,

@@ -16,6 +16,7 @@ from consilium.contracts.access import (
 from consilium.contracts.kernel import settings
 from consilium.contracts.people import (
     credentials,
+    guardianship,
     guests,
     preferences,
     representation,
@@ -81,6 +82,8 @@ def _summaries(who: Actor, body: Body, *before: tuple[Actor, Body]) -> Prepare:
 
 KEYED = (SOUTH, summarising.setting_key)
 PLACED = (PETRA, summarising.placing)
+
+_END = guardianship.EndGuardianship(PETRA.id, PAUL.id)
 
 CASES: dict[str, list[Case]] = {
     "summary.set_key": [
@@ -273,6 +276,12 @@ CASES: dict[str, list[Case]] = {
             "by another",
             by(NORTH, representation.Dismiss(PETRA.id, PAUL.id), (PETRA, care.appointing(PAUL))),
         ),
+    ],
+    "representation.end": [
+        ("the first institution", by(NORTH, _END, (PETRA, care.appointing(PAUL)))),
+        ("the second institution", by(SOUTH, _END, (PETRA, care.appointing(PAUL)), (NORTH, _END))),
+        ("the patient", by(PETRA, _END, (PETRA, care.appointing(PAUL)))),
+        ("without a guardian", by(NORTH, _END)),
     ],
     "takeover.complete": [
         ("by the patient", by(PETRA, care.taking_over)),

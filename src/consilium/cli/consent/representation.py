@@ -83,15 +83,42 @@ async def dismiss(
     )
 
 
+@app.command("end", epilog=example("consilium representation end 9f3e… --node demo/node-0 --patient 5b0c…"))
+@signed(by=institution)
+async def end(
+    session: Session,
+    guardian: Annotated[bytes, argument("ID", "The guardian.", parser=identity_id)],
+    patient: options.Patient,
+) -> Answer:
+    """End a guardianship, together with a second institution.
+
+    The first institution's command records a request. The guardianship ends when another institution runs the same
+    command within 30 days. The network needs protocol version 7.
+    """
+    has_ended, commit = await representation.end(session, guardian, patient=patient)
+    message = (
+        f"{guardian.hex()} is no longer the patient's guardian"
+        if has_ended
+        else "the request is recorded: a second institution must run this command within 30 days"
+    )
+    return Answer({"guardian": guardian.hex(), "ended": has_ended, **committed(commit)}, message)
+
+
 @app.command("show", epilog=example("consilium representation show --node demo/node-0 --patient 5b0c…"))
 @signed(by=institution)
 async def show(session: Session, patient: options.Patient) -> Answer:
     """Show a patient's representatives and managing organisation. --node must be a node's folder."""
     account = await representation.account_of(session, patient)
+    blocked_ids = [
+        representative.identity
+        for representative in account.representatives
+        if (await representation.powers_of(session, representative.identity, patient)).is_blocked
+    ]
     json_output = {
         "patient": patient.hex(),
         "manager": None if account.manager is None else account.manager.hex(),
         "generation": account.generation,
+        **({"blocked": [blocked_id.hex() for blocked_id in blocked_ids]} if blocked_ids else {}),
         "representatives": [
             {
                 "identity": representative.identity.hex(),
@@ -102,7 +129,11 @@ async def show(session: Session, patient: options.Patient) -> Answer:
         ],
     }
     rows = [
-        (representative.identity.hex(), representative.capacity, when(representative.not_after))
+        (
+            representative.identity.hex(),
+            representative.capacity + (" (blocked)" if representative.identity in blocked_ids else ""),
+            when(representative.not_after),
+        )
         for representative in account.representatives
     ]
     title = f"managing organisation: {json_output['manager'] or 'none'}; account claims: {account.generation}"

@@ -63,6 +63,7 @@ from consilium.contracts.kernel.purposes import (
     Purpose,
     require_purpose,
 )
+from consilium.contracts.kernel.switches import has_strict_powers
 from consilium.contracts.people import (
     foreign,
     identity,
@@ -388,6 +389,9 @@ def _give_notice(decision: Decision, context: OperationContext) -> None:
         ]
         if vital_status.has_died(context.state, verdict.patient, context.time_ms):
             representative_ids = []
+        elif representative_ids and has_strict_powers(context.state, context.time_ms):
+            acting = context.state.recall(representation.acting, verdict.patient, context.time_ms)
+            representative_ids = [representative.identity for representative in acting]
         subjects = [
             verdict.patient,
             *(representative_ids[: EVENT_SUBJECTS_MAX - 1] if is_all_general else []),

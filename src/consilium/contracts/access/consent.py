@@ -34,28 +34,44 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import replace
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final
 
 import msgspec
 
 from consilium.contracts.kernel import (
     fields,
-    keys,
     settings,
 )
-from consilium.contracts.kernel.classes import CLASSES_MAX
-from consilium.contracts.kernel.conditions import PROVISIONS_MAX
+from consilium.contracts.kernel.consents import (
+    ACTORS_PER_CONSENT_MAX as ACTORS_PER_CONSENT_MAX,
+    COMPARTMENTS_PER_CONSENT_MAX as COMPARTMENTS_PER_CONSENT_MAX,
+    CONSENTS as CONSENTS,
+    CONSENTS_PER_GRANTEE_MAX as CONSENTS_PER_GRANTEE_MAX,
+    DENY as DENY,
+    DEPTH_MAX as DEPTH_MAX,
+    EVERYBODY as EVERYBODY,
+    GRANTS as GRANTS,
+    PERMIT as PERMIT,
+    PURPOSES_PER_CONSENT_MAX as PURPOSES_PER_CONSENT_MAX,
+    Actors as Actors,
+    CompartmentIds as CompartmentIds,
+    Consent as Consent,
+    Depth as Depth,
+    Effect as Effect,
+    Grants as Grants,
+    Provision as Provision,
+    Provisions as Provisions,
+    Purposes as Purposes,
+    consents_between as consents_between,
+)
 from consilium.contracts.kernel.operation import (
-    ID_BYTES,
     Contract,
     EventKind,
     OperationSpec,
     Quota,
     Rank,
-    Slot,
 )
 from consilium.contracts.kernel.purposes import (
-    Purpose,
     covers,
     require_purpose,
 )
@@ -75,55 +91,15 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
 
-PURPOSES_PER_CONSENT_MAX: Final = 16
-COMPARTMENTS_PER_CONSENT_MAX: Final = CLASSES_MAX
-ACTORS_PER_CONSENT_MAX: Final = 8
-CONSENTS_PER_GRANTEE_MAX: Final = 16
-"""The limit of live consents per patient and grantee. A request evaluates all of them, so this bounds its cost."""
 CONSENTS_OF_OTHERS_MAX: Final = 8
 """The maximum number of live consents per patient and grantee that come from representatives or delegation.
 
 The lower limit ensures that the patient can always add a denial.
 """
-DEPTH_MAX: Final = 3
-
-PERMIT: Final = "permit"
-DENY: Final = "deny"
-EVERYBODY: Final = bytes(ID_BYTES)
-"""The index key for consents that name no specific actor. No identity can have this id."""
 CARE_PURPOSES: Final = ("TREAT",)
 """The purposes, with their descendants, that a managing organisation or delegate may permit without a
 countersignature.
 """
-
-Effect = Literal["deny", "permit"]
-Purposes = Annotated[list[Purpose], msgspec.Meta(min_length=1, max_length=PURPOSES_PER_CONSENT_MAX)]
-CompartmentIds = Annotated[
-    list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=COMPARTMENTS_PER_CONSENT_MAX)
-]
-Actors = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=ACTORS_PER_CONSENT_MAX)]
-Depth = Annotated[int, msgspec.Meta(ge=0, le=DEPTH_MAX)]
-
-
-class Provision(codec.Wire, frozen=True):
-    """One rule of a consent. None means everyone in `actors`, any purpose in `purposes` (denials only) and all
-    `compartments`.
-
-    It applies while not_before <= block time < not_after. `conditional` means that the encrypted conditions have an
-    entry at this provision's index.
-    """
-
-    depth: Annotated[Depth, fields.CLOSED]
-    effect: Annotated[Effect, fields.CLOSED]
-    actors: Annotated[Actors | None, fields.WHO]
-    purposes: Annotated[Purposes | None, fields.PURPOSE]
-    compartments: Annotated[CompartmentIds | None, fields.SCOPE]
-    not_before: fields.Instant
-    not_after: fields.Instant
-    conditional: Annotated[bool, fields.SEALED]
-
-
-Provisions = Annotated[list[Provision], msgspec.Meta(min_length=1, max_length=PROVISIONS_MAX)]
 
 
 class GrantConsent(codec.Wire, frozen=True):
@@ -147,45 +123,12 @@ class GrantConsent(codec.Wire, frozen=True):
 class RevokeConsent(codec.Wire, frozen=True):
     """`consent.revoke`: revokes a consent, sent by the patient, its grantor or a guardian.
 
-    A guardian cannot revoke the patient's own denial of anything beyond the general category.
+    A guardian cannot revoke the patient's own denial of anything beyond the general category. From protocol version 7,
+    only the patient can revoke a denial that the patient signed.
     """
 
     consent: fields.Id
 
-
-class Consent(codec.Wire, frozen=True):
-    """A consent as it is stored in the ledger state. `revoked_ms` is None unless it was revoked.
-
-    `granted_by` is the patient or a representative. `generation` is the account's generation at the time of the grant,
-    which changes when the patient claims the account. `parent` is the consent from which this one was delegated, or
-    None. `granted_ms` is the time of the grant, or of its confirmation after a loss of keys.
-    """
-
-    patient: fields.Patient
-    provisions: Annotated[Provisions, fields.PARTS]
-    obligations: Annotated[codec.Bytes32 | None, fields.SEALED]
-    source: fields.Id | None
-    transferable: Annotated[bool, fields.FLAG]
-    granted_by: fields.Proxy
-    generation: fields.Count
-    parent: fields.Id | None
-    granted_ms: fields.Time
-    revoked_ms: fields.Time | None
-
-    @property
-    def not_after(self) -> int:
-        """When the last of its provisions ends (block time, exclusive)."""
-        return max(provision.not_after for provision in self.provisions)
-
-
-class Grants(codec.Wire, frozen=True):
-    """The ids of the live consents between one patient and one actor, oldest first."""
-
-    consents: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=CONSENTS_PER_GRANTEE_MAX), fields.ID]
-
-
-CONSENTS: Final = Slot(keys.CONSENT, (ID_BYTES,), Consent, 16 * 1024)
-GRANTS: Final = Slot(keys.GRANTS, (ID_BYTES, ID_BYTES), Grants, 512)
 
 GRANTED: Final = EventKind("consent.granted", GrantConsent)
 REVOKED: Final = EventKind("consent.revoked", RevokeConsent)
@@ -199,15 +142,6 @@ def actors_of(provisions: list[Provision]) -> list[bytes]:
     if any(provision.actors is None for provision in provisions):
         return [EVERYBODY]
     return list(dict.fromkeys(actor for provision in provisions for actor in provision.actors or []))
-
-
-def consents_between(state: StateReader, patient: bytes, actor: bytes) -> list[tuple[bytes, Consent]]:
-    """Return the indexed consents from a patient to an actor with their ids, oldest first."""
-    grants = GRANTS.get(state, patient, actor)
-    if grants is None:
-        return []
-    consents_with_ids = [(consent_id, CONSENTS.get(state, consent_id)) for consent_id in grants.consents]
-    return [(consent_id, consent) for consent_id, consent in consents_with_ids if consent is not None]
 
 
 def stands(state: StateReader, consent: Consent) -> bool:
@@ -448,7 +382,7 @@ def _beyond_bounds(body: GrantConsent, capacity: str, context: OperationContext)
     for provision in body.provisions:
         if provision.effect == DENY:
             continue
-        if _reaches_beyond_general(context.state, provision):
+        if reaches_beyond_general(context.state, provision):
             return "the consent covers more than the general category"
         if provision.actors is None:
             return "the consent permits access for everyone"
@@ -494,12 +428,13 @@ def _is_protected_denial(state: StateReader, consent: Consent) -> bool:
     """
     is_patients_own = consent.granted_by == consent.patient
     return is_patients_own and any(
-        provision.effect == DENY and _reaches_beyond_general(state, provision)
+        provision.effect == DENY and reaches_beyond_general(state, provision)
         for provision in consent.provisions
     )
 
 
-def _reaches_beyond_general(state: StateReader, provision: Provision) -> bool:
+def reaches_beyond_general(state: StateReader, provision: Provision) -> bool:
+    """Return whether a provision covers a sensitive category."""
     compartments = [
         records.COMPARTMENTS.get(state, compartment_id)
         for compartment_id in provision.compartments or [EVERYBODY]

@@ -7,7 +7,8 @@ applies.
 
 The ledger refuses new consents, links, appointments, treatment relationships and key replacements for the deceased,
 the revocation of a denial, and an erasure with the patient's key. A reversal therefore restores the earlier
-permissions, except those that have expired or were given up. Available from protocol version 6.
+permissions, except those that have expired or were given up. Available from protocol version 6. From version
+7, the key of the deceased can only read and veto, in every contract.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from consilium.contracts.kernel.operation import (
     Rank,
     Slot,
 )
+from consilium.contracts.kernel.switches import has_strict_powers
 from consilium.contracts.people import identity, representation, vital_status
 from consilium.contracts.people.vital_status import ATTESTATIONS_NEEDED, LIVING, STATUSES, VitalStatus
 from consilium.contracts.records import records
@@ -38,6 +40,8 @@ from consilium.ledger.state import StateReader
 
 VETO_MS: Final = 14 * DAY_MS
 EXECUTOR_DAYS_MAX: Final = 3_660
+READING_OPERATIONS: Final = ("access.request", "disclosure.consult")
+VETO_SUFFIX: Final = ".veto"
 
 ExecutorDays = Annotated[int, msgspec.Meta(ge=1, le=EXECUTOR_DAYS_MAX), fields.PERIOD]
 
@@ -144,6 +148,15 @@ def executor_access(
     return (choice, until_ms) if time_ms < until_ms else None
 
 
+def require_permitted_after_death(operation_name: str, context: OperationContext) -> None:
+    """Raise Refused `death.in_effect` if the sender has died and the operation neither reads nor vetoes."""
+    if operation_name in READING_OPERATIONS or operation_name.endswith(VETO_SUFFIX):
+        return
+    sender = context.sender
+    if context.state.recall(representation.powers_of, sender, sender, context.time_ms).is_read_only:
+        raise Refused("death.in_effect", "the key of a deceased patient can only read and veto")
+
+
 # --- handlers -------------------------------------------------------------------------------------------------------
 
 
@@ -237,6 +250,14 @@ def _store(
     STATUSES.put(context.state, status, patient)
     account = representation.account_of(context.state, patient)
     guardians = representation.current(account, representation.GUARDIAN, context.time_ms)
+    if has_strict_powers(context.state, context.time_ms):
+        guardians = [
+            guardian
+            for guardian in guardians
+            if not representation.powers_of(
+                context.state, guardian.identity, patient, context.time_ms
+            ).is_blocked
+        ]
     subjects = list(dict.fromkeys((patient, context.sender, *(guardian.identity for guardian in guardians))))
     return subjects[:EVENT_SUBJECTS_MAX], DeathChanged(context.sender, status.effective_ms)
 

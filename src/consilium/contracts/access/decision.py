@@ -39,6 +39,7 @@ from consilium.contracts.kernel.purposes import (
     covers,
     with_ancestors,
 )
+from consilium.contracts.people.blocks import REPRESENTATIVE_PURPOSE as REPRESENTATIVE_PURPOSE
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 
@@ -48,8 +49,6 @@ CONSENTS_WEIGHED_MAX: Final = 4_096
 """The limit on consent evaluations per transaction, counted once per compartment, which bounds every node's work."""
 OBLIGATIONS_MAX: Final = 64
 """The maximum number of encrypted conditions in one verdict. A reader's consents may have more."""
-REPRESENTATIVE_PURPOSE: Final = "PATRQT"
-"""The purpose code (patient request) with which a patient or representative reads."""
 
 
 class Row(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

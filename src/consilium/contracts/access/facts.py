@@ -24,7 +24,9 @@ from consilium.contracts.access.emergency import Glass
 from consilium.contracts.access.mandates import Mandate
 from consilium.contracts.access.treatment import Relationship
 from consilium.contracts.kernel import settings
+from consilium.contracts.kernel.switches import has_strict_powers
 from consilium.contracts.people import (
+    blocks,
     foreign,
     identity,
     licences,
@@ -109,6 +111,15 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
             representation.account_of(state, patient), representation.GUARDIAN, time_ms
         )
         guardianship_ends_ms = [guardian.not_after for guardian in guardians if guardian.identity == reader]
+        if guardianship_ends_ms and has_strict_powers(state, time_ms):
+            if representation.powers_of(state, reader, patient, time_ms).is_blocked:
+                guardianship_ends_ms = []
+            else:
+                applicable_consents = tuple(
+                    (consent_id, patient_consent)
+                    for consent_id, patient_consent in applicable_consents
+                    if blocks.binds(state, patient_consent, reader)
+                )
         return Facts(
             patient,
             reader,

@@ -13,7 +13,8 @@ import msgspec
 
 from consilium.contracts.access import consent
 from consilium.contracts.access.consent import DENY, EVERYBODY, PERMIT, Consent, GrantConsent, RevokeConsent
-from consilium.contracts.people import foreign, identity, representation, teams, vital_status
+from consilium.contracts.kernel.switches import has_strict_powers
+from consilium.contracts.people import blocks, foreign, identity, representation, teams, vital_status
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
@@ -93,7 +94,7 @@ def _is_grantor_authorised(state: StateReader, patient_consent: Consent, time_ms
     capacity = representation.capacity_of(state, patient_consent.granted_by, patient_consent.patient, time_ms)
     if capacity != representation.GUARDIAN:
         return capacity == representation.PATIENT
-    return not _is_blocked(state, patient_consent.granted_by, patient_consent.patient, time_ms)
+    return not _is_restricted(state, patient_consent.granted_by, patient_consent.patient, time_ms)
 
 
 def _permitting_only(patient_consent: Consent, parties: tuple[bytes, ...]) -> Consent:
@@ -109,7 +110,8 @@ def _permitting_only(patient_consent: Consent, parties: tuple[bytes, ...]) -> Co
 # --- handlers -------------------------------------------------------------------------------------------------------
 
 
-def _grant(body: GrantConsent, context: OperationContext) -> None:
+def grant(body: GrantConsent, context: OperationContext) -> None:
+    """Execute `consent.grant` as in protocol version 6."""
     vital_status.require_living(context, body.patient)
     personal_actors = [
         (provision.effect, actor)
@@ -148,10 +150,19 @@ def _may_share(patient: bytes, context: OperationContext) -> bool:
     capacity = representation.speaks_as(context, patient)
     if capacity != representation.GUARDIAN:
         return capacity == representation.PATIENT
-    return not _is_blocked(context.state, context.sender, patient, context.time_ms)
+    return not _is_restricted(context.state, context.sender, patient, context.time_ms)
 
 
-def _is_blocked(state: StateReader, guardian: bytes, patient: bytes, time_ms: int) -> bool:
+def _is_restricted(state: StateReader, guardian: bytes, patient: bytes, time_ms: int) -> bool:
+    """Return whether a denial names the guardian, who could then read through a relative or a link instead."""
+    if has_strict_powers(state, time_ms):
+        return any(
+            blocks.restricts(patient_consent, guardian, time_ms)
+            and blocks.binds(state, patient_consent, guardian)
+            for actor in (guardian, EVERYBODY)
+            for _, patient_consent in consent.consents_between(state, patient, actor)
+            if consent.stands(state, patient_consent)
+        )
     return any(
         provision.effect == DENY and guardian in (provision.actors or ()) and time_ms < provision.not_after
         for _, patient_consent in consent.consents_between(state, patient, guardian)
@@ -160,7 +171,8 @@ def _is_blocked(state: StateReader, guardian: bytes, patient: bytes, time_ms: in
     )
 
 
-def _revoke(body: RevokeConsent, context: OperationContext) -> None:
+def revoke(body: RevokeConsent, context: OperationContext) -> None:
+    """Execute `consent.revoke` as in protocol version 6."""
     stored_consent = consent.CONSENTS.get(context.state, body.consent)
     if stored_consent is not None and any(
         provision.effect == DENY for provision in stored_consent.provisions
@@ -170,8 +182,8 @@ def _revoke(body: RevokeConsent, context: OperationContext) -> None:
 
 
 _HANDLERS: Final[Mapping[str, Callable[[Any, OperationContext], None]]] = {
-    "consent.grant": _grant,
-    "consent.revoke": _revoke,
+    "consent.grant": grant,
+    "consent.revoke": revoke,
 }
 CONSENT: Final = replace(
     consent.CONTRACT,

@@ -20,15 +20,19 @@ _VERSION_5_HANDLER: Final = next(
 )
 
 
-def _request_erasure(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
+def request_erasure(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
     """Request an erasure as in version 5, but do not list the patient as a holder, even if the patient is an author."""
-    erasure_result = cast(ErasureVerdict, _VERSION_5_HANDLER(body, context))
-    erasure = ERASURES.get(context.state, body.erasure)
-    if erasure is None or body.patient not in erasure.holders:
+    return without_patient(cast(ErasureVerdict, _VERSION_5_HANDLER(body, context)), context)
+
+
+def without_patient(erasure_result: ErasureVerdict, context: OperationContext) -> ErasureVerdict:
+    """Remove the patient from the holders of a stored erasure and of its result."""
+    erasure = ERASURES.get(context.state, erasure_result.erasure)
+    if erasure is None or erasure.patient not in erasure.holders:
         return erasure_result
-    holder_ids = [holder for holder in erasure.holders if holder != body.patient]
-    ERASURES.put(context.state, msgspec.structs.replace(erasure, holders=holder_ids), body.erasure)
+    holder_ids = [holder for holder in erasure.holders if holder != erasure.patient]
+    ERASURES.put(context.state, msgspec.structs.replace(erasure, holders=holder_ids), erasure_result.erasure)
     return msgspec.structs.replace(erasure_result, holders=holder_ids)
 
 
-ERASURE: Final = amended(members_attest.ERASURE, {"erasure.request": _request_erasure})
+ERASURE: Final = amended(members_attest.ERASURE, {"erasure.request": request_erasure})

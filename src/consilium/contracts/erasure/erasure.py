@@ -2,7 +2,8 @@
 
 A request's outcome is `carried-out` (nothing is released from this block on), `partly` (the holds in `kept` retain
 the rest), `refused` (holds retain everything), or `pending` (an author requested it, and the notified patient may
-contest it for CONTEST_MS). Retained data can be requested again after its holds end.
+contest it for CONTEST_MS). From protocol version 7, a guardian's request is pending too. Retained data can be requested
+again after its holds end.
 
 When records are erased individually, each one that a hold covers is retained. When a compartment or patient is
 erased, authors with a hold are *spared*: their records remain, although an erased patient's records cannot be read.
@@ -52,6 +53,7 @@ from consilium.contracts.kernel.operation import (
     Rank,
     Slot,
 )
+from consilium.contracts.kernel.switches import has_strict_powers
 from consilium.contracts.people import representation, vital_status
 from consilium.contracts.records import (
     records,
@@ -80,7 +82,7 @@ EPOCHS_PER_ERASURE_MAX: Final = 512
 EPOCHS_PER_TRANSACTION_MAX: Final = 4_096
 """The maximum number of epochs that all erasures in one transaction scan, which bounds every node's work."""
 CONTEST_MS: Final = 30 * DAY_MS
-"""How long a patient may contest an erasure that an institution requested."""
+"""How long a patient may contest an erasure that an author or a guardian requested."""
 PENDING: Final = "pending"
 
 
@@ -116,7 +118,7 @@ def request(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
         raise Refused("erasure.id_taken", body.erasure.hex())
     representation.require_patient(state, body.patient)
     _require_scope(body, state)
-    is_contestable = _require_may_order(body, context)
+    is_contestable = require_may_order(body, context)
     erasure = Erasure(
         patient=body.patient,
         requested_by=context.sender,
@@ -185,9 +187,8 @@ def _require_compartment(compartment_id: bytes, patient: bytes, state: StateRead
     return stored_compartment
 
 
-def _require_may_order(body: RequestErasure, context: OperationContext) -> bool:
-    """Check that the sender may request this erasure, and return whether the patient may contest it because the
-    records' author requested it.
+def require_may_order(body: RequestErasure, context: OperationContext) -> bool:
+    """Check that the sender may request this erasure, and return whether the patient may contest it.
 
     Raises `erasure.not_yours`.
     """
@@ -210,7 +211,7 @@ def _require_may_order(body: RequestErasure, context: OperationContext) -> bool:
         if compartment_ids and all(
             compartment is not None and compartment.general for compartment in compartments
         ):
-            return False
+            return has_strict_powers(state, context.time_ms)
     if requested_records and all(
         record is not None and record.author == sender for record in requested_records
     ):
@@ -219,15 +220,21 @@ def _require_may_order(body: RequestErasure, context: OperationContext) -> bool:
 
 
 def _contest(body: ContestErasure, context: OperationContext) -> None:
-    erasure = _require_pending(body.erasure, context.state)
+    erasure = require_pending(body.erasure, context.state)
     capacity = representation.speaks_as(context, erasure.patient)
     if capacity not in (representation.PATIENT, representation.GUARDIAN):
         raise Refused("erasure.not_yours", body.erasure.hex())
+    mark_contested(body, erasure, context)
+
+
+def mark_contested(body: ContestErasure, erasure: Erasure, context: OperationContext) -> None:
+    """Stop a pending erasure. The caller must authorise this."""
     ERASURES.put(context.state, msgspec.structs.replace(erasure, outcome="contested"), body.erasure)
     CONTESTED.emit(context, [erasure.patient, body.erasure, erasure.requested_by], body)
 
 
-def _require_pending(erasure_id: bytes, state: StateReader) -> Erasure:
+def require_pending(erasure_id: bytes, state: StateReader) -> Erasure:
+    """Return a pending erasure. Raises Refused `erasure.unknown` or `erasure.not_pending`."""
     stored_erasure = ERASURES.get(state, erasure_id)
     if stored_erasure is None:
         raise Refused("erasure.unknown", erasure_id.hex())
@@ -238,7 +245,7 @@ def _require_pending(erasure_id: bytes, state: StateReader) -> Erasure:
 
 def carry_out(body: CarryOutErasure, context: OperationContext) -> ErasureVerdict:
     """Execute `erasure.carry_out` as in protocol version 1."""
-    erasure = _require_pending(body.erasure, context.state)
+    erasure = require_pending(body.erasure, context.state)
     if erasure.requested_by != context.sender:
         raise Refused("erasure.not_yours", body.erasure.hex())
     if context.time_ms < erasure.due_ms:

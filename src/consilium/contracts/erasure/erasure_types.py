@@ -59,7 +59,9 @@ class RequestErasure(codec.Wire, frozen=True):
 
 
 class ContestErasure(codec.Wire, frozen=True):
-    """`erasure.contest`: the patient or a guardian contests a pending erasure, so that nothing is erased."""
+    """`erasure.contest`: the patient or a guardian contests a pending erasure, so that nothing is erased. From protocol
+    version 7, an institution that wrote or holds the records may contest a guardian's erasure.
+    """
 
     erasure: fields.Id
 

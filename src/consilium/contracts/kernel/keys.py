@@ -40,6 +40,7 @@ RENEWAL: Final = b")"  # institution:16 -> ballot.Renewal, who may renew the key
 DEALER: Final = b"<"  # compartment:16 -> exposure.Dealer, who generated its secret under a vote
 ACCOUNT: Final = b"A"  # patient:16 -> representation.Account, a patient's representatives
 SUSPENSION: Final = b":"  # patient:16 -> suspensions.Suspension, what lost keys had granted
+ENDING: Final = b"|"  # patient:16 guardian:16 -> guardianship.EndRequest, a request to end a guardianship
 DEATH: Final = b"."  # patient:16 -> vital_status.VitalStatus, who attests a death, and when it takes effect
 EXECUTOR: Final = b"/"  # patient:16 -> death.ExecutorChoice, the executor and their access
 GLASSES_OF: Final = b"B"  # patient:16 clinician:16 -> emergency.Opened, possibly active emergencies

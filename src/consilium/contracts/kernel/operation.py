@@ -10,8 +10,8 @@ body's bounds and the sender's key, which are checked beforehand.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Any, Final, Generic, TypeVar
 
@@ -207,6 +207,15 @@ class Contract:
             raise ValueError(
                 f"{self.name} declares private data or signaling channels for slots that are not its own"
             )
+
+
+def amended(contract: Contract, handlers: Mapping[str, Callable[[Any, OperationContext], Any]]) -> Contract:
+    """Return a copy of a contract with the handlers of these operations replaced."""
+    operations = [
+        replace(operation, handler=handlers[operation.name]) if operation.name in handlers else operation
+        for operation in contract.operations
+    ]
+    return replace(contract, operations=tuple(operations))
 
 
 ID_BYTES: Final = 16

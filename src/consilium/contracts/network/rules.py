@@ -24,9 +24,9 @@ import msgspec
 
 from consilium.contracts.kernel import fields
 from consilium.contracts.kernel.operation import Contract, EventKind, OperationSpec, Quota, Rank
-from consilium.contracts.network import ballot
-from consilium.contracts.network.switches import (
+from consilium.contracts.kernel.switches import (
     NAME_CHARS_MAX as NAME_CHARS_MAX,
+    POWERS_VERSION_MIN as POWERS_VERSION_MIN,
     SHARED as SHARED,
     SWITCHES as SWITCHES,
     SWITCHES_MAX as SWITCHES_MAX,
@@ -39,6 +39,7 @@ from consilium.contracts.network.switches import (
     Switches as Switches,
     Version as Version,
 )
+from consilium.contracts.network import ballot
 from consilium.contracts.people import identity
 from consilium.ledger import codec
 from consilium.ledger.crypto import Tag
@@ -50,8 +51,6 @@ from consilium.ledger.weight import Weight
 
 CUSTODY_VERSION_MIN: Final = 5
 """The first protocol version with replication, re-sharing and the replacement of encryption keys."""
-POWERS_VERSION_MIN: Final = 7
-"""The first protocol version with the stricter rules for representatives, recoveries and the keys of the deceased."""
 SOLO_PROPOSALS_MAX: Final = 2
 """The maximum number of pending upgrades that only their proposer has approved, so that one institution cannot fill the
 list of pending upgrades.

@@ -9,6 +9,9 @@ exact end is enforced off the chain.
 From protocol version 3, a manager can consent only if the patient's key has appointed it as a delegate. A hospital
 that holds a patient's wallet can therefore consent, but one that enrolled a patient with their own wallet cannot.
 
+From protocol version 7, the patient's block suspends a guardian or delegate. `powers_of` decides this for every
+feature, on and off the chain.
+
 When the patient claims the account (takeover), all representation ends. `generation` counts these claims, and
 grants by others in earlier generations are void. `changes` counts appointments and dismissals, so that a
 countersigned appointment cannot be replayed.
@@ -17,7 +20,7 @@ countersigned appointment cannot be replayed.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -32,7 +35,8 @@ from consilium.contracts.kernel.operation import (
     Rank,
     Slot,
 )
-from consilium.contracts.people import identity, vital_status
+from consilium.contracts.kernel.switches import has_strict_powers
+from consilium.contracts.people import blocks, identity, vital_status
 from consilium.contracts.people.attestation import (
     Attestation,
     require_other_institution,
@@ -100,6 +104,20 @@ class RepresentationChanged(codec.Wire, frozen=True):
     not_after: Annotated[codec.Uint, fields.QUARTER_DAY]
 
 
+class Powers(NamedTuple):
+    """What one party may do for a patient.
+
+    Attributes:
+        capacity: `patient`, `guardian`, `manager` or `delegate`, or None if the party may do nothing.
+        is_blocked: Whether the party is an appointed representative whom the patient's block suspends.
+        is_read_only: Whether the party is a deceased patient, whose key can only read and veto.
+    """
+
+    capacity: str | None
+    is_blocked: bool = False
+    is_read_only: bool = False
+
+
 ACCOUNTS: Final = Slot(keys.ACCOUNT, (ID_BYTES,), Account, 1_024)
 APPOINTED: Final = EventKind("representation.appointed", RepresentationChanged)
 DISMISSED: Final = EventKind("representation.dismissed", RepresentationChanged)
@@ -131,18 +149,46 @@ def current(account: Account, capacity: str, time_ms: int) -> list[Representativ
     ]
 
 
+def powers_of(
+    state: StateReader, actor: bytes, patient: bytes, time_ms: int, *, always_strict: bool = False
+) -> Powers:
+    """Decide what an actor may do for a patient. Every feature calls this function, directly or through `capacity_of`.
+
+    The death of either party ends a representation. From protocol version 7, a block suspends a guardian or delegate,
+    and a deceased patient can only read and veto. The managing organisation keeps the chart even if it is blocked.
+
+    Args:
+        always_strict: Whether to apply version 7's rules even before the vote. A contract must never set this.
+    """
+    if actor == patient:
+        has_died = vital_status.has_died(state, patient, time_ms)
+        return Powers(PATIENT, is_read_only=has_died and (always_strict or has_strict_powers(state, time_ms)))
+    capacity = _appointed_as(state, actor, patient, time_ms)
+    if capacity is None or any(
+        vital_status.has_died(state, party_id, time_ms) for party_id in (patient, actor)
+    ):
+        return Powers(None)
+    can_be_blocked = capacity != MANAGER and (always_strict or has_strict_powers(state, time_ms))
+    if can_be_blocked and blocks.is_blocked(state, actor, patient, time_ms):
+        return Powers(None, is_blocked=True)
+    return Powers(capacity)
+
+
 def capacity_of(state: StateReader, who: bytes, patient: bytes, time_ms: int) -> str | None:
     """Return the capacity in which `who` may act for the patient: `patient`, `guardian`, `manager`, `delegate` or
-    None. The death of either party ends a representation.
+    None. A death ends a representation, and the patient's block suspends it (`powers_of`).
     """
-    if who == patient:
-        return PATIENT
-    capacity = _appointed_as(state, who, patient, time_ms)
-    if capacity is None or any(
-        vital_status.has_died(state, party_id, time_ms) for party_id in (patient, who)
-    ):
-        return None
-    return capacity
+    return PATIENT if who == patient else powers_of(state, who, patient, time_ms).capacity
+
+
+def acting(state: StateReader, patient: bytes, time_ms: int) -> list[Representative]:
+    """Return the patient's guardians and delegates who currently have their powers."""
+    return [
+        representative
+        for representative in account_of(state, patient).representatives
+        if time_ms < representative.not_after
+        and capacity_of(state, representative.identity, patient, time_ms) is not None
+    ]
 
 
 def _appointed_as(state: StateReader, actor: bytes, patient: bytes, time_ms: int) -> str | None:
@@ -256,9 +302,14 @@ def _require_may_appoint(body: Appoint, account: Account, context: OperationCont
 
 
 def _dismiss(body: Dismiss, context: OperationContext) -> None:
-    state = context.state
     if context.sender not in (body.patient, body.representative):
         raise Refused("representation.not_the_patient", body.patient.hex())
+    remove(body, context)
+
+
+def remove(body: Dismiss, context: OperationContext) -> None:
+    """End an appointment. The caller must authorise this. Raises Refused `representation.not_appointed`."""
+    state = context.state
     account = account_of(state, body.patient)
     appointments = [
         representative

@@ -26,6 +26,11 @@ from consilium.contracts.kernel.classes import (
     CLASSES,
     CLASSES_MAX,
 )
+from consilium.contracts.kernel.compartments import (
+    COMPARTMENTS as COMPARTMENTS,
+    Compartment as Compartment,
+    EpochNumber as EpochNumber,
+)
 from consilium.contracts.kernel.operation import (
     ID_BYTES,
     Contract,
@@ -33,6 +38,7 @@ from consilium.contracts.kernel.operation import (
     OperationSpec,
     Slot,
 )
+from consilium.contracts.kernel.switches import has_strict_powers
 from consilium.contracts.people import (
     identity,
     representation,
@@ -59,7 +65,6 @@ CUSTODIANS_MAX: Final = 16
 EPOCH_MAX: Final = tombstones.EPOCH_MAX
 EPOCH_BYTES: Final = 2
 
-EpochNumber = Annotated[int, msgspec.Meta(ge=0, le=EPOCH_MAX)]
 Position = Annotated[int, msgspec.Meta(ge=0, lt=BUNDLE_RECORDS_MAX)]
 Count = Annotated[int, msgspec.Meta(ge=1, le=BUNDLE_RECORDS_MAX)]
 Commitments = Annotated[list[codec.Bytes32], msgspec.Meta(min_length=1, max_length=CUSTODIANS_MAX)]
@@ -167,17 +172,6 @@ class EpochBegun(codec.Wire, frozen=True):
 # --- state ----------------------------------------------------------------------------------------------------------
 
 
-class Compartment(codec.Wire, frozen=True):
-    """A compartment in state: its patient, whether it is the general one, its category commitment and its current
-    epoch.
-    """
-
-    patient: fields.Patient
-    general: Annotated[bool, fields.GENERAL]
-    class_commitment: Annotated[codec.Bytes32, fields.CLASS]
-    epoch: Annotated[EpochNumber, fields.EPOCH]
-
-
 class Epoch(codec.Wire, frozen=True):
     """The public key material and custodians of one epoch.
 
@@ -244,7 +238,6 @@ class Bundle(codec.Wire, frozen=True):
         return self.anchored == self.count
 
 
-COMPARTMENTS: Final = Slot(keys.COMPARTMENT, (ID_BYTES,), Compartment, 128)
 EPOCHS: Final = Slot(keys.EPOCH, (ID_BYTES, EPOCH_BYTES), Epoch, 1_024)
 PATIENTS: Final = Slot(keys.PATIENT, (ID_BYTES,), PatientCompartments, 1_024)
 RECORDS: Final = Slot(keys.RECORD, (ID_BYTES,), Record, 1_024)
@@ -341,7 +334,11 @@ def _begin_epoch(body: BeginEpoch, context: OperationContext) -> EpochBegun:
     compartment = COMPARTMENTS.get(context.state, body.compartment)
     if compartment is None:
         raise Refused("records.unknown_compartment", body.compartment.hex())
-    _require_acts_for_patient(compartment.patient, context)
+    capacity = _require_acts_for_patient(compartment.patient, context)
+    # The sender generates the new key, so a guardian would hold the secret of records that they may not read.
+    is_beyond_rights = capacity == representation.GUARDIAN and not compartment.general
+    if is_beyond_rights and has_strict_powers(context.state, context.time_ms):
+        raise Refused("records.not_yours", "a guardian can replace only the key of the general category")
 
     def begun_ms(epoch_number: int) -> int:
         epoch = EPOCHS.get(context.state, body.compartment, epoch_bytes(epoch_number))
@@ -385,16 +382,17 @@ def hide_class(compartment_id: bytes, class_commitment: bytes, context: Operatio
     COMPARTMENTS.put(context.state, updated_compartment, compartment_id)
 
 
-def _require_acts_for_patient(patient: bytes, context: OperationContext) -> None:
+def _require_acts_for_patient(patient: bytes, context: OperationContext) -> str:
     """Check that the sender is the patient, a guardian or the managing organisation, and that the patient is not
-    erased.
+    erased. Return the sender's capacity.
     """
     representation.require_patient(context.state, patient)
     if tombstones.patient_erased(context.state, patient):
         raise Refused("erasure.erased", patient.hex())
     capacity = representation.capacity_of(context.state, context.sender, patient, context.time_ms)
-    if capacity not in (representation.PATIENT, representation.GUARDIAN, representation.MANAGER):
+    if capacity is None or capacity == representation.DELEGATE:
         raise Refused("records.not_yours", patient.hex())
+    return capacity
 
 
 class Destination(msgspec.Struct, frozen=True, gc=False):

@@ -12,6 +12,7 @@ from typing import Annotated, Final, Protocol
 import msgspec
 
 from consilium.contracts.kernel import fields, keys
+from consilium.contracts.kernel.compartments import EPOCH_MAX as EPOCH_MAX
 from consilium.contracts.kernel.operation import (
     ID_BYTES,
     Slot,
@@ -19,7 +20,6 @@ from consilium.contracts.kernel.operation import (
 from consilium.ledger import codec
 from consilium.ledger.state import StateReader
 
-EPOCH_MAX: Final = 65_535
 TOMBSTONES_MAX: Final = 16
 SPARED_MAX: Final = 64
 BLANK: Final = bytes(32)

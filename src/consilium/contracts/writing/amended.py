@@ -5,13 +5,11 @@ The new handlers wrap the version 1 handlers, which stay unchanged so that old b
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from consilium.contracts.access import emergency, treatment
 from consilium.contracts.kernel import weights
-from consilium.contracts.kernel.operation import Contract
+from consilium.contracts.kernel.operation import amended as amended
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.contracts.writing import reasons, writing
@@ -67,15 +65,6 @@ def _declare(body: emergency.Declare, context: OperationContext) -> None:
     emergency_access = emergency.GLASSES.get(context.state, body.glass)
     if emergency_access is not None:
         reasons.tie(context.state, body.patient, emergency_access.institution, emergency=body.glass)
-
-
-def amended(contract: Contract, handlers: Mapping[str, Callable[[Any, OperationContext], Any]]) -> Contract:
-    """Return a copy of a contract with the handlers of these operations replaced."""
-    operations = [
-        replace(operation, handler=handlers[operation.name]) if operation.name in handlers else operation
-        for operation in contract.operations
-    ]
-    return replace(contract, operations=tuple(operations))
 
 
 RECORDS: Final = amended(records.CONTRACT, {"records.anchor": _anchor})

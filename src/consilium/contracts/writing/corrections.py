@@ -190,11 +190,11 @@ def _supersede(body: Correct, outdated_version: Version, context: OperationConte
 def request_erasure(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
     """Request an erasure, extended to all versions of the named records."""
     if body.records is not None:
-        body = msgspec.structs.replace(body, records=_with_versions(body.records, context))
+        body = msgspec.structs.replace(body, records=with_versions(body.records, context))
     return erasure.request(body, context)
 
 
-def _carry_out_erasure(body: CarryOutErasure, context: OperationContext) -> ErasureVerdict:
+def carry_out_erasure(body: CarryOutErasure, context: OperationContext) -> ErasureVerdict:
     """Execute an erasure, including versions added during the contest period."""
     stored_erasure = ERASURES.get(context.state, body.erasure)
     if (
@@ -202,12 +202,12 @@ def _carry_out_erasure(body: CarryOutErasure, context: OperationContext) -> Eras
         and stored_erasure.records is not None
         and stored_erasure.outcome == erasure.PENDING
     ):
-        record_ids = _with_versions(stored_erasure.records, context)
+        record_ids = with_versions(stored_erasure.records, context)
         ERASURES.put(context.state, msgspec.structs.replace(stored_erasure, records=record_ids), body.erasure)
     return erasure.carry_out(body, context)
 
 
-def _with_versions(record_ids: list[bytes], context: OperationContext) -> list[bytes]:
+def with_versions(record_ids: list[bytes], context: OperationContext) -> list[bytes]:
     """Return the named records in order, followed by their other unerased versions."""
     state = context.state
     other_versions: dict[bytes, None] = {}
@@ -234,6 +234,6 @@ CONTRACT: Final = Contract(
     events=(CORRECTED, READ_BEFORE),
 )
 ERASURE: Final = amended(
-    erasure.CONTRACT, {"erasure.request": request_erasure, "erasure.carry_out": _carry_out_erasure}
+    erasure.CONTRACT, {"erasure.request": request_erasure, "erasure.carry_out": carry_out_erasure}
 )
 """The erasure contract of version 1, extended to cover all versions of a record."""

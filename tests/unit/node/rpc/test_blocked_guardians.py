@@ -1,4 +1,4 @@
-"""A node refuses a blocked guardian's erasure from a client, and still executes it in a block."""
+"""Before version 7, a node refuses a blocked guardian's erasure from a client, but executes it in a block."""
 
 from itertools import count
 from unittest import mock
@@ -17,7 +17,7 @@ from consilium.testkit.memory.network import empty_network
 
 @pytest.fixture
 async def care():
-    async with empty_network() as network:
+    async with empty_network(by_first_release=True) as network:
         await network.admit_petra()
         yield network
 
@@ -33,8 +33,8 @@ async def guardian_of(care):
     return guardian
 
 
-async def block(care, signer, guardian, purposes=None, compartments=None):
-    rule = Provision(0, "deny", [guardian.identity], purposes, compartments, 0, consent.FOREVER, False)
+async def block(care, signer, guardian, purposes=None, compartments=None, end_ms=consent.FOREVER):
+    rule = Provision(0, "deny", [guardian.identity], purposes, compartments, 0, end_ms, False)
     identifier, _ = await consent.grant_provisions(signer, [rule], patient=care.petra.identity)
     await care.tick()
     return identifier
@@ -59,9 +59,14 @@ async def test_blocking_a_guardian_stops_their_erasures_until_it_is_lifted(care,
     assert await erase(care, guardian) == "carried-out"
 
 
-async def test_a_denial_of_one_purpose_does_not_block_a_guardian(care):
+async def test_neither_a_denial_of_research_nor_the_other_parent_blocks_a_guardian(care):
     guardian = await guardian_of(care)
     await block(care, care.patient, guardian, purposes=["HRESCH"])
+    other_parent = await guardian_of(care)
+    term_end_ms = (
+        (await representation.account_of(care.patient, care.petra.identity)).representatives[-1].not_after
+    )
+    await block(care, other_parent, guardian, end_ms=term_end_ms)
     assert await erase(care, guardian) == "carried-out"
 
 

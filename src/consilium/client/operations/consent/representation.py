@@ -16,12 +16,14 @@ from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import KeptCompartment, Wallet
 from consilium.client.wallet.classes import recommit_classes
-from consilium.contracts.people import representation
+from consilium.contracts.people import guardianship, representation
 from consilium.contracts.records import (
     records,
     takeover,
 )
+from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+from consilium.ledger.execution import RESULT_BYTES_MAX
 
 SHARED_VERSION_MIN: Final = 3
 """The protocol version from which a managing organisation must be appointed before it can consent."""
@@ -53,6 +55,22 @@ async def account_of(session: Session, patient: bytes) -> representation.Account
     """
     await session.identity_of(patient)
     return await CertifiedState(session.rpc).judge(lambda state: representation.account_of(state, patient))
+
+
+async def powers_of(session: Session, actor: bytes, patient: bytes) -> representation.Powers:
+    """Return what an actor may currently do for a patient, according to certified state.
+
+    Args:
+        actor: The id of the patient or of a possible representative.
+        patient: The patient's id.
+
+    Returns:
+        The actor's capacity, and whether a block or a death limits it.
+    """
+    now_ms = await session.tip_ms()
+    return await CertifiedState(session.rpc).judge(
+        lambda state: representation.powers_of(state, actor, patient, now_ms)
+    )
 
 
 async def appointment(
@@ -151,6 +169,28 @@ async def dismiss(session: Session, who: bytes, *, patient: bytes | None = None)
     return await session.act(
         "representation.dismiss", representation.Dismiss(patient or session.identity, who), certified=True
     )
+
+
+async def end(session: Session, guardian: bytes, *, patient: bytes) -> tuple[bool, Committed]:
+    """Ask, as an institution, to end a guardianship. It ends when a second institution asks within 30 days.
+
+    The network needs protocol version 7.
+
+    Args:
+        guardian: The guardian's id.
+        patient: The patient's id.
+
+    Returns:
+        Whether the guardianship has ended, and the committed transaction.
+
+    Raises:
+        Refused: `identity.not_an_institution`, `attestation.not_independent`, `representation.not_appointed`, and as
+            `Session.submit`.
+    """
+    body = guardianship.EndGuardianship(patient, guardian)
+    committed = await session.act("representation.end", body, certified=True)
+    outcome = codec.decode(committed.leaf.results[0], guardianship.EndOutcome, RESULT_BYTES_MAX)
+    return outcome.has_ended, committed
 
 
 async def take_over(

@@ -1,6 +1,6 @@
 """The state entry of past and pending upgrades, which `rules` maintains.
 
-It is separate from the votes, so that an application can read it without depending on the consensus package.
+It is separate from the votes, so that any contract can read it without depending on the consensus package.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from consilium.ledger.validators import VALIDATORS_MAX
 
 SHARED: Final = "shared"
 """The name of the shared contracts, whose version is the protocol version."""
+POWERS_VERSION_MIN: Final = 7
+"""The first protocol version with the stricter rules for representatives, recoveries and the keys of the deceased."""
 SWITCHES_MAX: Final = 96
 WAITING_MAX: Final = 8
 """The maximum number of pending upgrades."""
@@ -95,3 +97,8 @@ def protocol_version(state: StateReader, time_ms: int) -> int:
         if upgrade.name == SHARED and upgrade.is_due and upgrade.from_ms <= time_ms
     ]
     return versions[-1] if versions else 0
+
+
+def has_strict_powers(state: StateReader, time_ms: int) -> bool:
+    """Return whether the network has activated the stricter rules for representatives, recoveries and deaths."""
+    return protocol_version(state, time_ms) >= POWERS_VERSION_MIN

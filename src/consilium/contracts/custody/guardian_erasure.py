@@ -1,0 +1,80 @@
+"""The erasure contract of protocol version 7, in which a guardian's erasure waits and can be contested.
+
+For example, a father asks to erase his daughter's allergy. For 30 days she, another guardian or the hospital that wrote
+the record can contest the request. After that he can carry it out, if he still has a guardian's powers.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.contracts.custody import patient_authors
+from consilium.contracts.erasure import erasure
+from consilium.contracts.erasure.erasure_types import (
+    CarryOutErasure,
+    ContestErasure,
+    Erasure,
+    ErasureVerdict,
+    RequestErasure,
+)
+from consilium.contracts.kernel import weights
+from consilium.contracts.kernel.operation import amended
+from consilium.contracts.people import identity, representation
+from consilium.contracts.records import records, tombstones
+from consilium.contracts.writing import corrections
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import OperationContext
+
+
+def _contest(body: ContestErasure, context: OperationContext) -> None:
+    pending_erasure = erasure.require_pending(body.erasure, context.state)
+    capacity = representation.speaks_as(context, pending_erasure.patient)
+    may_contest = capacity in (representation.PATIENT, representation.GUARDIAN)
+    if not may_contest and not _may_contest_as_holder(pending_erasure, context):
+        raise Refused("erasure.not_yours", body.erasure.hex())
+    erasure.mark_contested(body, pending_erasure, context)
+
+
+def _may_contest_as_holder(pending_erasure: Erasure, context: OperationContext) -> bool:
+    """Return whether the sender wrote one of the records, and somebody else asked to erase them.
+
+    The state does not separate a compartment's authors from its custodians, so either may contest its erasure.
+    """
+    state, sender = context.state, context.sender
+    if sender == pending_erasure.requested_by or identity.require(state, sender).kind != identity.INSTITUTION:
+        return False
+    if pending_erasure.compartment is None or pending_erasure.epoch is None:
+        record_ids = pending_erasure.records or []
+        context.charge(weights.FACT * len(record_ids))
+        named_records = (records.RECORDS.get(state, record_id) for record_id in record_ids)
+        return any(record is not None and record.author == sender for record in named_records)
+    first_epoch = tombstones.first_unerased(state, pending_erasure.compartment)
+    epochs = range(first_epoch, pending_erasure.epoch + 1)[: erasure.EPOCHS_PER_ERASURE_MAX]
+    context.charge(weights.ERASED_EPOCH * len(epochs))
+    return any(sender in erasure.holders_in(state, pending_erasure.compartment, epoch) for epoch in epochs)
+
+
+def _carry_out(body: CarryOutErasure, context: OperationContext) -> ErasureVerdict:
+    """Execute a pending erasure. A guardian must still be entitled to all of it, including newer versions."""
+    pending_erasure = erasure.require_pending(body.erasure, context.state)
+    record_ids = pending_erasure.records
+    is_author = record_ids is not None and all(
+        record is not None and record.author == context.sender
+        for record in (records.RECORDS.get(context.state, record_id) for record_id in record_ids)
+    )
+    if not is_author:
+        request = RequestErasure(
+            erasure=body.erasure,
+            patient=pending_erasure.patient,
+            records=None if record_ids is None else corrections.with_versions(record_ids, context),
+            compartment=pending_erasure.compartment,
+            epoch=pending_erasure.epoch,
+            basis=pending_erasure.basis,
+        )
+        erasure.require_may_order(request, context)
+    return patient_authors.without_patient(corrections.carry_out_erasure(body, context), context)
+
+
+ERASURE: Final = amended(
+    patient_authors.ERASURE, {"erasure.contest": _contest, "erasure.carry_out": _carry_out}
+)

@@ -1,0 +1,184 @@
+"""The powers of representatives, and of a deceased patient's key, before and from protocol version 7."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.contracts.access import consent, death, disclosures
+from consilium.contracts.erasure.erasure import CONTEST_MS
+from consilium.contracts.erasure.erasure_types import ERASURES, CarryOutErasure, ContestErasure
+from consilium.contracts.kernel import switches
+from consilium.contracts.people import guardianship, representation
+from consilium.contracts.people.representation import Powers
+from consilium.contracts.registry import SHARED, Registry
+from consilium.ledger import codec
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, ContractHarness
+from tests.tables import for_each
+from tests.unit.contracts import care
+from tests.unit.contracts.access.death_fixtures import GENERAL, SENSITIVE, SISTER, basis
+from tests.unit.contracts.golden_erasure_cases import RECORD, erasing, erasure
+
+MOTHER = w.actor("mother")
+BLOCKED, GUARDIAN = Powers(None, is_blocked=True), Powers("guardian")
+END = guardianship.EndGuardianship(PETRA.id, PAUL.id)
+ERASE_RECORD, ERASE_CATEGORY = erasing(records=[RECORD.record]), erasing(compartment=GENERAL, epoch=0)
+CONTEST, CARRY_OUT = ContestErasure(erasure()), CarryOutErasure(erasure())
+
+
+def activate(world: ContractHarness, version: int) -> ContractHarness:
+    world.registry = Registry(SHARED[version])
+    entry = switches.Switches([switches.Switched(switches.SHARED, version, 0, True)], [])
+    world.state.values[switches.SWITCHES.key()] = codec.encode(entry)
+    return world
+
+
+def family(version: int = 7) -> ContractHarness:
+    """Return a ledger on which Paul and the mother are Petra's guardians, and North has written a record."""
+    world = activate(ContractHarness().populate(), version)
+    for person in (MOTHER, SISTER):
+        world.ok(NORTH, world.enrolment(person, NORTH, "patient"))
+    world.ok(PETRA, care.appointing(PAUL), care.appointing(MOTHER, changes=1))
+    world.ok(NORTH, RECORD)
+    return world
+
+
+def denial(person: Actor | None = PAUL, **terms) -> consent.Provision:
+    terms = {"purposes": None, "not_after": care.QUARTER_DAY} | terms
+    return w.provision(person, effect="deny", **terms)
+
+
+def signing(*provisions: consent.Provision) -> consent.GrantConsent:
+    conditions = bytes(32) if any(provision.conditional for provision in provisions) else None
+    return consent.GrantConsent(w.some("consent/denial"), PETRA.id, list(provisions), conditions)
+
+
+def powers(world: ContractHarness, actor: Actor = PAUL) -> Powers:
+    return representation.powers_of(world.state, actor.id, PETRA.id, world.time_ms)
+
+
+def outcome(world: ContractHarness) -> str:
+    return ERASURES.get(world.state, erasure()).outcome
+
+
+@for_each(
+    ("signer", "provisions", "expected"),
+    [
+        (PETRA, [denial()], BLOCKED),
+        (PETRA, [denial(compartments=[GENERAL])], BLOCKED),
+        (PETRA, [denial(purposes=["PATRQT"])], BLOCKED),
+        (PETRA, [w.provision(None), denial(depth=1)], BLOCKED),
+        (PETRA, [denial(purposes=["HRESCH"])], GUARDIAN),
+        (PETRA, [denial(compartments=[SENSITIVE])], GUARDIAN),
+        (PETRA, [denial(conditional=True)], GUARDIAN),
+        (PETRA, [denial(not_before=w.START_MS + w.DAY_MS)], GUARDIAN),
+        (PETRA, [denial(), w.provision(PAUL, depth=1, purposes=["PATRQT"])], GUARDIAN),
+        (MOTHER, [denial()], GUARDIAN),
+    ],
+)
+def test_only_the_patients_denial_of_the_general_records_is_a_block(signer, provisions, expected) -> None:
+    world = family()
+    world.ok(signer, signing(*provisions))
+    assert (powers(world), powers(world, MOTHER)) == (expected, GUARDIAN)
+
+
+def test_a_block_suspends_every_power_until_the_patient_lifts_it() -> None:
+    world = family()
+    world.ok(PETRA, w.granting("hers", SOUTH))
+    world.ok(PAUL, w.granting("his", SOUTH, compartments=[GENERAL]))
+    world.ok(PETRA, signing(denial(compartments=[GENERAL])))
+    world.ok(NORTH, death.AttestDeath(PETRA.id))
+    assert PAUL.id not in world.events[0].subjects
+    attempts = [
+        w.revoking("hers"),
+        w.revoking("his"),
+        w.granting("new", SOUTH, compartments=[GENERAL]),
+        ERASE_RECORD,
+        death.VetoDeath(PETRA.id),
+    ]
+    for body in attempts:
+        world.refused(PAUL, body)
+    for guardian in (PAUL, MOTHER):
+        assert world.refused(guardian, w.revoking("denial")) == "consent.not_the_patient"
+    assert disclosures.basis_of(world.state, PAUL.id, PETRA.id, None, world.time_ms) == "no-basis"
+    world.ok(PETRA, w.revoking("denial"))
+    for body in attempts:
+        world.ok(PAUL, body)
+
+
+def test_an_earlier_block_suspends_a_guardian_only_from_the_vote() -> None:
+    world = family(6)
+    world.ok(PETRA, signing(denial(compartments=[GENERAL])))
+    world.ok(PAUL, ERASE_RECORD)
+    assert (powers(world), outcome(world)) == (GUARDIAN, "carried-out")
+    assert "representation.end" not in world.registry.operations
+    assert powers(activate(world, 7)) == BLOCKED
+
+
+def test_one_parent_cannot_close_the_chart_to_the_other() -> None:
+    world = family()
+    world.ok(MOTHER, signing(denial()))
+    assert basis(world, PAUL) == "representative"
+    world.ok(PAUL, w.granting("sister", SISTER, purposes=["PATRQT"], compartments=[GENERAL]))
+
+
+def test_a_representative_gains_no_rights_through_a_consent_or_a_key() -> None:
+    world = family()
+    for reader in (PAUL, SISTER):
+        body = w.granting("sensitive", reader, purposes=["PATRQT"], compartments=[SENSITIVE])
+        countersigned = w.attested(world, PAUL, body, "countersignature", WEST)
+        assert world.refused(PAUL, countersigned) == "consent.relative_not_allowed"
+    world.ok(PETRA, care.appointing(DORA, capacity="delegate", changes=2))
+    own_access = w.granting("own", DORA, compartments=[GENERAL], not_after=w.START_MS + w.DAY_MS)
+    assert world.refused(DORA, own_access) == "consent.relative_not_allowed"
+    sensitive_epoch = next(epoch for epoch in care.epochs_of(PETRA) if epoch.compartment == SENSITIVE)
+    assert world.refused(PAUL, sensitive_epoch) == "records.not_yours"
+
+
+@pytest.mark.parametrize("request_body", [ERASE_RECORD, ERASE_CATEGORY], ids=["record", "category"])
+def test_a_guardians_erasure_waits_and_can_be_contested(request_body) -> None:
+    world = family()
+    world.ok(PAUL, request_body)
+    assert world.refused(PAUL, CARRY_OUT) == "erasure.contestable"
+    for stranger in (WEST, DAN, SISTER):
+        assert world.refused(stranger, CONTEST) == "erasure.not_yours"
+    pending_state = dict(world.state.values)
+    for objector in (PETRA, MOTHER, NORTH):
+        world.ok(objector, CONTEST)
+        assert outcome(world) == "contested"
+        world.state.values = dict(pending_state)
+    world.time_ms += CONTEST_MS
+    world.ok(PETRA, signing(denial()))
+    assert world.refused(PAUL, CARRY_OUT) == "erasure.not_yours"
+    world.ok(PETRA, w.revoking("denial"))
+    world.ok(PAUL, CARRY_OUT)
+    assert outcome(world) == "carried-out"
+
+
+def test_two_institutions_end_a_guardianship_within_the_period() -> None:
+    world = family()
+    assert world.refused(MOTHER, END) == "identity.not_an_institution"
+    world.ok(NORTH, END)
+    world.ok(NORTH, END)
+    world.time_ms += guardianship.REQUEST_MS
+    world.ok(WEST, END)
+    assert powers(world) == GUARDIAN
+    world.ok(NORTH, END)
+    assert (powers(world), powers(world, MOTHER)) == (Powers(None), GUARDIAN)
+    assert world.refused(SOUTH, END) == "representation.not_appointed"
+
+
+def test_the_key_of_the_deceased_can_only_read_and_veto() -> None:
+    world = family()
+    world.ok(PETRA, w.granting("hers", SOUTH))
+    for institution in (NORTH, SOUTH):
+        world.ok(institution, death.AttestDeath(PETRA.id))
+    world.time_ms += death.VETO_MS
+    assert powers(world, PETRA) == Powers("patient", is_read_only=True)
+    changes = [w.revoking("hers"), representation.Dismiss(PETRA.id, PAUL.id)]
+    for body in changes:
+        assert world.refused(PETRA, body) == "death.in_effect"
+    assert basis(world, PETRA) == "representative"
+    world.ok(PETRA, disclosures.ConsultAccounting(PETRA.id, None))
+    world.ok(PETRA, death.VetoDeath(PETRA.id))
+    world.ok(PETRA, *changes)
