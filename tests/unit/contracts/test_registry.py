@@ -89,6 +89,7 @@ def test_revocations_rank_first_and_access_requests_last() -> None:
         "preferences.set",
         "replication.propose",
         "representation.dismiss",
+        "representation.end",
         "research.propose",
         "rules.switch",
         "session.end",

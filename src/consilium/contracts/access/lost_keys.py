@@ -21,7 +21,7 @@ import msgspec
 from consilium.contracts.access import consent, death
 from consilium.contracts.kernel import fields
 from consilium.contracts.kernel.operation import Contract, EventKind, OperationSpec, Quota, Rank
-from consilium.contracts.network.switches import protocol_version
+from consilium.contracts.kernel.switches import protocol_version
 from consilium.contracts.people import identity, representation, suspensions, vital_status
 from consilium.contracts.people.suspensions import SUSPENSIONS, SuspendedExecutor, Suspension
 from consilium.contracts.records import takeover

@@ -10,14 +10,19 @@ from consilium.client.operations.records import erasure, records
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.calendar import DAY_MS, is_quarter_day
+from consilium.contracts.network import rules
+from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.node.rpc import submissions
+from consilium.testkit.memory import chain
 from consilium.testkit.memory.network import empty_network
 
 
 @pytest.fixture
-async def care():
-    async with empty_network(by_first_release=True) as network:
+async def care(monkeypatch):
+    version_6 = operation("rules.found", rules.founded([rules.Rules(rules.SHARED, 6)]))
+    monkeypatch.setattr(chain, "first_rules", lambda: [version_6])
+    async with empty_network() as network:
         await network.admit_petra()
         yield network
 
