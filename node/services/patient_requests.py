@@ -12,7 +12,7 @@ import msgspec
 from consilium.client.crypto import envelope
 from consilium.client.rpc import patient_requests as calls
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.people import identity, representation
+from consilium.contracts.people import identity, representation, vital_status
 from consilium.contracts.records import records
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.contracts.writing import contributions
@@ -73,12 +73,20 @@ class PatientRequests:
         capacity = representation.capacity_of(self._state(), sender, patient, self._clock())
         if sender != patient and key not in identity.require(self._state(), sender).keys:
             capacity = None  # As on the ledger, a session key cannot act for somebody else.
+        change = (
+            _decode(request.body, calls.NotificationChange)
+            if method == calls.CONFIGURE_NOTIFICATIONS
+            else None
+        )
+        is_settings_change = change is not None and not isinstance(change, calls.ShowSettings)
+        if is_settings_change or method in (calls.UPLOAD, calls.REQUEST_CORRECTION):
+            representation.require_writable(self._state(), sender, patient, self._clock())
         if method == calls.UPLOAD:
             return self._upload(patient, sender, capacity, request.body)
-        if method == calls.CONFIGURE_NOTIFICATIONS:
+        if change is not None:
             if sender != patient:
                 raise Refused("notifications.not_allowed", "people manage only their own notifications")
-            return self._notifications.configure(patient, _decode(request.body, calls.NotificationChange))
+            return self._notifications.configure(patient, change)
         if capacity not in (representation.PATIENT, representation.GUARDIAN):
             raise Refused("corrections.cannot_request", "only the patient or a guardian may ask")
         is_new = method == calls.REQUEST_CORRECTION
@@ -88,7 +96,9 @@ class PatientRequests:
     def _notify(self, patient: bytes, sender: bytes) -> calls.Accepted:
         if identity.require(self._state(), sender).kind != identity.INSTITUTION:
             raise Refused("notifications.not_allowed", "only an institution can notify a patient")
-        self._notifications.notify(patient)
+        # Tips, reminders and replies stop with a death. Notices of the death and of reads come from the ledger.
+        if not vital_status.has_died(self._state(), patient, self._clock()):
+            self._notifications.notify(patient)
         return calls.Accepted()
 
     def _upload(

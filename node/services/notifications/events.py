@@ -7,6 +7,7 @@ from functools import cache
 from typing import Final
 
 from consilium.appkit import plugins
+from consilium.contracts.erasure.erasure_types import ERASURES, REQUESTED, ErasureAsked
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.people import representation
 from consilium.contracts.records.records import ANCHORED, COMPARTMENTS, COMPLETED, RECORDS, Anchored
@@ -20,6 +21,7 @@ NON_URGENT: Final = ("access.notice", "mandate.issued", ANCHORED.name, COMPLETED
 URGENT: Final = (
     "disclosure.opened",
     "emergency.declared",
+    REQUESTED.name,
     "identity.key_added",
     "representation.appointed",
 )
@@ -45,21 +47,17 @@ def recipients(events: Iterable[Event], state: StateReader, now_ms: int) -> dict
 
     @cache
     def representatives_of(patient: bytes) -> list[bytes]:
-        appointed_ids = [
-            representative.identity
-            for representative in representation.account_of(state, patient).representatives
-        ]
-        return [
-            representative_id
-            for representative_id in appointed_ids
-            if representation.capacity_of(state, representative_id, patient, now_ms)
-        ]
+        return [representative.identity for representative in representation.acting(state, patient, now_ms)]
 
     urgency_by_person: dict[bytes, bool] = {}
     for event in events:
         patient = event.subjects[0]
         is_upload = event.kind in (ANCHORED.name, COMPLETED.name) and event.subjects[1] == patient
-        if is_upload or now_ms - event.time_ms >= AGE_MS_MAX:
+        is_final_erasure = (
+            event.kind == REQUESTED.name
+            and codec.decode_trusted(event.data, ErasureAsked).outcome != "pending"
+        )
+        if is_upload or is_final_erasure or now_ms - event.time_ms >= AGE_MS_MAX:
             continue
         people = [] if event.kind == ANCHORED.name else [patient]
         if representatives_of(patient) and _concerns_representatives(event, state):
@@ -79,6 +77,12 @@ def _concerns_representatives(event: Event, state: StateReader) -> bool:
         return _is_general(state, codec.decode_trusted(event.data, Anchored).record)
     if event.kind == CORRECTED.name:
         return _is_general(state, codec.decode_trusted(event.data, Corrected).record)
+    if event.kind == REQUESTED.name:
+        # Only a guardian's erasure of a compartment is pending, and that compartment is the general one.
+        erasure = ERASURES.get(state, codec.decode_trusted(event.data, ErasureAsked).erasure)
+        return erasure is not None and all(
+            _is_general(state, record_id) for record_id in erasure.records or ()
+        )
     return event.kind != COMPLETED.name
 
 

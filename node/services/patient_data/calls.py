@@ -11,7 +11,7 @@ from consilium.appkit import plugins
 from consilium.appkit.patient_calls import PatientRequest
 from consilium.client.rpc.patient_call_format import Call
 from consilium.contracts.network import rules
-from consilium.contracts.people import identity, representation
+from consilium.contracts.people import identity, representation, vital_status
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.contracts.writing import reasons
 from consilium.ledger.errors import Refused
@@ -27,7 +27,7 @@ def run(
     """Run a call whose signature is verified, and return its encoded result.
 
     Raises Refused `rpc.unknown_method`, `rpc.invalid_params`, `identity.*`, `representation.not_appointed`,
-    `records.not_a_patient`, `erasure.erased`, `database.*`, and the handler's errors.
+    `records.not_a_patient`, `erasure.erased`, `death.in_effect`, `database.*`, and the handler's errors.
     """
     is_active = any(contract.name == call.application for contract in rules.in_force(state(), time_ms))
     declared_call = plugins.patient_calls(call.application).get(call.name) if is_active else None
@@ -44,6 +44,8 @@ def run(
         current_state = state()
         patient_identity = representation.require_patient(current_state, call.patient)
         capacity = _capacity(current_state, call, time_ms)
+        if declared_call.is_write:
+            representation.require_writable(current_state, call.signer, call.patient, time_ms)
         if patient_erased(current_state, call.patient):
             raise Refused("erasure.erased", call.patient.hex())
         request = PatientRequest(
@@ -55,6 +57,7 @@ def run(
             time_ms=time_ms,
             value=arguments,
             data=call.data,
+            death_ms=vital_status.status_of(current_state, call.patient).effective_ms,
         )
         handler_result = declared_call.handler(transaction, request)
     return handler_result if isinstance(handler_result, bytes) else msgspec.json.encode(handler_result)

@@ -19,12 +19,13 @@ class PatientRequest:
     """An authenticated call about a patient who is active on the ledger, and has not been erased.
 
     Attributes:
-        signer: The patient, or a current representative.
+        signer: The patient, or a current representative whom the patient has not blocked.
         capacity: `patient`, `guardian` or `delegate`.
         is_registered: Whether the institution enrolled the patient, or has a basis for writing to their chart.
         time_ms: The node's time.
         value: The arguments, as the call's `arguments` type.
         data: The binary data that came with the arguments.
+        death_ms: When the patient's death takes or took effect, if two institutions attest it.
     """
 
     patient: bytes
@@ -34,6 +35,7 @@ class PatientRequest:
     time_ms: int
     value: Any = None
     data: bytes = b""
+    death_ms: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +46,7 @@ class PatientCall:
         handler: Returns bytes, which are sent as they are, or any other value, which is sent as JSON. If it raises an
             error, the transaction is rolled back.
         arguments: The msgspec type of the JSON arguments.
+        is_write: Whether the handler changes anything. The node refuses such a call from a deceased patient's key.
     """
 
     handler: Callable[[DatabaseTransaction, PatientRequest], object]

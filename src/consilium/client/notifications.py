@@ -9,6 +9,7 @@ from typing import Final
 import structlog
 
 from consilium.client import patient_requests
+from consilium.client.certified_state import CertifiedState
 from consilium.client.custody import institutions
 from consilium.client.rpc.patient_requests import (
     CONFIGURE_NOTIFICATIONS,
@@ -18,7 +19,7 @@ from consilium.client.rpc.patient_requests import (
     NotificationSettings,
 )
 from consilium.client.session import Session
-from consilium.contracts.people import identity, representation, vital_status
+from consilium.contracts.people import identity, representation
 from consilium.ledger.errors import Refused
 
 NOTIFY_TIMEOUT_S: Final = 5.0
@@ -27,35 +28,32 @@ _log = structlog.get_logger("consilium.notifications")
 
 
 async def notify(session: Session, patient: bytes, *, representatives: bool = True) -> bool:
-    """Notify a person of an update that is not on the ledger, such as a message.
+    """Notify a person of an update that is not on the ledger, such as a message. Nobody is notified for a patient
+    who has died.
 
     Args:
         session: An institution's session.
         patient: The person to notify.
-        representatives: Whether to notify the patient's current guardians and delegates too.
+        representatives: Whether to notify the patient's guardians and delegates too, unless they are blocked.
 
     Returns:
         False if a node did not accept the call in time. The result does not say whether anybody has subscribed.
     """
     try:
         async with asyncio.timeout(NOTIFY_TIMEOUT_S):
-            account = await session.state(representation.ACCOUNTS, patient) if representatives else None
-            account_representatives = [] if account is None else account.representatives
-            status = await session.state(vital_status.STATUSES, patient) if account_representatives else None
-            if status is not None and status.is_in_effect(session.clock_ms):
-                account_representatives = []
-            recipients = [
-                patient,
-                *(
-                    representative.identity
-                    for representative in account_representatives
-                    if session.clock_ms < representative.not_after
-                ),
-            ]
+            recipients = [patient, *(await _representatives(session, patient) if representatives else ())]
             return all(await asyncio.gather(*(_notify(session, recipient) for recipient in recipients)))
     except (Refused, TimeoutError) as error:
         _log.warning("notifications.not_queued", code=getattr(error, "code", "rpc.timeout"))
         return False
+
+
+async def _representatives(session: Session, patient: bytes) -> list[bytes]:
+    now_ms = session.clock_ms
+    acting = await CertifiedState(session.rpc).judge(
+        lambda state: representation.acting(state, patient, now_ms)
+    )
+    return [representative.identity for representative in acting]
 
 
 async def _notify(session: Session, person_id: bytes) -> bool:

@@ -59,7 +59,11 @@ async def read(channel: PatientChannel, thread: str) -> Conversation:
     """
     conversation = msgspec.json.decode(await channel.call("read", thread), type=Conversation)
     if conversation.thread.is_unread:
-        await channel.call("mark_read", {"thread": thread, "number": conversation.thread.count})
+        try:
+            await channel.call("mark_read", {"thread": thread, "number": conversation.thread.count})
+        except Refused as refusal:
+            if refusal.code != "death.in_effect":  # The key of a deceased patient may still read.
+                raise
     return conversation
 
 

@@ -152,9 +152,7 @@ def require_permitted_after_death(operation_name: str, context: OperationContext
     """Raise Refused `death.in_effect` if the sender has died and the operation neither reads nor vetoes."""
     if operation_name in READING_OPERATIONS or operation_name.endswith(VETO_SUFFIX):
         return
-    sender = context.sender
-    if context.state.recall(representation.powers_of, sender, sender, context.time_ms).is_read_only:
-        raise Refused("death.in_effect", "the key of a deceased patient can only read and veto")
+    context.state.recall(representation.require_writable, context.sender, context.sender, context.time_ms)
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------

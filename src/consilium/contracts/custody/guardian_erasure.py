@@ -24,34 +24,42 @@ from consilium.contracts.records import records, tombstones
 from consilium.contracts.writing import corrections
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
+from consilium.ledger.state import StateReader
 
 
 def _contest(body: ContestErasure, context: OperationContext) -> None:
     pending_erasure = erasure.require_pending(body.erasure, context.state)
     capacity = representation.speaks_as(context, pending_erasure.patient)
-    may_contest = capacity in (representation.PATIENT, representation.GUARDIAN)
-    if not may_contest and not _may_contest_as_holder(pending_erasure, context):
-        raise Refused("erasure.not_yours", body.erasure.hex())
+    if capacity not in (representation.PATIENT, representation.GUARDIAN):
+        context.charge(weights.FACT * len(pending_erasure.records or []))
+        context.charge(weights.ERASED_EPOCH * len(_epochs(context.state, pending_erasure)))
+        if not may_contest_as_holder(context.state, context.sender, pending_erasure):
+            raise Refused("erasure.not_yours", body.erasure.hex())
     erasure.mark_contested(body, pending_erasure, context)
 
 
-def _may_contest_as_holder(pending_erasure: Erasure, context: OperationContext) -> bool:
-    """Return whether the sender wrote one of the records, and somebody else asked to erase them.
+def may_contest_as_holder(state: StateReader, institution: bytes, pending_erasure: Erasure) -> bool:
+    """Return whether an institution wrote one of the records that somebody else asked to erase.
 
     The state does not separate a compartment's authors from its custodians, so either may contest its erasure.
     """
-    state, sender = context.state, context.sender
-    if sender == pending_erasure.requested_by or identity.require(state, sender).kind != identity.INSTITUTION:
+    holder = identity.IDENTITIES.get(state, institution)
+    if institution == pending_erasure.requested_by or holder is None or holder.kind != identity.INSTITUTION:
         return False
+    if pending_erasure.compartment is None:
+        named_records = (records.RECORDS.get(state, record_id) for record_id in pending_erasure.records or [])
+        return any(record is not None and record.author == institution for record in named_records)
+    return any(
+        institution in erasure.holders_in(state, pending_erasure.compartment, epoch)
+        for epoch in _epochs(state, pending_erasure)
+    )
+
+
+def _epochs(state: StateReader, pending_erasure: Erasure) -> range:
     if pending_erasure.compartment is None or pending_erasure.epoch is None:
-        record_ids = pending_erasure.records or []
-        context.charge(weights.FACT * len(record_ids))
-        named_records = (records.RECORDS.get(state, record_id) for record_id in record_ids)
-        return any(record is not None and record.author == sender for record in named_records)
+        return range(0)
     first_epoch = tombstones.first_unerased(state, pending_erasure.compartment)
-    epochs = range(first_epoch, pending_erasure.epoch + 1)[: erasure.EPOCHS_PER_ERASURE_MAX]
-    context.charge(weights.ERASED_EPOCH * len(epochs))
-    return any(sender in erasure.holders_in(state, pending_erasure.compartment, epoch) for epoch in epochs)
+    return range(first_epoch, pending_erasure.epoch + 1)[: erasure.EPOCHS_PER_ERASURE_MAX]
 
 
 def _carry_out(body: CarryOutErasure, context: OperationContext) -> ErasureVerdict:

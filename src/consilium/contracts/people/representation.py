@@ -181,6 +181,12 @@ def capacity_of(state: StateReader, who: bytes, patient: bytes, time_ms: int) ->
     return PATIENT if who == patient else powers_of(state, who, patient, time_ms).capacity
 
 
+def require_writable(state: StateReader, actor: bytes, patient: bytes, time_ms: int) -> None:
+    """Raise Refused `death.in_effect` if the actor is a deceased patient, whose key can only read and veto."""
+    if powers_of(state, actor, patient, time_ms).is_read_only:
+        raise Refused("death.in_effect", "the key of a deceased patient can only read and veto")
+
+
 def acting(state: StateReader, patient: bytes, time_ms: int) -> list[Representative]:
     """Return the patient's guardians and delegates who currently have their powers."""
     return [

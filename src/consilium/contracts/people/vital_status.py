@@ -6,7 +6,7 @@ by block time alone. It changes no other entry, so a reversal restores the earli
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -18,6 +18,8 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
 
 ATTESTATIONS_NEEDED: Final = 2
+
+Stage = Literal["living", "attested", "pending", "deceased"]
 
 
 class VitalStatus(codec.Wire, frozen=True):
@@ -49,6 +51,14 @@ def status_of(state: StateReader, patient: bytes) -> VitalStatus:
 def has_died(state: StateReader, patient: bytes, time_ms: int) -> bool:
     """Return whether a patient's death is in effect at a block time."""
     return status_of(state, patient).is_in_effect(time_ms)
+
+
+def death_stage(state: StateReader, patient: bytes, time_ms: int) -> Stage:
+    """Return `living`, `attested` after one attestation, `pending` during the delay, or `deceased` after it."""
+    status = status_of(state, patient)
+    if status.effective_ms is None:
+        return "attested" if status.attesters else "living"
+    return "deceased" if status.is_in_effect(time_ms) else "pending"
 
 
 def require_living(context: OperationContext, patient: bytes) -> None:

@@ -60,6 +60,8 @@ async def test_blocking_a_guardian_stops_their_erasures_until_it_is_lifted(care,
     identifier = await block(care, care.patient, guardian, compartments=[general] if only_general else None)
     with pytest.raises(Refused, match="has blocked you"):
         await erase(care, guardian)
+    with pytest.raises(Refused, match="has blocked you"):
+        await consent.revoke(guardian, identifier)
     await consent.revoke(care.patient, identifier)
     assert await erase(care, guardian) == "carried-out"
 

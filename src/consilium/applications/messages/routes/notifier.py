@@ -76,13 +76,10 @@ async def _recipients(
             return [notification.patient]
 
     def representatives(state: StateReader) -> list[bytes]:
-        account = representation.account_of(state, notification.patient)
         return [
             representative.identity
-            for representative in account.representatives
-            if representation.capacity_of(state, representative.identity, notification.patient, time_ms)
-            is not None
-            and (thread is None or thread.is_open_to(representative.identity, representative.capacity))
+            for representative in representation.acting(state, notification.patient, time_ms)
+            if thread is None or thread.is_open_to(representative.identity, representative.capacity)
         ]
 
     return [notification.patient, *await CertifiedState(context.session.rpc).judge(representatives)]

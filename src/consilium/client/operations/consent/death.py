@@ -14,7 +14,7 @@ from consilium.contracts.access import death
 from consilium.contracts.people import representation, vital_status
 from consilium.ledger.state import StateReader
 
-Stage = Literal["living", "attested", "pending", "deceased"]
+Stage = vital_status.Stage
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,9 +53,7 @@ async def status(session: Session, patient: bytes) -> DeathStatus:
     def read(state: StateReader) -> DeathStatus:
         representation.require_patient(state, patient)
         death_status = vital_status.status_of(state, patient)
-        stage: Stage = "attested" if death_status.attesters else "living"
-        if death_status.effective_ms is not None:
-            stage = "deceased" if death_status.is_in_effect(time_ms) else "pending"
+        stage = vital_status.death_stage(state, patient, time_ms)
         executor = death.executor_of(state, patient)
         return DeathStatus(
             stage, tuple(death_status.attesters), death_status.effective_ms, death_status.objector, executor

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
 
+from consilium.client.certified_state import CertifiedState
 from consilium.client.continuations import chain_from, counterpart
 from consilium.client.operations.network.history import accesses_of, events_of, records_of
 from consilium.client.operations.network.rules import shared_version
@@ -21,9 +23,10 @@ from consilium.client.operations.records.erasure_certificate import (
 )
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id, require_at_most
+from consilium.contracts.custody import guardian_erasure
 from consilium.contracts.erasure import erasure_types, retention, retention_rules
 from consilium.contracts.kernel import keys
-from consilium.contracts.people import identity
+from consilium.contracts.people import identity, representation
 from consilium.contracts.records import (
     records,
     sharings,
@@ -34,6 +37,7 @@ from consilium.contracts.writing.corrections import VERSIONS, VERSIONS_MAX
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX
+from consilium.ledger.state import StateReader
 
 ERASURE_KINDS: Final = (erasure_types.REQUESTED.name, erasure_types.CARRIED.name, erasure_types.ATTESTED.name)
 
@@ -147,8 +151,41 @@ async def _further_pending(session: Session, erasure_id: bytes) -> list[bytes]:
     ]
 
 
+async def pending(session: Session) -> dict[bytes, erasure_types.Erasure]:
+    """Return the pending erasures that the session's identity requested or may contest, oldest first.
+
+    An institution finds here the requests of guardians to erase records that it wrote or holds.
+
+    Returns:
+        Each erasure's state, by its id.
+    """
+    actor, now_ms = session.identity, await session.tip_ms()
+    erasure_ids = []
+    async for event_entry in events_of(session.rpc, (erasure_types.REQUESTED.name,), None):
+        requested = codec.decode_trusted(event_entry.event.data, erasure_types.ErasureAsked)
+        if requested.outcome == "pending":
+            erasure_ids.append(requested.erasure)
+
+    def concerns_actor(stored_erasure: erasure_types.Erasure, state: StateReader) -> bool:
+        capacity = representation.capacity_of(state, actor, stored_erasure.patient, now_ms)
+        return (
+            actor == stored_erasure.requested_by
+            or capacity in (representation.PATIENT, representation.GUARDIAN)
+            or guardian_erasure.may_contest_as_holder(state, actor, stored_erasure)
+        )
+
+    pending_erasures = {}
+    for erasure_id in erasure_ids:
+        stored_erasure = await session.state(erasure_types.ERASURES, erasure_id)
+        if stored_erasure is None or stored_erasure.outcome != "pending":
+            continue
+        if await CertifiedState(session.rpc).judge(partial(concerns_actor, stored_erasure)):
+            pending_erasures[erasure_id] = stored_erasure
+    return pending_erasures
+
+
 async def contest(session: Session, erasure: bytes) -> Committed:
-    """Contest an erasure that an author requested, so that nothing is erased.
+    """Contest a pending erasure that an author or a guardian requested, so that nothing is erased.
 
     Args:
         erasure: The erasure's id.
@@ -165,7 +202,7 @@ async def contest(session: Session, erasure: bytes) -> Committed:
 
 
 async def carry_out(session: Session, erasure: bytes) -> tuple[erasure_types.ErasureVerdict, Committed]:
-    """Carry out the institution's own erasure request after its contest period has passed uncontested.
+    """Carry out the session's own erasure request after its contest period has passed uncontested.
 
     Args:
         erasure: The erasure's id.
