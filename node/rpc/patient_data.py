@@ -76,7 +76,7 @@ async def log(context: Context, params: LogParams) -> Any:
 
 
 async def data(context: Context, params: DataParams) -> Any:
-    selected_id = params.consultation if params.part == "research" else params.consent
+    selected_id = params.consultation if params.part in ("research", "reads") else params.consent
     selector = None if selected_id is None else bytes(selected_id)
     return await context.api.patient_data(
         bytes(params.patient), params.part, params.after, bytes(params.ephemeral), _signed(params), selector

@@ -109,11 +109,12 @@ class PatientDataService:
         signed: Signed,
         selector: bytes | None = None,
     ) -> PageValue:
-        """Return one encrypted page of a patient's data, disclosures, consent conditions or research uses, skipping the
-        first `after` items. The patient must sign the request.
+        """Return one encrypted page of a patient's data, disclosures, consent conditions, research uses or staff's
+        reads, skipping the first `after` items. The patient must sign the request.
 
         For the part `conditions`, `selector` is the consent's id. For the part `research`, it is the transaction of a
-        `disclosure.consult` operation, whose sender signs the request in place of the patient.
+        `disclosure.consult` operation, whose sender signs the request in place of the patient. The part
+        `reads` may have such a selector too.
 
         Raises Refused `readings.*`, `identity.*`, `database.*`, `sealing.*`, `accounting.*`, `access.window_closed`.
         """
@@ -125,9 +126,13 @@ class PatientDataService:
             asked_ms=signed.asked_ms,
             ephemeral=ephemeral,
         )
-        consultation = self._consultation(patient, selector, signed.key) if part == "research" else None
+        is_consulted = part == "research" or (part == "reads" and selector is not None)
+        consultation = self._consultation(patient, selector, signed.key) if is_consulted else None
         signer = patient if consultation is None else consultation.reader
         self._reads.require_signed(signer, signed.key, signed.asked_ms, digest, signed.signature)
+        if part == "reads":
+            items, has_more = self._staff_reads(patient, after, consultation)
+            return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), has_more)
         if consultation is not None:
             items, has_more = _page_of(
                 map(msgspec.json.encode, self._research_uses(consultation)[after:]), None
@@ -167,6 +172,23 @@ class PatientDataService:
         ) is not None:
             raise Refused(problem)
         return consultation
+
+    def _staff_reads(
+        self, patient: bytes, after: int, consultation: Consultation | None
+    ) -> tuple[list[bytes], bool]:
+        """Return a page of staff's reads. Anyone but the patient gets only the openings of general records."""
+        from consilium.database import staff_reads
+
+        if not self._database.was_created:
+            return [], False
+        is_patient = consultation is None or consultation.basis == accounting.PATIENT
+        database = self._database()
+        database.prepare(staff_reads.SCHEMA)
+        with database.read() as transaction:
+            reads = (
+                read for read in staff_reads.reads_of(transaction, patient) if is_patient or read.is_general
+            )
+            return _page_of(map(msgspec.json.encode, islice(reads, after, None)), None)
 
     def _research_uses(self, consultation: Consultation) -> list[ResearchUse]:
         from consilium.node.services.patient_data import tables

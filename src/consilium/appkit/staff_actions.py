@@ -10,7 +10,7 @@ Each action receives the JSON request decoded as the given type, and returns a J
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -32,12 +32,14 @@ class Desk:
         person: The id of the user who is logged in.
         folder: The gateway's folder. Keep no state in it, because several gateways may serve one institution.
         database: The institution's database, which a gateway always provides.
+        log_read: Takes the accounts of the patients whose data the result contains, for their access logs.
     """
 
     session: Session
     person: bytes
     folder: Path
     database: Database | None = None
+    log_read: Callable[[Iterable[bytes]], None] = lambda patients: None
 
 
 class Act(NamedTuple):

@@ -31,6 +31,8 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.gateway.bulk.export.schema",
     "consilium.gateway.audit.outbox",
     "consilium.gateway.audit.log",
+    "consilium.gateway.audit.spool",
+    "consilium.database.staff_reads",
     "consilium.database.new_staff",
     # The node
     "consilium.node.services.patient_index.directory",

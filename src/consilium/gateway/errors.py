@@ -115,6 +115,10 @@ AREAS: Final = {
             "The access token is missing, unknown or expired.",
             "Log in again. `[base]/.well-known/smart-configuration` lists the authorisation endpoints.",
         ),
+        "gateway.not_logged": CatalogueEntry(
+            "The read was refused, because neither the database nor the gateway's disk could store its log entry.",
+            "Retry later. The operator must restore the database, or free space in the gateway's folder.",
+        ),
         "gateway.unreachable": CatalogueEntry(
             "The institution's node is not responding, or the network cannot make access decisions at "
             "present. Charts that are already open and held by this institution remain readable.",

@@ -6,7 +6,7 @@ import asyncio
 import threading
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.client.wallet import Wallet
 from consilium.config.layout import CONFIG_FILE
+from consilium.contracts.people import identity
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
@@ -75,6 +76,33 @@ class StoreLocation:
                 if refusal.code != "database.foreign":
                     raise
         return self._remove_empty_folder(open_at(self.path, schema, self.node.institution(), files))
+
+    async def log_read(
+        self, session: Session, application: str, purpose: str, patients: Iterable[bytes | None]
+    ) -> None:
+        """Log that a command shows these patients' data. Call it before the output. Raises Refused as `open` does.
+
+        The reader is the practitioner who signs, or else the institution. A store outside a node's folder has no log.
+        """
+        accounts = sorted({patient for patient in patients if patient and patient != session.identity})
+        if not accounts or not self.is_in_node_folder:
+            return
+        signer = await session.state(identity.IDENTITIES, session.identity)
+        is_person = signer is not None and signer.kind == identity.PRACTITIONER
+
+        def store() -> None:
+            from consilium.client.rpc.disclosure_log import StaffRead
+            from consilium.database import staff_reads
+
+            location = replace(self, path=self.path.with_name(staff_reads.SCHEMA.name))
+            with location.open(staff_reads.SCHEMA, ()) as database:
+                reader = (
+                    session.identity if is_person or database.wallet is None else database.wallet.identity
+                )
+                read = StaffRead(session.clock_ms, reader.hex(), "", "", purpose, application)
+                staff_reads.add(database, [(account, read) for account in accounts])
+
+        await asyncio.to_thread(store)
 
     def _remove_empty_folder(self, database: Database) -> Database:
         """Remove an earlier release's folder from the node's folder if the import has emptied it."""

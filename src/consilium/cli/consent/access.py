@@ -24,11 +24,11 @@ from consilium.appkit.cli.output import Answer, Report, error_value, example, ta
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, onlooker, person, signed
-from consilium.cli.consent import application_disclosures
+from consilium.cli.consent import application_disclosures, openings as openings_output
 from consilium.cli.context.display_names import load_display_names
 from consilium.client.documents import accounting_files
 from consilium.client.documents.package_files import open_package
-from consilium.client.operations.charts import accounting_export, disclosures, own_records
+from consilium.client.operations.charts import accounting_export, disclosures, openings, own_records
 from consilium.client.operations.charts.disclosures import PROOF_BYTES_MAX, Accounting
 from consilium.client.operations.charts.own_records import Reading
 from consilium.client.operations.network.history import AccessLine, accesses_of
@@ -46,7 +46,7 @@ from consilium.node.membership.genesis import ceremony
 
 PROOF_FILE: Final = "accounting.proof.json"
 OFF_CHAIN_FILE: Final = "accounting.off-chain.json"
-OFF_CHAIN_FIELDS: Final = ("own_readings", "disclosures", "research_uses")
+OFF_CHAIN_FIELDS: Final = ("own_readings", "staff_reads", "disclosures", "research_uses")
 TABLE_COLUMNS: Final = (
     "number",
     "time",
@@ -152,6 +152,28 @@ def _line_json(access_entry: AccessLine) -> dict[str, Any]:
 
 def _hex(identifier: bytes | None) -> str | None:
     return None if identifier is None else identifier.hex()
+
+
+@app.command("list", epilog=example("consilium access list --node demo/node-0 --wallet ada.wallet"))
+@signed(by=person)
+async def list_openings(
+    session: Session,
+    report: Report,
+    patient: Annotated[
+        bytes | None,
+        variant(options.Patient, "The patient whom you represent.", show_default="the wallet's own patient"),
+    ] = None,
+) -> Answer:
+    """List who opened a patient's chart or data, in which role and why, and what they read or were refused.
+
+    The list merges the ledger's log with every institution's logs, and has one entry for each opening. A
+    representative sees only the entries about general records. `consilium access accounting` has the proofs.
+    """
+    patient_id, wallet = patient or session.identity, session.wallet
+    class_map = await records.class_map_from(session, wallet) if patient_id == wallet.identity else None
+    opening_list = await openings.openings_of(session, patient_id, class_map=class_map)
+    await load_display_names(session, patient_id, {opening.reader for opening in opening_list.openings})
+    return openings_output.answer(opening_list, report)
 
 
 # --- the accounting -------------------------------------------------------------------------------------------------

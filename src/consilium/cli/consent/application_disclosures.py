@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
 from rich.table import Table
 
 from consilium.appkit.cli.output import Report, error_value, table
@@ -34,10 +35,27 @@ async def collect(session: Session, report: Report) -> tuple[dict[str, Any], Tab
     json_fields = {
         "disclosures": [_value(disclosure) for disclosure in disclosures],
         "disclosures_errors": errors,
+        **await _staff_reads(session),
     }
     return json_fields, table(
         "Disclosures by applications", COLUMNS, [_row(disclosure) for disclosure in disclosures]
     ) if disclosures else None
+
+
+async def _staff_reads(session: Session) -> dict[str, Any]:
+    """Return the JSON fields for the reads that the members' staff made in the chart and in applications."""
+    responses = await patient_data.staff_reads_of(session)
+    return {
+        "staff_reads": [
+            {"institution": institution.hex(), **msgspec.structs.asdict(read)}
+            for institution, reads in responses.items.items()
+            for read in reads
+        ],
+        "staff_reads_errors": {
+            institution.hex(): error_value(refusal.code, refusal.detail)
+            for institution, refusal in responses.errors.items()
+        },
+    }
 
 
 async def collect_research(

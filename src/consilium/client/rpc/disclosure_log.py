@@ -26,7 +26,10 @@ TIME_MS_MAX: Final = 2**47
 """A bound on a reported time, so that it can be shown as a date."""
 
 Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z][a-z0-9_]{0,31}\Z")]
-Part = Literal["data", "disclosures", "conditions", "research"]
+Part = Literal["data", "disclosures", "conditions", "research", "reads"]
+
+CHART: Final = "chart"
+NAME_LOOKUP: Final = "name"
 
 _ENTRY: Final = Tag("consilium/disclosure/1")
 _LEAF: Final = Tag("consilium/disclosure-leaf/1")
@@ -111,6 +114,27 @@ class ResearchUse(msgspec.Struct, frozen=True):
     recipient: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")] | None
 
 
+class StaffRead(msgspec.Struct, frozen=True):
+    """An institution's report that a staff member read a patient's data, or was refused. It has no proof.
+
+    Attributes:
+        reader: The staff member's id in hexadecimal, or the institution's for a command that used its wallet.
+        role: The role in which the reader acted, such as `claims.billing-clerk`, or an empty string for software.
+        source: CHART, NAME_LOOKUP, an application's name, or another part of the gateway, such as `review`.
+        is_general: Whether it opened general records of the chart. A representative sees only such entries.
+    """
+
+    time_ms: Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
+    reader: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
+    role: str
+    role_title: str
+    purpose: str
+    source: str
+    is_refused: bool = False
+    is_automated: bool = False
+    is_general: bool = False
+
+
 class DataItem(msgspec.Struct, frozen=True):
     """Something that an application stores about a patient. `value` contains only JSON's types."""
 
@@ -151,7 +175,7 @@ class PageValue(msgspec.Struct, frozen=True):
 
     Each string is a `DataItem` in JSON or an encoded `ProvedDisclosure`, so that browsers can decode it too.
     The part `conditions` has one consent's encrypted conditions, or nothing if the node does not store them.
-    The part `research` has `ResearchUse` values in JSON.
+    The part `research` has `ResearchUse` values in JSON, and the part `reads` has `StaffRead` values in JSON.
     """
 
     sealed: bytes

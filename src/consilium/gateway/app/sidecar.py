@@ -58,7 +58,7 @@ class SidecarConnections:
 
     @property
     def trail(self) -> AuditTrail | None:
-        """Where the process stores its audit events, or None if there is neither a feed nor a log."""
+        """Where the process stores its audit entries."""
         return None if self.audit is None else self.audit.trail
 
 
@@ -88,13 +88,12 @@ async def connect_sidecar(
             recording_task = await stack.enter_async_context(background_recording(pipeline))
         wallet_task = asyncio.create_task(sidecar.institution.run(), name="institution.wallet")
         stack.push_async_callback(end_task, wallet_task)
-        background_tasks, audit = [recording_task, wallet_task], None
         telemetry, has_log = sidecar.config.telemetry, bool(sidecar.config.gateway.privacy_officers)
-        if telemetry.audit_address or has_log:
-            siem = SyslogServer(telemetry, sidecar.config.folder) if telemetry.audit_address else None
-            audit = await database.run(AuditFeed, database, siem, institution.identity, has_log=has_log)
-            background_tasks.append(asyncio.create_task(audit.run(), name="gateway.audit"))
-            stack.push_async_callback(end_task, background_tasks[-1])
+        siem = SyslogServer(telemetry, sidecar.config.folder) if telemetry.audit_address else None
+        audit = await database.run(AuditFeed, database, siem, institution.identity, has_log=has_log)
+        audit_task = asyncio.create_task(audit.run(), name="gateway.audit")
+        stack.push_async_callback(end_task, audit_task)
+        background_tasks = [recording_task, wallet_task, audit_task]
         yield SidecarConnections(
             institution, custodian_clients, pipeline, background_tasks, database, audit, recorder
         )

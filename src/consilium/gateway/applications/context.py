@@ -130,7 +130,7 @@ class RouteContext(ApplicationContext):
     @property
     def desk(self) -> Desk:
         """This request's session, user, folder and database, in the form that a staff action handler expects."""
-        return Desk(self.session, self.caller.person, self.folder, self.database)
+        return Desk(self.session, self.caller.person, self.folder, self.database, request_facts.report_read)
 
     @property
     def idempotency_key(self) -> str:
@@ -172,7 +172,9 @@ class RouteContext(ApplicationContext):
         covered_accounts = covered_patients(self._requester, accounts)
         gate = self.services.gate
         find_withheld = gate.limited_patients if completely else gate.hidden_patients
-        return set(covered_accounts) - await find_withheld(self._requester, covered_accounts)
+        hidden_accounts = await find_withheld(self._requester, covered_accounts)
+        request_facts.report_access(hidden=hidden_accounts if len(accounts) == 1 else ())
+        return set(covered_accounts) - hidden_accounts
 
     async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:
         """Return the names in the institution's own Patient resources."""
@@ -191,7 +193,7 @@ class RouteContext(ApplicationContext):
         requester = replace(self._requester, scopes=UnrestrictedScopes())
         charts = await self.services.directory.demographics(requester, sorted(await self.visible(accounts)))
         patient_entries = await self._released(requester, [entry for chart in charts for entry in chart])
-        request_facts.report(patients=[patient_entry.patient for patient_entry in patient_entries])
+        request_facts.report_access(read=[patient_entry.patient for patient_entry in patient_entries])
         return patient_entries
 
     async def chart(self, patient: bytes, *types: str) -> list[dict[str, Any]]:
@@ -206,7 +208,8 @@ class RouteContext(ApplicationContext):
         if chart.is_incomplete:
             raise Refused("gateway.unreachable", "some of the chart's records cannot be retrieved at present")
         entries = await self._released(requester, chart.of_types(types))
-        request_facts.report(patients=[patient], records=[entry.record for entry in entries if entry.record])
+        request_facts.report(records=[entry.record for entry in entries if entry.record])
+        request_facts.report_access(read=[patient])
         return await asyncio.to_thread(
             lambda: [decode(entry.body or encode(entry.resource)) for entry in entries]
         )

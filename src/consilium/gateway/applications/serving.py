@@ -87,6 +87,7 @@ class RouteHandler:
     async def handle(self, request: web.Request) -> web.StreamResponse:
         """Respond to a request. Raises Refused, unless the route renders its own errors."""
         route = self._route
+        request_facts.report_access(source=self._application, is_read=not is_write(route))
         try:
             async with asyncio.timeout(route.timeout_s):
                 return await bodies.http_response(request, await self._reply(request))
@@ -185,6 +186,7 @@ class RouteHandler:
         """
         request_facts.report(patients=reply.patients)
         if not reply.patients or await context.visible(reply.patients) == set(reply.patients):
+            request_facts.report_access(read=reply.patients)
             return reply
         if not is_write(self._route):
             raise Refused("gateway.denied")

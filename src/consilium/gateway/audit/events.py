@@ -40,6 +40,7 @@ class Activity(NamedTuple):
         system: The name of the other system, or of the operator's account on this machine.
         address: The other system's host.
         person: The ledger id of the responsible staff member or subscriber.
+        purpose: The purpose that the patients' log shows for a notification or an inspection.
     """
 
     kind: tuple[str, str, str]
@@ -50,6 +51,7 @@ class Activity(NamedTuple):
     person: bytes | None = None
     patients: Collection[bytes] = ()
     records: Collection[bytes] = ()
+    purpose: str = "HOPERAT"
 
 
 def outcome_of(error_code: str) -> str:

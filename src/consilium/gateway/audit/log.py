@@ -53,7 +53,7 @@ class AuditLog:
         self.database = database
 
     def add(self, events: Sequence[dict[str, Any]]) -> None:
-        """Append events."""
+        """Append the events that the log does not have yet."""
         database = self.database
         patient_refs = [
             None if patient_id is None else database.patient_ref(patient_id)
@@ -72,7 +72,7 @@ class AuditLog:
                 }
                 for event, patient_ref in zip(events, patient_refs, strict=True)
             ]
-            transaction.insert(EVENTS, event_rows)
+            transaction.insert_new(EVENTS, event_rows)
 
     def find(self, event_id: str) -> dict[str, Any] | None:
         """Return the audit event with this id, or None."""

@@ -1,101 +1,210 @@
-"""Store audit events in the outbox, from which `feed` delivers them, and in the privacy officers' log."""
+"""Store audit entries durably: in the SIEM's outbox, in the privacy officers' log, and in the patients' log of reads.
+
+If the database fails or is slow, the entries go to the spool, from which `drain` later moves them.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+import uuid
+from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 import structlog
 from prometheus_client import CollectorRegistry, Counter
 
-from consilium.database import Database
-from consilium.gateway.audit import syslog
-from consilium.gateway.audit.events import Activity, activity_events
+from consilium.client.rpc.disclosure_log import StaffRead
+from consilium.database import Database, staff_reads
+from consilium.gateway.audit import spool, syslog
+from consilium.gateway.audit.events import INSPECTION, Activity, activity_events, patient_in
 from consilium.gateway.audit.log import AuditLog
 from consilium.gateway.audit.outbox import AuditOutbox
+from consilium.gateway.audit.reads import activity_reads
 from consilium.gateway.audit.requests import without_query
+from consilium.gateway.audit.spool import RECEIPTS, Parcel, Spool
+from consilium.gateway.rest.outcomes import UNAVAILABLE, HttpError
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.rate_limit import RateLimiter
 
 STORE_WAIT_S: Final = 1.0
-"""How long the audited work waits for its event to be stored. After that, the event is stored in the background."""
+"""How long the audited work waits for the database. After that, its entries go to the spool."""
 ANONYMOUS_PER_MINUTE_MAX: Final = 120
-"""The log stores at most this many requests per minute that lack a valid token, so that they cannot fill the database.
+"""The log and the spool take at most this many requests per minute that lack a valid token, so that such requests
+cannot fill them.
 """
+REMEMBERED_READS_MAX: Final = 100_000
+FILES_PER_COMMIT: Final = 100
+RECEIPT_LIFE_MS: Final = 3_600_000
 
 _log: Final = structlog.get_logger("gateway")
 
 
-class AuditTrail:
-    """Stores one process's audit events. Creating it blocks on the database.
+def not_logged() -> Refused:
+    """Return the error for a read whose log entry could not be stored."""
+    return HttpError("gateway.not_logged", "", UNAVAILABLE)
 
-    A full outbox or a failed database never stops the audited work. The loss is counted and logged.
-    `has_feed` and `has_log` say whether the events go to the outbox and to the log.
+
+class AuditTrail:
+    """Stores one process's audit entries. Creating it blocks on the database.
+
+    `has_feed` and `has_log` say whether AuditEvents go to the outbox and to the privacy officers' log. Staff's reads
+    always go to the patients' log.
     """
 
     def __init__(
         self, database: Database, institution: bytes, *, has_feed: bool = True, has_log: bool = False
     ) -> None:
+        database.prepare(staff_reads.SCHEMA)
+        database.prepare(spool.SCHEMA)
         self._has_feed = has_feed
         self._log = AuditLog(database) if has_log else None
         self._anonymous_limiter = RateLimiter(ANONYMOUS_PER_MINUTE_MAX)
         self.outbox = AuditOutbox(database)
+        self.spool = Spool(database)
         self.institution = institution
         self.metrics = CollectorRegistry()
         self._database = database
-        self._store_tasks: set[asyncio.Task[None]] = set()
-        """The tasks that are storing events. The database's own queue and timeout limit the size of this set."""
+        self._stored_reads: set[bytes] = set()
+        """The keys of reads that are already durable, so that a repeated read needs no commit."""
+        self._store_tasks: set[asyncio.Task[bool]] = set()
+        """The tasks that are storing entries. The database's own queue and timeout limit the size of this set."""
         self._lost_counter = Counter(
             "consilium_gateway_audit_lost", "Audit events that were not stored.", registry=self.metrics
         )
 
     async def record(self, activity: Activity) -> None:
-        """Store the events for an activity that has just ended."""
-        await self.store(activity_events(activity, self.institution, wall_ms()))
+        """Store the entries for an activity. Raises Refused `gateway.not_logged` if an inspection cannot be logged."""
+        now_ms = wall_ms()
+        is_stored = await self.store(
+            activity_events(activity, self.institution, now_ms),
+            reads=activity_reads(activity, self.institution, now_ms),
+        )
+        if not is_stored and activity.kind == INSPECTION:
+            raise not_logged()
 
-    async def store(self, events: Iterable[dict[str, Any]], *, is_anonymous: bool = False) -> None:
-        """Store AuditEvents, and wait for that for at most STORE_WAIT_S."""
-        task = asyncio.create_task(self._store(events, is_anonymous), name="gateway.audit_event")
+    async def store(
+        self,
+        events: Iterable[dict[str, Any]],
+        *,
+        reads: Iterable[tuple[bytes, StaffRead]] = (),
+        is_anonymous: bool = False,
+    ) -> bool:
+        """Store AuditEvents and reads in the database, or else in the spool. Return whether they are durable."""
+        new_reads = {
+            key: (patient, read)
+            for patient, read in reads
+            if (key := staff_reads.key_of(self._database, patient, read)) not in self._stored_reads
+        }
+        is_excess = is_anonymous and bool(self._anonymous_limiter.take())
+        if is_excess and self._log is not None:
+            self._report_loss("a request", "there are too many requests without a valid token")
+        parcels = self._parcels(events, new_reads.values(), is_anonymous=is_anonymous, is_excess=is_excess)
+        if not parcels:
+            return True
+        task = asyncio.create_task(self._commit(parcels), name="gateway.audit_event")
         self._store_tasks.add(task)
         task.add_done_callback(self._store_tasks.discard)
         await asyncio.wait([task], timeout=STORE_WAIT_S)
+        if not (task.done() and task.result()):
+            problem = "the database is unavailable" if is_excess else await self._add_to_spool(parcels)
+            if problem and not await asyncio.shield(task):
+                self._report_loss("a request or an activity", problem)
+                return False
+        if len(self._stored_reads) > REMEMBERED_READS_MAX:
+            self._stored_reads.clear()
+        self._stored_reads.update(new_reads)
+        return True
 
-    async def _store(self, new_events: Iterable[dict[str, Any]], is_anonymous: bool) -> None:
-        events = log_events = list(new_events)
-        if is_anonymous:  # Such a request can name any id, and each patient in the log gets a key.
-            log_events = (
-                []
-                if self._anonymous_limiter.take()
-                else [
-                    {
-                        field_name: field_value
-                        for field_name, field_value in events[0].items()
-                        if field_name != "entity"
-                    }
-                ]
-            )
+    async def drain(self) -> None:
+        """Move the spool's entries into the database. Raises Refused `database.*` or OSError."""
+        paths = await asyncio.to_thread(self.spool.waiting_files)
+        for start in range(0, len(paths), FILES_PER_COMMIT):
+            await self._database.run(self._drain_files, paths[start : start + FILES_PER_COMMIT])
+        if paths:
+            await asyncio.to_thread(self.spool.waiting_files)
+        elif self._has_feed:
+            await self._database.run(self._delete_old_receipts)
+
+    def _parcels(
+        self,
+        events: Iterable[dict[str, Any]],
+        reads: Iterable[tuple[bytes, StaffRead]],
+        *,
+        is_anonymous: bool,
+        is_excess: bool,
+    ) -> list[Parcel]:
+        parcels: dict[bytes | None, Parcel] = {}
+
+        def parcel_of(patient: bytes | None) -> Parcel:
+            return parcels.setdefault(patient, Parcel(uuid.uuid4().hex, patient))
+
+        for number, event in enumerate(events if self._has_feed or self._log is not None else ()):
+            if self._has_feed:
+                parcel_of(patient_in(event)).feed_events.append(without_query(event))
+            if self._log is not None and not is_anonymous:
+                parcel_of(patient_in(event)).log_events.append(event)
+            elif self._log is not None and number == 0 and not is_excess:
+                # Such a request can name any id, and each patient in the log gets a key.
+                parcel_of(None).log_events.append({name: event[name] for name in event if name != "entity"})
+        for patient, read in reads:
+            parcel_of(patient).reads.append(read)
+        return list(parcels.values())
+
+    async def _commit(self, parcels: Sequence[Parcel]) -> bool:
         try:
-            loss_reason = await self._database.run(self._save, events, log_events)
-        except Refused as refusal:
-            loss_reason = str(refusal)
-        if loss_reason:
-            self._lost_counter.inc()
-            _log.warning("gateway.audit_lost", activity=events[0]["outcomeDesc"], reason=loss_reason)
+            await self._database.write_grouped(self._save, parcels)
+        except Refused:
+            return False
+        return True
 
-    def _save(self, events: list[dict[str, Any]], log_events: list[dict[str, Any]]) -> str:
-        """Store events for the feed and for the log. Return the reason for a loss, or an empty string."""
-        loss_reason = ""
-        if self._has_feed:
+    async def _add_to_spool(self, parcels: Sequence[Parcel]) -> str:
+        """Write parcels to the spool. Return the reason for a failure, or an empty string."""
+        try:
+            await asyncio.to_thread(self.spool.add, parcels)
+        except (OSError, Refused) as error:
+            return f"the database is unavailable, and the spool failed: {error}"
+        return ""
+
+    def _save(self, parcels: Sequence[Parcel]) -> None:
+        """Store parcels in the current write transaction. Storing a parcel again has no effect."""
+        if feed_parcels := [parcel for parcel in parcels if parcel.feed_events]:
+            self._add_to_outbox(feed_parcels)
+        if log_events := [event for parcel in parcels for event in parcel.log_events]:
+            (self._log or AuditLog(self._database)).add(log_events)
+        if reads := [(parcel.patient, read) for parcel in parcels if parcel.patient for read in parcel.reads]:
+            staff_reads.add(self._database, reads)
+
+    def _add_to_outbox(self, parcels: Sequence[Parcel]) -> None:
+        with self._database.write() as transaction:
             messages = [
-                syslog.message(event["recorded"], msgspec.json.encode(without_query(event)))
-                for event in events
+                syslog.message(event["recorded"], msgspec.json.encode(event))
+                for parcel in parcels
+                if transaction.insert_new(RECEIPTS, {"id": parcel.id, "stored_ms": wall_ms()})
+                for event in parcel.feed_events
             ]
-            loss_reason = "" if self.outbox.add(messages) else "the queue is full"
-        if self._log is not None and log_events:
-            self._log.add(log_events)
-        elif self._log is not None:
-            loss_reason = loss_reason or "there are too many requests without a valid token"
-        return loss_reason
+            if messages and not self.outbox.add(messages):
+                self._report_loss(parcels[0].feed_events[0]["outcomeDesc"], "the queue is full")
+
+    def _drain_files(self, paths: Sequence[Path]) -> None:
+        parcels = list(self.spool.read(paths))
+        if any(parcel.log_events for parcel in parcels):
+            AuditLog(
+                self._database
+            )  # The process that wrote the files may have had a log. This prepares its store.
+        with self._database.write() as transaction:
+            patients = {parcel.patient for parcel in parcels if parcel.patient}
+            erased_patients = staff_reads.erased_among(transaction, patients)
+            self._save([parcel for parcel in parcels if parcel.patient not in erased_patients])
+        for path in paths:
+            path.unlink(missing_ok=True)
+
+    def _delete_old_receipts(self) -> None:
+        with self._database.write() as transaction:
+            transaction.execute(RECEIPTS.delete().where(RECEIPTS.c.stored_ms < wall_ms() - RECEIPT_LIFE_MS))
+
+    def _report_loss(self, activity: str, reason: str) -> None:
+        self._lost_counter.inc()
+        _log.warning("gateway.audit_lost", activity=activity, reason=reason)

@@ -19,6 +19,18 @@ class RequestFacts:
     records: set[bytes] = field(default_factory=set)
     transaction: str = ""
     """The code of the IHE transaction, such as `ITI-83`, if the request is one."""
+    source: str = ""
+    """The application that answered, or another name for the data if it is not the chart."""
+    is_read: bool | None = None
+    """Whether the request changes nothing, if its route declares that."""
+    read: set[bytes] = field(default_factory=set)
+    """The patients whose data the response contains, even if the request is a write."""
+    refused: set[bytes] = field(default_factory=set)
+    """The patients whose charts the requester was refused, even if the request succeeds without them."""
+    hidden: set[bytes] = field(default_factory=set)
+    """The patients whom the gate hid from an application. They count as refused if the request then fails."""
+    charts: dict[bytes, bool] = field(default_factory=dict)
+    """The charts that were opened, and whether each had general records."""
 
 
 _current_facts: ContextVar[RequestFacts | None] = ContextVar("request facts", default=None)
@@ -48,3 +60,38 @@ def report(
         facts.patients.update(patients)
         facts.records.update(records)
         facts.transaction = transaction or facts.transaction
+
+
+def report_access(
+    *,
+    source: str = "",
+    is_read: bool | None = None,
+    read: Iterable[bytes] = (),
+    refused: Iterable[bytes] = (),
+    hidden: Iterable[bytes] = (),
+) -> None:
+    """Add facts for the patients' log of reads. `RequestFacts` explains them."""
+    if (facts := _current_facts.get()) is not None:
+        facts.source = source or facts.source
+        facts.is_read = facts.is_read if is_read is None else is_read
+        facts.read.update(read)
+        facts.patients.update(facts.read)
+        facts.refused.update(refused)
+        facts.hidden.update(hidden)
+
+
+def report_read(patients: Iterable[bytes]) -> None:
+    """Report that the response contains these patients' data."""
+    report_access(read=patients)
+
+
+def report_chart(patient: bytes, *, has_general_records: bool) -> None:
+    """Report that the current request has opened a patient's chart."""
+    if (facts := _current_facts.get()) is not None:
+        facts.charts[patient] = has_general_records
+
+
+def current_requester() -> FhirRequester | None:
+    """Return the current request's requester, or None if there is none."""
+    facts = _current_facts.get()
+    return None if facts is None else facts.requester

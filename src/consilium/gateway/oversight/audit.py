@@ -298,5 +298,5 @@ async def _patient(context: Context, search_text: str) -> str:
             "no single patient has this id or record number; try the number with its system, as SYSTEM|NUMBER"
         )
         raise RouteError(Refused("gateway.bad_request", message), 422, field="patient")
-    request_facts.report(patients=[account])  # The audit log shows whom the auditor has searched for.
+    request_facts.report_read([account])  # The logs show whom the auditor has searched for.
     return account.hex()

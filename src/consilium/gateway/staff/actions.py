@@ -14,6 +14,7 @@ from aiohttp import web
 from consilium.appkit.staff_actions import Act, Desk, StaffActionsByApplication
 from consilium.client.session import Session
 from consilium.database import Database
+from consilium.gateway.core import request_facts
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.routes import ROOT, person
@@ -30,15 +31,15 @@ def routes(
 ) -> list[web.RouteDef]:
     """Return a route for each staff action. `folder` is the gateway's folder."""
 
-    async def handle(action: Act, request: web.Request) -> web.Response:
+    async def handle(application: str, action: Act, request: web.Request) -> web.Response:
+        request_facts.report_access(source=application)
         requester = await person(request, token_resolver)
         body = await read_value(request, action.asked)
-        return private_json_response(
-            await action.perform(Desk(institution, requester.session.identity, folder, database), body)
-        )
+        desk = Desk(institution, requester.session.identity, folder, database, request_facts.report_read)
+        return private_json_response(await action.perform(desk, body))
 
     return [
-        web.post(f"{DESK}/{application}/{name}", partial(handle, action))
+        web.post(f"{DESK}/{application}/{name}", partial(handle, application, action))
         for application, actions in staff_actions.items()
         for name, action in actions.items()
     ]

@@ -26,6 +26,7 @@ from msgspec import Meta
 
 from consilium.client.session import Session
 from consilium.database import Database
+from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.enforcement import GATE
@@ -240,6 +241,10 @@ async def _redact_handovers(
         patient_id.hex()
         for patient_id in (patient_ids if is_barred else await gate.hidden_patients(requester, patient_ids))
     }
+    request_facts.report_access(
+        source="handover",
+        read=[patient_id for patient_id in patient_ids if patient_id.hex() not in hidden_ids],
+    )
     return [
         msgspec.structs.replace(
             handover,

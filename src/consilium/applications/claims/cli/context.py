@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
@@ -147,6 +147,16 @@ async def open_claims(session: Session, node: Node, path: Path | None) -> AsyncI
     """Open the institution's claims database and synchronise it with the ledger."""
     async with ClaimsDatabase(StoreLocation.of(session, node, BOOK_FILE, path)) as database:
         yield await synchronise(session, database)
+
+
+async def log_read(
+    claims_context: ClaimsContext, node: Node, path: Path | None, claims: Iterable[KnownClaim]
+) -> None:
+    """Log that a command shows these claims, in the access logs of their patients."""
+    card_codes, session = {claim.look for claim in claims}, claims_context.session
+    covers = await claims_context.book.query(lambda tables: [tables.cover(code) for code in card_codes])
+    patients = [cover.text.person for cover in covers if cover is not None]
+    await StoreLocation.of(session, node, BOOK_FILE, path).log_read(session, "claims", "HPAYMT", patients)
 
 
 async def synchronise(session: Session, database: ClaimsDatabase) -> ClaimsContext:

@@ -11,7 +11,13 @@ import typer
 from consilium.appkit import Answer, Node, anybody, argument, example, group, naming, option, signed
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import tables
-from consilium.applications.claims.cli.context import BookOption, ClaimArgument, ClaimsContext, open_claims
+from consilium.applications.claims.cli.context import (
+    BookOption,
+    ClaimArgument,
+    ClaimsContext,
+    log_read,
+    open_claims,
+)
 from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.contract import CLEARED_MAX
 from consilium.applications.claims.database.store import KnownClaim, KnownPayment
@@ -66,14 +72,15 @@ async def list_(
                 for payment in await claims_context.book.payments()
                 if payment.provider == session.identity
             ]
-            _export_documents(
-                folder, await claims_context.claims(everything=True), payments, session.identity
-            )
+            all_statuses = await claims_context.claims(everything=True)
+            await log_read(claims_context, chosen, book, [status.claim for status in all_statuses])
+            _export_documents(folder, all_statuses, payments, session.identity)
         time_ms = await session.tip_ms()
         if overdue:
             statuses = [status for status in statuses if status.is_overdue(time_ms)]
         if review:
             statuses = [status for status in statuses if await claims_context.needs_review(status)]
+        await log_read(claims_context, chosen, book, [status.claim for status in statuses])
         return tables.list_answer(statuses, session.identity, time_ms, await claims_context.book.unread())
 
 
@@ -123,6 +130,7 @@ async def show(
         appeal_reason = await claims_context.appeal(status)
         plan_reply = await claims_context.plan_decision(status)
         similar_claims = await claims_context.similar(status)
+        await log_read(claims_context, chosen, book, [known_claim, *similar_claims])
     if fhir is not None:
         write_new(
             fhir,
@@ -162,6 +170,7 @@ async def remittance(
             status.claim.id: status.claim
             for status in await claims_context.load_statuses(known_payment.claims)
         }
+        await log_read(claims_context, chosen, book, claims_by_id.values())
     if fhir is not None:
         write_new(fhir, write_remittance(known_payment.text.remittance), SECRET_MODE)
     return tables.payment(known_payment, claims_by_id)

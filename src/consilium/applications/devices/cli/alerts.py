@@ -26,6 +26,7 @@ from consilium.applications.devices.cli.context import (
     BookOption,
     LooksArgument,
     WhoOption,
+    log_read,
     open_database,
 )
 from consilium.applications.devices.database import alerts, assignments
@@ -174,6 +175,7 @@ async def looks_(session: Session, chosen: Node, *, book: BookOption = None) -> 
         open_alerts = await sync_alerts(session, opened_db.store)
         ledger_alerts = await client.looks(session, [alert.id for alert in open_alerts])
         outside_alerts = await external_alerts(session, opened_db.store, opened_db.owner)
+        await log_read(session, chosen, book, [alert.person for alert in open_alerts])
         return output.looks(
             open_alerts, ledger_alerts, outside_alerts, await session.tip_ms(), opened_db.zone
         )

@@ -103,6 +103,11 @@ async def open_database(session: Session, node: Node, path: Path | None) -> Asyn
         yield OpenedDatabase(store, await store.owner(institution_id, local_time_zone()))
 
 
+async def log_read(session: Session, node: Node, path: Path | None, patients: Iterable[bytes | None]) -> None:
+    """Log that a command shows these patients' readings or alerts."""
+    await StoreLocation.of(session, node, DATABASE_FILE, path).log_read(session, "devices", "TREAT", patients)
+
+
 def zone_named(name: str) -> ZoneInfo:
     """Return the time zone with this name, such as Europe/Berlin. Raises `cli.bad_value` if it is unknown."""
     try:

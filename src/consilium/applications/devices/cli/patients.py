@@ -19,7 +19,13 @@ from consilium.appkit import (
     variant,
 )
 from consilium.applications.devices.cli import output, plot_commands
-from consilium.applications.devices.cli.context import BookOption, DeviceArgument, open_database, zone_named
+from consilium.applications.devices.cli.context import (
+    BookOption,
+    DeviceArgument,
+    log_read,
+    open_database,
+    zone_named,
+)
 from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
 from consilium.applications.devices.database import assignments, device_names, device_zones, patients
 from consilium.applications.devices.database.days import StoredReading, gaps, readings
@@ -70,6 +76,7 @@ async def list_(
         rows, device_count = await opened_db.store.ask(
             partial(patients.rows, now_ms=now_ms, silent_ms=silent, limit=ROWS_MAX)
         )
+        await log_read(session, chosen, book, [row.status.person for row in rows])
         return output.device_list(rows, device_count, now_ms, opened_db.zone)
 
 
@@ -97,6 +104,8 @@ async def readings_(
     Without `--since`, it lists the last two days.
     """
 
+    shown_patients: list[bytes] = []
+
     def load_readings(
         transaction: Any, since_ms: int
     ) -> tuple[str, list[StoredReading], list[Any], list[tuple[str, str, int]]]:
@@ -108,6 +117,7 @@ async def readings_(
             )
         if not patient_ids and device_id is None:
             raise Refused("cli.bad_value", "name a patient with --patient, or a device")
+        shown_patients.extend(patient_ids)
         patient_readings = [
             reading
             for patient_id in patient_ids
@@ -132,6 +142,7 @@ async def readings_(
         title, stored_readings, reading_gaps, rejections = await opened_db.store.ask(
             partial(load_readings, since_ms=since_ms)
         )
+        await log_read(session, chosen, book, shown_patients)
         return output.readings(title, stored_readings, reading_gaps, rejections, opened_db.zone)
 
 

@@ -24,7 +24,7 @@ from consilium.appkit import (
     wall_ms,
 )
 from consilium.applications.devices.cli import plot_selection, plots
-from consilium.applications.devices.cli.context import BookOption, open_database, zone_named
+from consilium.applications.devices.cli.context import BookOption, log_read, open_database, zone_named
 from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
 from consilium.applications.devices.cli.plot_descriptions import Plot, Target, describe_plot
 from consilium.applications.devices.database import assignments, days
@@ -93,6 +93,7 @@ async def plot(
             return patient_readings, days.gaps(transaction, patient_readings)
 
         stored_readings, reading_gaps = await opened_db.store.ask(load_readings)
+    await log_read(session, chosen, book, [patient])
     plots_by_name = dict(
         plot_selection.plots(stored_readings, reading_gaps, first_ms, until_ms, zone, target_range)
     )

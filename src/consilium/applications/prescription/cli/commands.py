@@ -10,6 +10,7 @@ from consilium.appkit import (
     Made,
     Node,
     Report,
+    StoreLocation,
     argument,
     committed,
     example,
@@ -27,7 +28,9 @@ from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.cli import printout
 from consilium.applications.prescription.client import order_marks
 from consilium.applications.prescription.formats import display, fhir, orders, typed_orders
+from consilium.applications.prescription.formats.slip_files import FOLDER
 from consilium.applications.prescription.model import permits
+from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.permits import PERMIT_BYTES_MAX, Permit
 from consilium.applications.prescription.model.slip import require_whole
 from consilium.applications.prescription.workflows import (
@@ -553,6 +556,12 @@ async def show(
     """Show a prescription, what has been dispensed, and which pharmacy holds it."""
     dispensing_point = dispensing_point_for(session, chosen, report, slips)
     status, answer = await dispensing_point.show(slip, save_full_slip=keep)
+    await StoreLocation.of(session, chosen, FOLDER, slips).log_read(
+        session,
+        "prescription",
+        "TREAT",
+        [] if status.text is None else [account_of(status.text.prescription.patient)],
+    )
     if fhir is not None:
         fhir_json = fhir_export.write_all(status, await session.tip_ms())
         write_new(fhir, fhir_export.as_xml(fhir_json) if fhir.suffix == ".xml" else fhir_json, SECRET_MODE)

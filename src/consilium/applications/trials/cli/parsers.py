@@ -53,6 +53,11 @@ def site_log_of(session: Session, node: Node, trial_id: bytes, path: Path | None
     return SiteLog(StoreLocation.of(session, node, f"{FOLDER}/{trial_id.hex()}{SUFFIX}", path))
 
 
+async def log_read(session: Session, node: Node, accounts: Sequence[bytes]) -> None:
+    """Log that a command shows the trial data of the participants who are linked to these accounts."""
+    await StoreLocation.of(session, node, FOLDER).log_read(session, "trials", "CLINTRCH", accounts)
+
+
 def participant_id(site_log: SiteLog, name_or_id: str) -> bytes:
     """Resolve a participant's name or id to their id. Raises `trials.unknown` if there is no match."""
     person = site_log.person(name_or_id)

@@ -284,6 +284,8 @@ async def people(
     progress = (await queries.look(session, trial)).course
     async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
         names = {participant_id: person.name for participant_id, person in site_log.people.items()}
+        accounts = site_log.accounts_of(names)
+    await parsers.log_read(session, chosen, accounts)
     ledger_participants = await session.states(PARTICIPANTS, list(names)) if names else []
     rows = [
         (participant_id, names[participant_id], participant)

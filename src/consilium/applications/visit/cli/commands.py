@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
 from typing import Annotated
 
 import typer
@@ -10,7 +11,9 @@ import typer
 from consilium.appkit import (
     Answer,
     Made,
+    Node,
     Report,
+    StoreLocation,
     anybody,
     argument,
     committed,
@@ -185,6 +188,7 @@ async def withdraw(
 @signed(by=anybody)
 async def list_(
     session: Session,
+    chosen: Node,
     days: Annotated[
         int, option("--days", "The number of days to show before and after today.", min=1, max=30)
     ] = 7,
@@ -198,6 +202,7 @@ async def list_(
         session, session.identity, time_ms - days * DAY_MS, time_ms + days * DAY_MS
     )
     booking_notes = await client.letters_of(session, clinic_visits) if names else None
+    await _log_read(session, chosen, (booking_notes or {}).values())
     return output.visits(
         clinic_visits, time_ms, await client.obstacles(session, clinic_visits), booking_notes
     )
@@ -349,7 +354,7 @@ async def cancel(
     ),
 )
 @signed(by=patient.clinic_or_patient)
-async def show(session: Session, report: Report, visit: patient.CodeOrVisitArgument) -> Answer:
+async def show(session: Session, chosen: Node, report: Report, visit: patient.CodeOrVisitArgument) -> Answer:
     """Show a visit's time, attendance and next step. The patient and clinic also see the booking details."""
     token = visit if isinstance(visit, BookingToken) else None
     details = await client.show(session, visit.visit if isinstance(visit, BookingToken) else visit)
@@ -357,6 +362,7 @@ async def show(session: Session, report: Report, visit: patient.CodeOrVisitArgum
     booking_note = (
         (await client.letters_of(session, [details], token)).get(details.id) if can_read_note else None
     )
+    await _log_read(session, chosen, [booking_note] if token is None else [])
     if can_read_note and booking_note is None:
         report.note(
             "The patient's booking details are missing. They can resend them with: consilium visit book … "
@@ -365,3 +371,9 @@ async def show(session: Session, report: Report, visit: patient.CodeOrVisitArgum
     prices = await hooks.PRICES.provider()(session)
     obstacle = (await client.obstacles(session, [details])).get(details.id)
     return output.details(details, booking_note, prices, await session.tip_ms(), obstacle)
+
+
+async def _log_read(session: Session, node: Node, notes: Iterable[client.Letter | None]) -> None:
+    """Log that a command shows booking details, for the patients who gave their accounts."""
+    patients = [note.patient for note in notes if note is not None]
+    await StoreLocation.of(session, node, "visit").log_read(session, "visit", "TREAT", patients)

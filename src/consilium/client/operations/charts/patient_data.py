@@ -28,6 +28,7 @@ from consilium.client.rpc.disclosure_log import (
     Part,
     ProvedDisclosure,
     ResearchUse,
+    StaffRead,
     data_request_digest,
     log_request_digest,
 )
@@ -188,6 +189,21 @@ async def research_uses_of(session: Session, patient: bytes, consultation: bytes
     return await _collect(session, "research", ResearchUse, consultation, patient)
 
 
+async def staff_reads_of(
+    session: Session, patient: bytes | None = None, consultation: bytes | None = None
+) -> Collected[StaffRead]:
+    """Ask every member which of its staff read a patient's data, in the chart or in an application.
+
+    Args:
+        patient: The patient's id, if the session is a representative's or an auditor's.
+        consultation: The transaction in which such a session requested the accounting (`Accounting.consultation`).
+
+    Returns:
+        The reads that each institution reports. Anyone but the patient gets only the openings of general records.
+    """
+    return await _collect(session, "reads", StaffRead, consultation, patient)
+
+
 async def data_of(session: Session) -> Collected[DataItem]:
     """Ask every member what its applications store about the session's patient.
 
@@ -270,7 +286,7 @@ async def _fetch(
     selector: bytes | None,
 ) -> list[_T]:
     ephemeral_key, signing_key = boxes.new_box_key(), session.wallet.signing
-    decode = msgspec.json.decode if part in ("data", "research") else msgspec.msgpack.decode
+    decode = msgspec.json.decode if part in ("data", "research", "reads") else msgspec.msgpack.decode
     decoded_items: list[_T] = []
     for _ in range(PAGES_MAX):
         requested_ms = session.clock_ms
@@ -292,7 +308,7 @@ async def _fetch(
             "signature": signing_key.sign(digest).hex(),
         }
         if selector is not None:
-            params["consultation" if part == "research" else "consent"] = selector.hex()
+            params["consent" if part == "conditions" else "consultation"] = selector.hex()
         page = await node.ask("patients.data", params, PageValue)
         try:
             raw_items = msgspec.msgpack.decode(

@@ -52,6 +52,8 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore, exports: Ex
         export_request = await read_kick_off(request, requester, members)
         export = await exports.begin(requester, export_request, request.app[GATE])
         request_facts.report(patients=export_request.patients)
+        hidden_patients = await request.app[GATE].hidden_patients(requester, export_request.patients)
+        request_facts.report_access(refused=hidden_patients)
         return web.Response(
             status=202, headers={**PRIVATE, hdrs.CONTENT_LOCATION: _status_url(request, export)}
         )

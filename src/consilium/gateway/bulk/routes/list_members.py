@@ -15,11 +15,13 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from consilium.client.rpc.disclosure_log import NAME_LOOKUP
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.routes.patient_lists import LIST_ID
 from consilium.gateway.bulk.wards.list_store import PatientListStore
 from consilium.gateway.bulk.wards.members import KINDS, named_members, record_numbers
 from consilium.gateway.charts.assembly import placeholder_patient
+from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.gate.disclosures import declare
 from consilium.gateway.gate.token_limits import (
@@ -90,6 +92,7 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
                 chart.patient: chart.find("Patient", chart.patient.hex()) for chart in charts
             }
             declare(list_type)
+            request_facts.report_access(source=NAME_LOOKUP, read=names_by_patient)
             base = base_of(request)
             entries = []
             for patient, display_name in names_by_patient.items():

@@ -1,0 +1,58 @@
+"""The output of `consilium access list`."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from consilium.appkit.cli import naming
+from consilium.appkit.cli.output import Answer, Report, error_value, table
+from consilium.appkit.cli.timestamps import when
+from consilium.client.operations.charts.openings import Opening, OpeningList
+
+COLUMNS: Final = ("time", "person", "role", "purpose", "records", "read", "refused")
+
+
+def answer(opening_list: OpeningList, report: Report) -> Answer:
+    """Return the openings as JSON and as a table, and report each institution whose reads are missing."""
+    for institution, refusal in opening_list.errors.items():
+        report.note(f"the reads at institution {institution.hex()} are missing: {refusal.words}")
+    openings = opening_list.openings
+    value = {
+        "openings": [_value(opening) for opening in openings],
+        "errors": {
+            institution.hex(): error_value(refusal.code, refusal.detail)
+            for institution, refusal in opening_list.errors.items()
+        },
+    }
+    return Answer(value, table(f"{len(openings)} openings", COLUMNS, [_row(opening) for opening in openings]))
+
+
+def _value(opening: Opening) -> dict[str, Any]:
+    return {
+        "start_ms": opening.start_ms,
+        "end_ms": opening.end_ms,
+        "reader": opening.reader.hex(),
+        "reader_name": naming.current().called(opening.reader) or None,
+        "institution": None if opening.institution is None else opening.institution.hex(),
+        "roles": dict(opening.roles),
+        "purpose": opening.purpose,
+        "outcome": opening.outcome,
+        "records": opening.records,
+        "read": sorted(opening.read),
+        "refused": sorted(opening.refused),
+        "bases": sorted(opening.bases),
+        "automated": opening.is_automated,
+        "count": opening.count,
+    }
+
+
+def _row(opening: Opening) -> tuple[object, ...]:
+    return (
+        when(opening.start_ms),
+        opening.reader.hex(),
+        ", ".join(opening.roles.values()),
+        opening.purpose,
+        opening.records,
+        ", ".join(sorted(opening.read)) + (f" ({opening.count} times)" if opening.count > 1 else ""),
+        ", ".join(sorted(opening.refused)),
+    )

@@ -1,0 +1,80 @@
+"""The log of staff's reads of patients' data. The gateways and commands write it, and the node shows it to patients.
+
+A patient's key encrypts their entries, and their erasure deletes them. Repeats of a read within one period share an
+entry, so a page that refreshes itself does not fill the log, and storing an entry twice has no effect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+import msgspec
+import sqlalchemy as sa
+
+from consilium.client.rpc.disclosure_log import StaffRead
+from consilium.database.connection import Database
+from consilium.database.schema import ERASURES, StoreSchema, patient_column
+from consilium.database.transaction import DatabaseTransaction
+
+PERIOD_MS: Final = 5 * 60_000
+"""Half of the pause that ends an opening of the chart, so that continuous work appears as one opening."""
+BATCH_SIZE: Final = 100
+
+SCHEMA: Final = StoreSchema("staff_reads")
+ENTRIES: Final = SCHEMA.table(
+    "entries",
+    patient_column(primary_key=True),
+    sa.Column("period", sa.BigInteger, primary_key=True),
+    sa.Column("key", sa.LargeBinary, primary_key=True),
+    sa.Column("entry", sa.LargeBinary, nullable=False),
+    journaled=True,
+    retainable=False,
+)
+
+
+def key_of(database: Database, patient: bytes, read: StaffRead) -> bytes:
+    """Return a keyed hash that is the same for all repeats of a read within its period."""
+    rounded_read = msgspec.structs.replace(read, time_ms=read.time_ms // PERIOD_MS)
+    return database.lookup("staff_reads.entry", patient, msgspec.msgpack.encode(rounded_read))
+
+
+def add(database: Database, reads: Sequence[tuple[bytes, StaffRead]]) -> None:
+    """Store reads, each with its patient's id, except those of erased patients. This blocks, and raises Refused
+    `database.*`. Prepare SCHEMA first.
+    """
+    with database.write() as transaction:
+        for start in range(0, len(reads), BATCH_SIZE):
+            batch = reads[start : start + BATCH_SIZE]
+            patients = {patient for patient, _ in batch}
+            refs = {
+                patient: database.patient_ref(patient)
+                for patient in patients - erased_among(transaction, patients)
+            }
+            if len(refs) > 1:
+                database.keys.create(refs.values())
+                transaction.load_keys([*refs.values()])
+            rows = [
+                {
+                    "patient": refs[patient],
+                    "period": read.time_ms // PERIOD_MS,
+                    "key": key_of(database, patient, read),
+                    "entry": transaction.pack(refs[patient], read),
+                }
+                for patient, read in batch
+                if patient in refs
+            ]
+            transaction.insert_new(ENTRIES, rows)
+
+
+def erased_among(transaction: DatabaseTransaction, patients: Collection[bytes]) -> set[bytes]:
+    """Return those of the patients whom the database has erased."""
+    patients_by_mark = {transaction.database.lookup("erasure", patient): patient for patient in patients}
+    query = sa.select(ERASURES.c.mark).where(ERASURES.c.mark.in_(patients_by_mark))
+    return {patients_by_mark[mark] for mark in transaction.execute(query).scalars()}
+
+
+def reads_of(transaction: DatabaseTransaction, patient: bytes) -> Iterator[StaffRead]:
+    """Yield a patient's entries, oldest period first."""
+    for row in transaction.rows_of(ENTRIES, patient):
+        yield transaction.unpack(row.entry, StaffRead)
