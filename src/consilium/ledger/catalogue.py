@@ -1700,7 +1700,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask the executor to join the network, and use the id of their own account.",
         ),
         "death.in_effect": _entry(
-            "The patient is recorded as deceased, so their permissions and keys cannot change.",
+            "The patient is recorded as deceased, so their permissions and keys cannot change. From "
+            "protocol version 7, their key can only read and veto.",
             "If the patient is alive, they can veto the death, or an institution that attested it can reverse it.",
         ),
         "death.no_executor": _entry(
@@ -1896,7 +1897,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Let the patient sign, or appoint the institution as a delegate: `consilium representation appoint`.",
         ),
         "consent.not_the_patient": _entry(
-            "The sender is neither the patient nor authorised to act for the patient.",
+            "The sender is neither the patient nor authorised to act for the patient. A blocked representative is not.",
             "Sign as the patient concerned.",
         ),
         "consent.purpose_missing": _entry(
@@ -1916,7 +1917,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check the id. If it was granted a moment ago, wait for its receipt.",
         ),
         "consent.relative_not_allowed": _entry(
-            "Only the patient, or a guardian whom the patient has not blocked, can share with a relative or by link.",
+            "Only the patient, or a guardian whom the patient has not blocked, can share with a relative or by link. "
+            "From protocol version 7, a representative cannot share more in this way than they may read.",
             "Ask the patient to grant the consent.",
         ),
         "consent.unknown_grantee": _entry(
@@ -1995,7 +1997,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Choose the next quarter day, and enforce the exact end off the chain.",
         ),
         "representation.not_appointed": _entry(
-            "This representative was never appointed, or was dismissed.",
+            "This representative was never appointed, was dismissed, or is blocked by the patient.",
             "Look at the patient's account: `consilium representation show`.",
         ),
         "representation.not_the_patient": _entry(

@@ -1,6 +1,7 @@
 // *Family and carers*: `#/family` lists the people, `#/family/code` shows the user's code, and `#/family/add` adds a person.
 
 import { html, nothing, type TemplateResult } from "lit";
+import { isBlocked } from "../../client/blocks.ts";
 import { consents, revoke } from "../../client/consents.js";
 import { type Relation, type Representative, dismissRepresentative, personCode, removeExecutor, representativesOf } from "../../client/family.ts";
 import { classesBy } from "../pages/sharing-facts.js";
@@ -22,6 +23,7 @@ type Consent = Awaited<ReturnType<typeof consents>>[number];
 class FamilyPage extends Page {
   #relatives: Consent[] = [];
   #representatives: Representative[] = [];
+  #blocked = new Set<string>();
   #relations: Relation[] = [];
   #classes: Record<string, string> = {};
   #nowMs = 0;
@@ -50,6 +52,8 @@ class FamilyPage extends Page {
     const people = [...new Set([...permits.map((one) => one.grantee), ...representatives.map((one) => one.identity)])];
     const identities = await Promise.all(people.map((id) => session.state("identity", id)));
     this.#patients = new Set(people.filter((_, at) => identities[at]?.kind === "patient"));
+    const blocks = await Promise.all(representatives.map(({ identity }) => isBlocked(session, identity, patient)));
+    this.#blocked = new Set(representatives.filter((_, index) => blocks[index]).map(({ identity }) => identity));
     this.#relatives = permits.filter((one) => this.#patients.has(one.grantee));
     [this.#representatives, this.#relations, this.#classes, this.#nowMs] = [representatives, relations, classes, timeMs];
   }
@@ -91,7 +95,9 @@ class FamilyPage extends Page {
 
   #representative({ identity, capacity, not_after: until }: Representative): TemplateResult {
     const { session, patient } = this;
-    const text = (): unknown => sentence(`family.is.${capacity}`, { who: name(session, identity), until: untilText(until) });
+    // The managing institution keeps the chart, but as a delegate it is suspended like any other.
+    const key = this.#blocked.has(identity) ? "family.is.blocked" : `family.is.${capacity}`;
+    const text = (): unknown => sentence(key, { who: name(session, identity), until: untilText(until) });
     return this.#row(identity, text, this.isOwn ? () => dismissRepresentative(session, patient, identity) : null);
   }
 

@@ -2,6 +2,7 @@
 
 import { stands } from "../../client/consents.js";
 import { classesOf } from "../../client/enrolment.js";
+import { binds } from "../../client/blocks.ts";
 import { FAMILY_PURPOSE, grantorRemains, relationTo, vitalStatus } from "../../client/family.ts";
 import type { Refused } from "../../client/refused.js";
 import type { Session } from "../../client/session.js";
@@ -61,7 +62,9 @@ async function linkPermission(session: Session, patient: string, shared: Record<
 async function denials(session: Session, patient: string): Promise<(compartment: string) => boolean> {
   const consents = (await Promise.all([EVERYBODY, session.identity].map((party) => consentsFor(session, patient, party)))).flat();
   const nowMs = Date.now();
-  return (compartment) => consents.some(({ provisions }) => {
+  const binding = await Promise.all(consents.map((consent) => binds(session, consent, session.identity)));
+  const isGuardian = binding.includes(false) && (await relationTo(session, patient)).roles.includes("guardian");
+  return (compartment) => consents.filter((_, index) => binding[index] || !isGuardian).some(({ provisions }) => {
     const matching = provisions.filter((one) => !one.conditional && one.not_before <= nowMs && nowMs < one.not_after &&
       (one.actors?.includes(session.identity) ?? true) && (one.purposes?.includes(FAMILY_PURPOSE) ?? true) && (one.compartments?.includes(compartment) ?? true));
     const depth = Math.max(...matching.map((one) => one.depth));

@@ -3,6 +3,8 @@
 import { html, nothing, type TemplateResult } from "lit";
 import type { Fhir } from "../../client/fhir.js";
 import { Refused } from "../../client/refused.js";
+import type { Session } from "../../client/session.js";
+import "../family/chart-notice.ts";
 import { moment, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import { type Action, decide, type Decision, type Item } from "./api.ts";
@@ -57,6 +59,7 @@ function history({ decisions }: Item): TemplateResult | typeof nothing {
 class QueueItem extends Part {
   static override properties = { item: { attribute: false }, chosen: { state: true }, isBusy: { state: true }, error: { state: true } };
   declare fhir: Fhir;
+  declare session: Session;
   declare item: Item;
   declare chosen: Action | undefined;
   declare isBusy: boolean;
@@ -118,6 +121,7 @@ class QueueItem extends Part {
     return html`<p><a href="#/queue">${t("queue.back")}</a></p>
       <h2 class="first">${t("queue.heading", { id: String(item.id), kind: word("kind", item.kind) })}</h2>
       <p><b>${t(`queue.state.${item.state}`)}</b> <span lang="en">${item.message}</span></p>
+      ${item.accounts.map((patient) => html`<cs-chart-death-notice .session=${this.session} .patient=${patient}></cs-chart-death-notice>`)}
       ${facts(item)}${problems(item)}${original(item)}${history(item)}${this.#result()}${this.#form()}`;
   }
 }

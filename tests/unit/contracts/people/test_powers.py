@@ -7,30 +7,21 @@ import pytest
 from consilium.contracts.access import consent, death, disclosures
 from consilium.contracts.erasure.erasure import CONTEST_MS
 from consilium.contracts.erasure.erasure_types import ERASURES, CarryOutErasure, ContestErasure
-from consilium.contracts.kernel import switches
 from consilium.contracts.people import guardianship, representation
 from consilium.contracts.people.representation import Powers
-from consilium.contracts.registry import SHARED, Registry
-from consilium.ledger import codec
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, ContractHarness
 from tests.tables import for_each
 from tests.unit.contracts import care
 from tests.unit.contracts.access.death_fixtures import GENERAL, SENSITIVE, SISTER, basis
 from tests.unit.contracts.golden_erasure_cases import RECORD, erasing, erasure
+from tests.unit.contracts.people.representation_fixtures import activate
 
 MOTHER = w.actor("mother")
 BLOCKED, GUARDIAN = Powers(None, is_blocked=True), Powers("guardian")
 END = guardianship.EndGuardianship(PETRA.id, PAUL.id)
 ERASE_RECORD, ERASE_CATEGORY = erasing(records=[RECORD.record]), erasing(compartment=GENERAL, epoch=0)
 CONTEST, CARRY_OUT = ContestErasure(erasure()), CarryOutErasure(erasure())
-
-
-def activate(world: ContractHarness, version: int) -> ContractHarness:
-    world.registry = Registry(SHARED[version])
-    entry = switches.Switches([switches.Switched(switches.SHARED, version, 0, True)], [])
-    world.state.values[switches.SWITCHES.key()] = codec.encode(entry)
-    return world
 
 
 def family(version: int = 7) -> ContractHarness:

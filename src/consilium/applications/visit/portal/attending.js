@@ -5,6 +5,7 @@ import { signed } from "consilium-web/client/carrying.js";
 import { isAway, require } from "consilium-web/client/refused.js";
 import { Staffroom } from "consilium-web/client/staffroom.js";
 import { toHex } from "consilium-web/msgpack.js";
+import "consilium-web/portal/family/chart-notice.ts";
 import { t } from "consilium-web/portal/parts/language.js";
 import "consilium-web/portal/parts/own-key.js";
 import { Part } from "consilium-web/portal/parts/part.js";
@@ -88,6 +89,7 @@ class Attending extends Part {
     const isOpen = this.nowMs >= visit.opens_ms && this.nowMs < visit.closes_ms && visit.state !== "cancelled";
     const isUnsaid = visit.state === "booked" && visit.clinician_ms && this.nowMs < visit.until_ms + DAY_MS;
     return html`<h2 class="first">${comes.name || t("appointments.nameless")}</h2>
+      ${comes.patient ? html`<cs-chart-death-notice .session=${this.shift.session} .patient=${comes.patient}></cs-chart-death-notice>` : nothing}
       <p>${dayAndTime(fromMs)}${comes.contact ? html` · ${t("appointments.contact", { contact: comes.contact })}` : nothing}</p>
       ${comes.reason ? html`<p class="written">${comes.reason}</p>` : nothing}
       ${isOpen ? (this.#desk ? this.#call(this.#desk) : this.#opening()) : this.nowMs < visit.opens_ms ? html`<p>${t("visits.opens", { when: dayAndTime(visit.opens_ms) })}</p>`

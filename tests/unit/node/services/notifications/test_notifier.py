@@ -30,12 +30,14 @@ from consilium.node.services.notifications import events, mail, messages, notifi
 from consilium.node.services.notifications.outcomes import Outcome
 from consilium.runtime.files import SECRET_MODE
 from consilium.storage.events import EVENT_INDEX_LAST, Place
-from consilium.testkit.contracts import NORTH, PAUL, PETRA, anchoring
+from consilium.testkit.contracts import NORTH, PAUL, PETRA, anchoring, granting
 from tests.certificates import self_signed
 from tests.databases import leaked
 from tests.notification_servers import PORTAL_URL, SENDER, Device, base64url, notification_servers
 from tests.unit.contracts import care
+from tests.unit.contracts.golden_erasure_cases import erasing
 from tests.unit.contracts.golden_writing_cases import contributing
+from tests.unit.contracts.people.representation_fixtures import activate
 from tests.unit.contracts.records.records_fixtures import _SHARED
 
 pytestmark = pytest.mark.integration
@@ -161,6 +163,21 @@ def test_a_representative_does_not_learn_of_a_sensitive_record():
             world.ok(NORTH, *bodies)
             news = [one for one in world.events if one.kind in events.urgency_by_kind()]
             assert events.recipients(news, world.state, world.time_ms).keys() == told
+
+
+def test_a_pending_erasure_notifies_everybody_who_can_contest_it_but_no_blocked_guardian():
+    world = activate(_SHARED.copy(), 7)
+    record = anchoring("allergy", PETRA)
+    world.ok(NORTH, record)
+    world.ok(PETRA, care.appointing(PAUL))
+    world.ok(PAUL, erasing(records=[record.record]))
+    requests = world.events
+    assert events.recipients(requests, world.state, world.time_ms) == {PETRA.id: True, PAUL.id: True}
+    world.ok(PETRA, granting("block", PAUL, effect="deny", purposes=None))
+    assert events.recipients(requests, world.state, world.time_ms) == {PETRA.id: True}
+    world.ok(PETRA, erasing("own", records=[record.record]))
+    own_requests = [event for event in world.events if event.kind in events.urgency_by_kind()]
+    assert events.recipients(own_requests, world.state, world.time_ms) == {}
 
 
 async def test_retries_are_durable_and_bounded_and_a_dead_subscription_is_removed(institution, monkeypatch):
