@@ -68,6 +68,11 @@ async def test_a_patient_can_link_two_accounts_using_both_wallets(tmp_path: Path
         assert await run("patients", "links", *desk.by("eve", SOUTH)) == []
         assert "denied" not in {one["effect"] for one in await _standing(desk, eve)}
 
+        await run("patients", "link", "--node", desk.node(NORTH), *both)
+        erase = ("erasure", "request", *desk.by("ada"), "--basis", "consent-withdrawn")
+        (linked_erasure,) = (await run(*erase, "--linked-wallet", desk.file("eve.wallet")))["linked"]
+        assert (linked_erasure["account"], linked_erasure["outcome"]) == (eve, "carried-out")
+
 
 async def test_two_institutions_can_link_the_accounts_that_they_manage(tmp_path: Path) -> None:
     async with LocalCluster(3) as cluster:

@@ -149,3 +149,7 @@ async def test_the_portals_export_verifies_and_says_what_it_lacks(cluster, visit
     lacking = {one.part for one in index.omissions if one.code != layout.ERASED}
     assert set(index.records) == set(expected.records)
     assert lacking == {"account", "applications", "local reads", "disclosures"}
+
+    await page.evaluate("location.hash = '#/erase'")
+    await page.get_by_role("button", name="Erase everything").click()
+    await page.locator(".linked-accounts").get_by_text(other.identity.hex()).wait_for()

@@ -8,7 +8,7 @@
 // A wallet never changes: what adds to one returns another, to be saved. Beside the root it keeps the secrets of
 // compartments that it made. Those are random, so that they can be forgotten, and need a new backup.
 
-import { fromHex, toHex } from "../msgpack.js";
+import { fromHex, packed, toHex } from "../msgpack.js";
 import { openSealed } from "./boxes.js";
 import { encode } from "./codec.js";
 import { hashToScalar, tagged } from "./hash.js";
@@ -102,6 +102,11 @@ export class Wallet {
   classBlinding(compartment) {
     const kept = this.#contents.blindings.find((one) => one.compartment === compartment);
     return kept?.blinding ?? toHex(tagged("consilium/wallet-class-blinding/1", this.#root, fromHex(compartment)));
+  }
+
+  /** Derives an id that only this wallet can compute, as `own_id` does. @param {string} purpose @param {...Uint8Array} parts @returns {Uint8Array} */
+  ownId(purpose, ...parts) {
+    return tagged("consilium/wallet-own-id/1", packed([this.#root, purpose, parts])).subarray(0, 16);
   }
 
   /** Returns a secret that encrypts data on this device, such as drafts. @returns {Uint8Array} */

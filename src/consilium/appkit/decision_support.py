@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
 
 from consilium.appkit.cli.naming import NameSource
 from consilium.appkit.cli.nodes import Node
-from consilium.client.operations.charts import charts, own_records
+from consilium.client.linking.person import accounts_of, describe_unreached
+from consilium.client.operations.charts import charts, linking, own_records
 from consilium.client.operations.charts.access import Opened
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.operations.network.history import RecordLine, records_of
@@ -39,7 +41,7 @@ async def advise(
     tables: Tables | None = None,
     node: Node | None = None,
 ) -> list[Card]:
-    """Read a patient's chart as a practitioner, and check draft orders against it.
+    """Read a patient's chart and linked accounts as a practitioner, and check draft orders against them.
 
     The patient's access log shows the read. If the chart cannot be read, it returns a `not-checked` card.
 
@@ -50,32 +52,55 @@ async def advise(
         tables: The institution's tables.
         node: The command's node, which knows the institutions' names.
     """
+    deadline_s = asyncio.get_running_loop().time() + READ_TIMEOUT_S
+    records: list[ChartRecord] = []
+    gaps: list[str] = []
+
+    async def read_account(account: bytes) -> list[bytes] | None:
+        try:
+            async with asyncio.timeout_at(deadline_s):
+                record_entries, scope = await asyncio.gather(
+                    records_of(session.rpc, account), scope_of(session, PURPOSE, account)
+                )
+                opened_records, is_complete = await _read_records(session, account, record_entries, scope)
+                links = await linking.found(session, opened_records)
+        except (Refused, TimeoutError):
+            if account == patient:
+                raise
+            return None
+        if not opened_records and not scope.has_all_general:
+            return None
+        entries = {record_entry.record: record_entry for record_entry in record_entries}
+        decoded_records = await asyncio.to_thread(
+            lambda: _records(account, opened_records, entries, _names(node))
+        )
+        records.extend(decoded_records if account == patient else _from_linked_account(decoded_records))
+        gaps.extend([checks.OWN_RECORDS_ONLY] * (not scope.has_all_general))
+        gaps.extend([checks.MISSING_RECORDS] * (not is_complete))
+        return [link.other for link in links if link.stands]
+
     try:
-        async with asyncio.timeout(READ_TIMEOUT_S):
-            record_entries, scope = await asyncio.gather(
-                records_of(session.rpc, patient), scope_of(session, PURPOSE, patient)
-            )
-            opened_records, is_complete = await _read_records(session, patient, record_entries, scope)
+        person = await accounts_of(patient, read_account)
     except (Refused, TimeoutError) as error:
         return checks.unreadable(error.code if isinstance(error, Refused) else "timeout")
-    if not opened_records and not scope.has_all_general:
+    if patient in person.unreached:
         return checks.not_checked(checks.NO_ACCESS)
-    gaps = [checks.OWN_RECORDS_ONLY] * (not scope.has_all_general) + [checks.MISSING_RECORDS] * (
-        not is_complete
-    )
+    gaps += [describe_unreached(account, "was not checked") for account in person.unreached]
 
     def check() -> list[Card]:
-        records = _records(
-            patient,
-            opened_records,
-            {record_entry.record: record_entry for record_entry in record_entries},
-            _names(node),
-        )
-        return checks.check_orders(
-            Chart(records, Rules(tables), dates.day_of(session.clock_ms)), orders, gaps
-        )
+        chart = Chart(records, Rules(tables), dates.day_of(session.clock_ms))
+        return checks.check_orders(chart, orders, list(dict.fromkeys(gaps)))
 
     return await asyncio.to_thread(check)
+
+
+def _from_linked_account(records: Sequence[ChartRecord]) -> list[ChartRecord]:
+    """Mark records as those of a linked account. Its Patient is left out, because the first account supplies one."""
+    return [
+        replace(record, institution=f"{record.institution} (in a linked account)")
+        for record in records
+        if record.resource.get("resourceType") != "Patient"
+    ]
 
 
 async def _read_records(

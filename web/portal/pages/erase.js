@@ -6,6 +6,7 @@ import { erase, erasureCertificate, erasures } from "../../client/erasure.js";
 import { staticContext } from "../chart/context.ts";
 import { entryLine } from "../chart/entry.ts";
 import { about, day, t } from "../parts/language.js";
+import { linkedAccountsWarning } from "../parts/linked-accounts.ts";
 import { verified, when } from "../parts/marks.js";
 import "../parts/names.js";
 import { removeSummary } from "../offline/storage.ts";
@@ -71,10 +72,11 @@ class ErasePage extends Page {
     // Whoever speaks for others must not take one for another here.
     const whose = this.isOwn ? nothing : html`<p><b>${t("erase.whose", { name: calledHere(this.session, this.patient) })}</b></p>`;
     const means = ["closed", scope, "holders", "kept", "read", "copy"];
+    const linked = scope === "all" ? await linkedAccountsWarning(this.session, this.patient, "erase") : nothing;
     const done = await sign({
       title: t(`erase.${scope}.ask`), button: t(scope === "all" ? "erase.yes.all" : "erase.yes"), danger: true,
       shows: html`${whose}${what.records ? html`<p><b>${this.entry.title}</b></p>` : nothing}
-        <p>${t("erase.sure")}</p>
+        ${linked}<p>${t("erase.sure")}</p>
         <ul>${means.map((one) => html`<li>${about(this.isOwn, `erase.means.${one}`)}</li>`)}</ul>
         <label>${t("erase.why")} <select name="basis">${REASONS.map((one) => html`<option value=${one}>${t(`erase.why.${one}`)}</option>`)}</select></label>
         <label class="check"><input type="checkbox" required> ${t("erase.understood")}</label>`,

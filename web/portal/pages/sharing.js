@@ -7,6 +7,7 @@ import { deny, grant, revoke } from "../../client/consents.js";
 import { dismiss } from "../../client/guests.js";
 import { setPreferences } from "../../client/preferences.js";
 import { listed, t } from "../parts/language.js";
+import { linkedAccountsWarning } from "../parts/linked-accounts.ts";
 import { calledText, nameOf } from "../parts/names.js";
 import { Page } from "../parts/page.js";
 import { purposeText } from "../parts/purposes.js";
@@ -101,11 +102,12 @@ class Sharing extends Page {
   async #decide(effect, id = "", purpose = "", wantsSensitive = false) {
     const title = t(effect === "permit" ? "sharing.allow" : "sharing.block");
     const { facts, patient, session } = this;
+    const linked = effect === "deny" ? await linkedAccountsWarning(session, patient, "block") : nothing;
     let consent = "";
     const done = await sign({ title, button: t(`sharing.sign.${effect}`), danger: effect === "deny",
       shows: html`<cs-sharing-form .facts=${facts} .names=${this.names} .effect=${effect} .chosen=${id} .purpose=${purpose}
         .wantsSensitive=${wantsSensitive}></cs-sharing-form>
-        ${effect === "deny" ? html`<p class="soft">${t("sharing.block.limits")}</p>` : nothing}`,
+        ${effect === "deny" ? html`<p class="soft">${t("sharing.block.limits")}</p>${linked}` : nothing}`,
       act: async (given) => {
         const { compartments, ...change } = wanted(given, facts, effect);
         consent = await (effect === "permit" ? grant(session, { ...change, compartments, patient }) : deny(session, { ...change, patient }));

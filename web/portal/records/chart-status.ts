@@ -54,7 +54,9 @@ class ChartStatus extends SourceElement {
     const count = source.records.filter((record) => source.canRelease(record) && !source.releasedVersion(record)).length;
     // A released version is another line of the chart, so the confirmation cannot stay next to the button.
     const released = source.records.filter((record) => source.released.has(record.resource.id) && record.categories.length === 0).length;
-    return html`${count > 0 ? html`<p class="chart-notice">${t("release.waiting", { count })}</p>` : nothing}
+    return html`${source.linkedAccounts.map((account) => html`<p class="chart-notice strong">${t("source.linked")}
+        <a href="#/chart/${account}">${t("source.linked.open")}</a></p>`)}
+      ${count > 0 ? html`<p class="chart-notice">${t("release.waiting", { count })}</p>` : nothing}
       <div role="status">${released > 0 ? html`<p class="chart-notice">${t("release.count", { count: released })}</p>` : nothing}</div>`;
   }
 

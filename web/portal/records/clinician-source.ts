@@ -21,6 +21,7 @@ interface OpenedChart {
   scope: Scope;
   write_basis: boolean;
   incomplete: boolean;
+  linked?: string[];
   sensitive: string[];
   releasable: string[];
   large: { record: string; author: string; recorded_ms: number; confirmed: boolean }[];
@@ -59,6 +60,8 @@ export class ClinicianSource extends ChartSource {
   readonly shift: Shift;
   /** Whether a record that the institution writes now counts as confirmed. */
   hasWriteBasis = true;
+  /** The patient's other accounts, whose records are not in this chart. */
+  linkedAccounts: string[] = [];
   /** The FHIR IDs of the documents that were released from this page. A document keeps its ID across versions. */
   readonly released = new Set<unknown>();
 
@@ -91,6 +94,7 @@ export class ClinicianSource extends ChartSource {
       const status: OpenedChart = await this.#room.openChart(this.patient, this.purpose, this.#hasOpened);
       signal.throwIfAborted();
       this.#hasOpened = true;
+      this.linkedAccounts = status.linked ?? [];
       this.#applyStatus(status);
       if (status.mark !== this.#mark) await this.#fetchRecords(status, signal);
       this.#mark = status.mark;

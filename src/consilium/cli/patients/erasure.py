@@ -17,7 +17,9 @@ from consilium.appkit.cli.output import Answer, ExitStatus, Report, example, tab
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, anybody, institution, signed, unsigned
+from consilium.cli.consent.linked_denials import LinkedAccount
 from consilium.cli.context.nodes import target
+from consilium.cli.patients import linked_erasure
 from consilium.cli.patients.erasure_output import (
     certified_value,
     describe_certificate,
@@ -89,6 +91,7 @@ def _compartment_and_epoch(
 @signed(by=anybody)
 async def request(
     session: Session,
+    report: Report,
     basis: Annotated[ErasureBasis, option("--basis", "The legal basis.")],
     records: Annotated[
         list[bytes] | None,
@@ -103,19 +106,28 @@ async def request(
     patient: Annotated[
         bytes | None, variant(options.Patient, "The patient.", show_default="the signer")
     ] = None,
+    linked: LinkedAccount = None,
 ) -> Answer:
     """Order the erasure of records, a compartment, or all of a patient's data.
 
     A patient can order any erasure. An institution can order it for records that it authored, and the patient has
     30 days to contest that. Data under a legal hold is kept, and the result shows the holder, basis and end date.
+    Linked accounts keep their records, unless you erase everything and give --linked-wallet.
     Exit status 1 means that nothing is erased.
     """
     compartment, epoch = place
-    return _verdict_answer(
-        *await erasing.request(
-            session, basis, patient=patient, record_ids=records, compartment=compartment, epoch=epoch
-        )
+    is_own = patient in (None, session.identity)
+    if linked is not None and (records or compartment or not is_own):
+        raise typer.BadParameter("--linked-wallet is for the erasure of all of your own data")
+    # The erasure destroys the links, so they are looked up first.
+    accounts = await linked_erasure.linked_accounts(session, linked, report) if is_own and not records else []
+    verdict, commit_result = await erasing.request(
+        session, basis, patient=patient, record_ids=records, compartment=compartment, epoch=epoch
     )
+    answer = _verdict_answer(verdict, commit_result)
+    if accounts and verdict.outcome != "refused":
+        answer.value["linked"] = await linked_erasure.carry_over(session, accounts, linked, basis, report)
+    return answer
 
 
 @app.command(

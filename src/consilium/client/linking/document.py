@@ -288,6 +288,16 @@ class VerifiedLink:
     linked: LinkedAccount | None
 
 
+def is_link(payload: bytes) -> bool:
+    """Return whether a record's content claims to be a link document."""
+    return FORMAT.encode() in payload[:100]
+
+
+def is_active(state: StateReader, link: Link) -> bool:
+    """Return whether both accounts have recorded a link, and neither has withdrawn it."""
+    return all(_is_half_active(state, half) for half in link.halves)
+
+
 async def verified_link_in(
     session: Session, record_id: bytes, header: HeaderFields, payload: bytes
 ) -> VerifiedLink | None:
@@ -296,10 +306,7 @@ async def verified_link_in(
     Any author can add a forged document to a chart.
     """
     resource_and_media_type = (header.resource_type, header.media_type)
-    if (
-        resource_and_media_type != (HEADER.resource_type, HEADER.media_type)
-        or FORMAT.encode() not in payload[:100]
-    ):
+    if resource_and_media_type != (HEADER.resource_type, HEADER.media_type) or not is_link(payload):
         return None
     try:
         link = read_link(payload)
@@ -328,7 +335,7 @@ def _verify_link(state: StateReader, link: Link, chain_id: bytes, record_id: byt
     return VerifiedLink(
         link,
         other_account,
-        all(_is_half_active(state, half) for half in link.halves),
+        is_active(state, link),
         is_pending,
         None if is_withdrawn(state, own_half.account, own_half.end) else linked_account,
     )

@@ -198,6 +198,7 @@ async def serve(
     )
     exports = stores.bulk.exports
     charts.listeners += [exports, accountings, limits]
+    charts.on_link = limits.add_link
     exchange = await asyncio.to_thread(
         ExchangeProfiles, stores.senders, stores.writer, gate, hospital.systems
     )

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from consilium.client.linking.person import accounts_of, describe_unreached
 from consilium.client.operations.charts.scope import scope_of
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.database import terminology
@@ -19,10 +20,11 @@ from consilium.gateway.applications.context import Services
 from consilium.gateway.charts.assembly import ORIGIN
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import Entry
+from consilium.gateway.charts.links import LINK_TYPE, active_links
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure, declare
-from consilium.gateway.gate.token_limits import covers_patient, may_read_all
+from consilium.gateway.gate.token_limits import covers_patient, may_read, may_read_all
 from consilium.ledger.errors import Refused
 
 OPEN_TIMEOUT_S: Final = 15.0
@@ -31,6 +33,7 @@ load for the next call.
 """
 IDENTIFIERS_MAX: Final = 16
 _CACHE_KEY: Final = "decision support"
+_UNNAMED_ACCOUNT: Final = "The same person has a linked account, which was not checked."
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,12 +41,14 @@ class ReadableChart:
     """The part of a patient's chart that the decision support rules may evaluate.
 
     `gaps` describe the missing parts, and `general` has the ids of the records that are known not to be sensitive.
+    `linked` lists the accounts to which the chart is linked.
     """
 
     chart: Chart
     gaps: Sequence[str]
     entries: Mapping[ChartRecord, Entry]
     general: frozenset[bytes]
+    linked: Sequence[bytes] = ()
 
     def declare(self, cards: Sequence[Card]) -> None:
         """Report the records on which the CDS cards are based to the authorization gate and to the audit log."""
@@ -106,16 +111,42 @@ class ChartSource:
         return account if covers_patient(requester, account) else None
 
     async def open(self, requester: FhirRequester, patient: bytes) -> ReadableChart | list[Card]:
-        """Return a patient's chart, or the card that says why it cannot be checked."""
+        """Return a patient's chart together with their linked accounts' records, or the card that says why it cannot be
+        checked.
+        """
+        requester = replace(requester, automated=True)
+        deadline_s = asyncio.get_running_loop().time() + OPEN_TIMEOUT_S
+        charts: list[ReadableChart] = []
+
+        async def open_account(account: bytes) -> Sequence[bytes] | None:
+            if account != patient and not covers_patient(requester, account):
+                return None
+            try:
+                async with asyncio.timeout_at(deadline_s):
+                    charts.append(await self._open(requester, account))
+            except (Refused, TimeoutError):
+                if account == patient:
+                    raise
+                return None
+            return charts[-1].linked
+
         try:
-            async with asyncio.timeout(OPEN_TIMEOUT_S):
-                return await self._open(replace(requester, automated=True), patient)
+            person = await accounts_of(patient, open_account)
         except TimeoutError:
             return checks.not_checked("The chart is still being opened. Try again in a moment.")
         except Refused as refusal:
             if refusal.code == "gateway.denied":
                 return checks.not_checked(checks.NO_ACCESS)
             return checks.unreadable(refusal.code)
+        if len(person.accounts) == 1:
+            return charts[0]
+        gaps = [
+            describe_unreached(account, "was not checked")
+            if may_read(requester, LINK_TYPE)
+            else _UNNAMED_ACCOUNT
+            for account in person.unreached
+        ]
+        return await asyncio.to_thread(_combined, charts, gaps)
 
     async def _open(self, requester: FhirRequester, patient: bytes) -> ReadableChart:
         gate = self._services.gate
@@ -161,7 +192,10 @@ class ChartSource:
         general_records = (
             {record_entry.record for record_entry, _ in details.read} - details.sensitive if details else ()
         )
-        return ReadableChart(cached_chart[1], gaps, cached_chart[2], frozenset(general_records))
+        linked_accounts = [link.other for link in await active_links(requester.session, open_chart)]
+        return ReadableChart(
+            cached_chart[1], gaps, cached_chart[2], frozenset(general_records), linked_accounts
+        )
 
     async def rules(self) -> Rules:
         """Return the rules, and build them again if the operator has changed a table."""
@@ -200,6 +234,29 @@ class ChartSource:
         return ChartRecord(
             entry.resource, author, entry.record.hex(), entry.recorded_ms, is_confirmed, "".join(notices)
         )
+
+
+def _combined(charts: Sequence[ReadableChart], gaps: Sequence[str]) -> ReadableChart:
+    """Add the records of linked accounts to the first chart, which supplies the patient's age and sex."""
+    first_chart, *linked_charts = charts
+    entries = dict(first_chart.entries) | {
+        replace(record, institution=f"{record.institution} (in a linked account)"): entry
+        for chart in linked_charts
+        for record, entry in chart.entries.items()
+        if entry.type != "Patient"
+    }
+    linked_gaps = [
+        f"In a linked account: {gap}"
+        for chart in linked_charts
+        for gap in chart.gaps
+        if gap not in first_chart.gaps
+    ]
+    return ReadableChart(
+        Chart(entries, first_chart.chart.rules, first_chart.chart.today),
+        list(dict.fromkeys([*first_chart.gaps, *linked_gaps, *gaps])),
+        entries,
+        first_chart.general.union(*(chart.general for chart in linked_charts)),
+    )
 
 
 def _has_url(extension: object, url: str) -> bool:

@@ -12,10 +12,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
+from consilium.client.linking.document import VerifiedLink
 from consilium.client.operations.charts.decisions import ENDED
 from consilium.client.rpc import RpcClient
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.foreign import ForeignCharts
+from consilium.gateway.charts.links import active_links
 from consilium.gateway.charts.polling import PollingDetector
 from consilium.gateway.charts.records import ChartReader, ReadChart
 from consilium.gateway.charts.scoped_views import scoped, scoped_view
@@ -99,6 +101,8 @@ class OpenCharts:
         """The charts that got new records while they were being opened."""
         self._polls: PollingDetector[_Key] = PollingDetector()
         self.listeners: list[EvictionListener] = []
+        self.on_link: Callable[[VerifiedLink], None] = lambda link: None
+        """Receives each link to another account that is found in a chart."""
         self.is_receiving_events = True
         """Whether revocation events are arriving. If not, other institutions' records are neither opened nor kept."""
         self._eviction_counts: Counter[bytes] = Counter()
@@ -212,6 +216,8 @@ class OpenCharts:
                     if refusal.code not in ENDED:
                         raise
                     continue  # A custodian saw the revocation first, so request a new decision.
+                for link in await active_links(session, read_chart.chart):
+                    self.on_link(link)
                 if eviction_counts == [self._eviction_counts[identity] for identity in involved_ids]:
                     has_news = key in self._outdated_keys
                     is_behind = read_chart.is_behind or has_news

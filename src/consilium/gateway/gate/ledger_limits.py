@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.events import wait_until_visible
+from consilium.client.linking.document import VerifiedLink
 from consilium.client.operations.network import credentials
 from consilium.client.session import Session
 from consilium.contracts.access.consent import GRANTS
@@ -23,6 +24,7 @@ from consilium.contracts.access.personal_denials import NO_CHART, denied_compart
 from consilium.contracts.people import identity, licences
 from consilium.contracts.records import records, tombstones
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.linked_blocks import KnownLinks, is_blocked_through
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.runtime.clock import monotonic_s
@@ -82,6 +84,7 @@ class LedgerLimits:
         self._institution = institution
         self._rpc = institution.rpc
         self._results: OrderedDict[tuple[object, bytes], _Result] = OrderedDict()
+        self._links = KnownLinks()
         self._last_event_s: dict[bytes, float] = {}
         """The time of the last recent event about each identity."""
         self._running_lookups: dict[object, asyncio.Event] = {}
@@ -133,6 +136,12 @@ class LedgerLimits:
         """
         return await self._limits(requester, patients, partial(self._look_up_patients, requester))
 
+    def add_link(self, link: VerifiedLink) -> None:
+        """Apply each of two linked accounts' blocks to the other from now on."""
+        if self._links.add(link):
+            for account in link.link.accounts:
+                self.close_of(account)
+
     async def denied_records(self, limit: Limit, record_ids: Sequence[bytes]) -> set[bytes]:
         """Return the records that are in a denied compartment. A record that is still queued has no compartment yet."""
         record_states = await self._institution.states(records.RECORDS, record_ids)
@@ -155,11 +164,16 @@ class LedgerLimits:
             CertifiedState(self._rpc, dict(zip(keys, state_values, strict=True))),
             self._institution.clock_ms,
         )
-        if any(state_values):
+        if any(state_values) or any(map(self._links.of, patients)):
             time_ms = max(time_ms, await self._institution.tip_ms())
-        return [
-            await state.judge(partial(_patient_limit, requester, patient, time_ms)) for patient in patients
-        ]
+        limits = []
+        for patient in patients:
+            limit = await state.judge(partial(_patient_limit, requester, patient, time_ms))
+            if not limit.hides_patient and (links := self._links.of(patient)):
+                is_blocked = partial(is_blocked_through, links, requester, patient, time_ms)
+                limit = Limit("gateway.denied") if await state.judge(is_blocked) else limit
+            limits.append(limit)
+        return limits
 
     async def _limits(
         self,

@@ -19,6 +19,7 @@ from aiohttp import hdrs, web
 from consilium.contracts.records.records import RECORDS
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.links import link_warnings
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, PREFIX, PROVENANCE, Institutions, Provenances
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
@@ -131,6 +132,7 @@ class _Reader:
             raise Refused("gateway.bad_request", f"_sort={order[:100]}: only {NEWEST_FIRST} is supported")
         page, next_url = page_of(request, parameters, readable_entries)
         entries = [*(bundle_entry(entry, base) for entry in page), *ignored_entries(parameters.ignored)]
+        entries += await link_warnings(requester, chart)
         bundle = searchset(
             entries, self_of(request), len(readable_entries), next_url, is_incomplete=chart.is_incomplete
         )

@@ -19,6 +19,7 @@ from aiohttp import hdrs, web
 
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, OpenChart
+from consilium.gateway.charts.links import link_warnings
 from consilium.gateway.charts.provenance import NO_INSTITUTIONS, Institutions, Provenances
 from consilium.gateway.charts.shared import opened_anywhere
 from consilium.gateway.core import request_facts
@@ -205,6 +206,8 @@ class _Searcher:
         )
         page = finder.restricted(page) if finder and requester.strict_search else page
         is_incomplete = any(chart.is_incomplete for chart in charts)
+        if len(charts) == 1:
+            warnings = [*warnings, *await link_warnings(requester, *charts)]
         return await fhir_response(
             request, bundle_of(page, base, search_url, cursor, is_incomplete=is_incomplete, warnings=warnings)
         )

@@ -24,6 +24,7 @@ from consilium.client.session import Session
 from consilium.contracts.writing import reasons
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.charts.links import readable_links
 from consilium.gateway.charts.records import ReadChart
 from consilium.gateway.charts.shared import SharedCharts, opened_anywhere
 from consilium.gateway.rest.authentication import TokenResolver
@@ -93,6 +94,7 @@ def routes(
             if chart_read
             else await scope_of(session, requester.purpose, patient, wait=False)
         )
+        linked_accounts = await readable_links(requester, chart_read.chart) if chart_read else []
         return private_json_response(
             {
                 **await asyncio.to_thread(_contents, chart_read, institution),
@@ -102,6 +104,7 @@ def routes(
                 },
                 "incomplete": is_unreachable
                 or (chart_read is not None and (chart_read.is_behind or bool(chart_read.failed))),
+                "linked": [account.hex() for account in linked_accounts],
                 "write_basis": await _has_write_basis(session, institution, patient),
             }
         )

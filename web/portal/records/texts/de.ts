@@ -71,6 +71,8 @@ export default {
   "release.sensitive": "Dieses Dokument bleibt geschützt, weil es ein sensibles Thema erwähnt, als vertraulich gekennzeichnet ist oder zu einem sensiblen Eintrag gehört.",
   "release.pending": "Die Freigabe ist in Ihrer Einrichtung gespeichert und wird wirksam, sobald das Netzwerk sie bestätigt.",
   "release.count": { one: "Das Dokument wurde als allgemein freigegeben.", other: "{count} Dokumente wurden als allgemein freigegeben." },
+  "source.linked": "Diese Person hat eine weitere, verknüpfte Akte. Deren Allergien, Medikamente und andere Einträge stehen nicht hier.",
+  "source.linked.open": "Verknüpfte Akte öffnen",
   "release.waiting": {
     one: "Ein Dokument Ihrer Einrichtung ist noch geschützt. Öffnen Sie es unter „Dokumente“, um es als allgemein freizugeben.",
     other: "{count} Dokumente Ihrer Einrichtung sind noch geschützt. Öffnen Sie sie unter „Dokumente“, um sie als allgemein freizugeben.",

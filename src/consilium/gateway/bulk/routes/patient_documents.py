@@ -14,6 +14,7 @@ from consilium.client.operations.charts.accounting_export import instant
 from consilium.gateway.bulk.docref import SUMMARY_PREFIX, documents, has_summary, summary_reference
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.summary.document import PROFILES, summarize
+from consilium.gateway.charts.links import link_notices, link_warnings
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.gate.token_limits import (
     may_read,
@@ -63,6 +64,7 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
             base=base_of(request),
             generated_ms=dependencies.clock_ms(),
             names=dependencies.names(),
+            notices=await link_notices(requester, chart),
             may_read=lambda resource_type: may_read(requester, resource_type),
         )
         return await fhir_response(request, document)
@@ -91,7 +93,11 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
             for document in matching_documents
             if requester.scopes.covers(document)
         ]
-        bundle_entries = [*entries, *ignored_entries(parameters.ignored)]
+        bundle_entries = [
+            *entries,
+            *ignored_entries(parameters.ignored),
+            *await link_warnings(requester, chart),
+        ]
         bundle = searchset(bundle_entries, self_of(request), len(entries), is_incomplete=chart.is_incomplete)
         return await fhir_response(request, bundle)
 

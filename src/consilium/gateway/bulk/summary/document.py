@@ -12,7 +12,7 @@ Source: HL7 IPS 2.0.0; FHIR R4 documents.html.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from hashlib import blake2b
 from html import escape
 from typing import Any, Final
@@ -60,19 +60,17 @@ def summarize(
     base: str,
     generated_ms: int,
     names: Names = NO_NAMES,
+    notices: Sequence[str] = (),
     may_read: Callable[[str], bool] = lambda resource_type: True,
 ) -> dict[str, Any]:
     """Return the IPS document for a chart. The same chart and time always give the same document.
 
-    `base` is the endpoint's base URL, and `names` are institution names.
+    `base` is the endpoint's base URL, and `names` are institution names. `notices` say what else is missing.
     """
     # The narrative follows references, so it must not see the types that the requester may not read.
     patient = with_required_elements(_patient(chart))
-    caveat = (
-        f"{partial_results.MISSING} {_INCOMPLETENESS_WARNING}"
-        if chart.is_incomplete
-        else _INCOMPLETENESS_WARNING
-    )
+    missing_warnings = [partial_results.MISSING] if chart.is_incomplete else []
+    caveat = " ".join([*missing_warnings, *notices, _INCOMPLETENESS_WARNING])
     status = "preliminary" if chart.is_incomplete else "final"
     chart = OpenChart(chart.patient, [entry for entry in chart if may_read(entry.type)], chart.until_ms)
     sections, unconfirmed_section = populate_sections(chart, generated_ms)

@@ -1,0 +1,67 @@
+"""Carry a patient's erasure to a linked account, and name the linked accounts that it does not reach."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from consilium.appkit.cli.output import Report
+from consilium.client.linking.accounts import as_patient
+from consilium.client.linking.person import accounts_of, describe_unreached
+from consilium.client.operations.charts import charts
+from consilium.client.operations.records import erasure
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.erasure.erasure_types import ErasureBasis
+from consilium.ledger.errors import Refused
+
+
+async def linked_accounts(session: Session, other_wallet: Wallet | None, report: Report) -> list[bytes]:
+    """Return the signer's other accounts. Raises Refused `links.unknown` if `other_wallet` belongs to none of them."""
+    wallets = {wallet.identity: wallet for wallet in (session.wallet, other_wallet) if wallet is not None}
+
+    async def links_in(account: bytes) -> list[bytes] | None:
+        if account not in wallets:
+            return None
+        try:
+            return [link.account for link in await charts.links_in(session, wallets[account], [session.rpc])]
+        except Refused as refusal:
+            report.note(f"the linked accounts of {account.hex()} could not be looked up: {refusal.words}")
+            return None
+
+    accounts = list((await accounts_of(session.identity, links_in)).accounts[1:])
+    if other_wallet is not None and other_wallet.identity not in accounts:
+        raise Refused(
+            "links.unknown",
+            f"accounts {session.identity.hex()} and {other_wallet.identity.hex()} are not linked",
+        )
+    return accounts
+
+
+async def carry_over(
+    session: Session,
+    accounts: Sequence[bytes],
+    other_wallet: Wallet | None,
+    basis: ErasureBasis,
+    report: Report,
+) -> list[dict[str, Any]]:
+    """Erase the linked account whose wallet is given, and return the outcome for each linked account.
+
+    The first erasure is already committed, so a failure here is reported as a note and never raised.
+    """
+    results = []
+    for account in accounts:
+        erasure_id, outcome, reason = None, "not-reached", "order its erasure with its own wallet"
+        if other_wallet is not None and other_wallet.identity == account:
+            try:
+                verdict, _ = await erasure.request(as_patient(session, other_wallet), basis)
+                erasure_id, outcome = verdict.erasure.hex(), str(verdict.outcome)
+            except Refused as refusal:
+                reason = refusal.words
+        report.note(
+            describe_unreached(account, f"keeps its records: {reason}")
+            if erasure_id is None
+            else f"The erasure {erasure_id} of the linked account {account.hex()} has the outcome {outcome}."
+        )
+        results.append({"account": account.hex(), "erasure": erasure_id, "outcome": outcome})
+    return results
