@@ -1,10 +1,12 @@
-"""Apply the ledger's erasures of whole patients to the institution's database."""
+"""Apply the ledger's erasures to the institution's database."""
 
 from __future__ import annotations
 
 from consilium.appkit import plugins
+from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.erasure.retention_rules import retained_by
 from consilium.contracts.kernel import keys
+from consilium.contracts.records import records
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
 from consilium.database import Database
 from consilium.ingest import identity_erasure
@@ -28,6 +30,29 @@ def apply_erasure(database: Database, chain: ChainStore, institution: bytes, pat
         )
 
 
+def erase_copies(database: Database, chain: ChainStore, patient: bytes) -> None:
+    """Erase the applications' copies of a patient's erased records. It is idempotent, and blocks.
+
+    The erasure of a whole patient is left to `apply_erasure`, because retention rules apply to it.
+
+    Raises:
+        Refused: `database.*`.
+    """
+    if ERASED_PATIENTS.get(chain.state, patient) is not None:
+        return
+
+    def is_erased(record_id: bytes) -> bool:
+        record = records.RECORDS.get(chain.state, record_id)
+        return record is not None and records.is_erased(chain.state, record)
+
+    for application, hooks in plugins.privacy_hooks().items():
+        if hooks.erase_copies is not None:
+            for schema in plugins.schemas_of(application):
+                database.prepare(schema)
+            with database.write() as transaction:
+                hooks.erase_copies(transaction, patient, is_erased)
+
+
 def reapply_erasures(database: Database, chain: ChainStore, institution: bytes) -> int:
     """Apply every erasure in the chain's state again after a restore, and return the number of erased patients.
 
@@ -36,7 +61,14 @@ def reapply_erasures(database: Database, chain: ChainStore, institution: bytes) 
     Raises:
         Refused: `database.*`.
     """
-    patient_ids = [key[1:] for _, key, _ in chain.state_rows() if key[:1] == keys.ERASED_PATIENT]
+    patient_ids, patients_with_erasures = [], set()
+    for _, key, value in chain.state_rows():
+        if key[:1] == keys.ERASED_PATIENT:
+            patient_ids.append(key[1:])
+        elif key[:1] == keys.ERASURE:
+            patients_with_erasures.add(ERASURES.decode(value).patient)
     for patient_id in patient_ids:
         apply_erasure(database, chain, institution, patient_id)
+    for patient_id in patients_with_erasures:
+        erase_copies(database, chain, patient_id)
     return len(patient_ids)

@@ -102,6 +102,7 @@ class Institution:
             submitter=submitter,
             clear_other_stores=self._remove_expired,
             erase_patient=None if resources.wallet is None else self._erase_patient,
+            erase_copies=self._erase_copies,
             limits=CustodyLimits(
                 config.storage.unanchored_grace_s * 1_000,
                 config.custodian.release_staleness_max_ms,
@@ -261,6 +262,13 @@ class Institution:
             self.patients.erase(patient)
         if self.database is not None and self._wallet is not None:
             apply_erasure(self.database(), self._chain, self._wallet.identity, patient)
+
+    def _erase_copies(self, patient: bytes) -> None:
+        """Erase the applications' copies of a patient's erased records."""
+        if self.database is not None and self.database.was_created:
+            from consilium.node.app.erasures import erase_copies
+
+            erase_copies(self.database(), self._chain, patient)
 
     def _remove_expired(self) -> None:
         """Remove erased patients' emergency summaries, expired deposits, and expired entries of the lookup log."""

@@ -82,7 +82,7 @@ class Custody:
     """The node's custody facade. Other components use `vault` and `custodian`, which is None without a wallet.
 
     `key` is this node's key. `clear_other_stores` removes erased patients' data from other stores, such as emergency
-    summaries. `erase_patient` applies a whole patient's erasure to the institution's database.
+    summaries. `erase_patient` and `erase_copies` apply whole and partial erasures to the institution's database.
     """
 
     def __init__(
@@ -100,6 +100,7 @@ class Custody:
         clock_ms: Callable[[], int],
         freshness: FreshnessCheck,
         erase_patient: Callable[[bytes], object] | None = None,
+        erase_copies: Callable[[bytes], object] = lambda patient: None,
         next_block: Callable[[], asyncio.Event] = asyncio.Event,
         describe_peer: Callable[[bytes], str] = lambda peer: "",
     ) -> None:
@@ -119,6 +120,7 @@ class Custody:
             forget_share=share_cache.forget,
             clear_other_stores=clear_other_stores,
             erase_patient=erase_patient,
+            erase_copies=erase_copies,
         )
         self._replicator = Replicator(
             institution=institution,

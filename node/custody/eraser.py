@@ -76,7 +76,8 @@ class Eraser:
 
     `institution` is None for an observer, and nothing is attested without a `submitter`. `forget_share` evicts a
     share from memory. `clear_other_stores` removes erased patients' data from other stores, such as emergency
-    summaries. `erase_patient` applies a whole patient's erasure to the institution's database.
+    summaries. `erase_patient` applies a whole patient's erasure to the institution's database, and `erase_copies`
+    applies an erasure of some of a patient's records to it.
     """
 
     def __init__(
@@ -92,6 +93,7 @@ class Eraser:
         forget_share: Callable[[bytes, int], None] = lambda compartment, epoch: None,
         clear_other_stores: Callable[[], object] = lambda: None,
         erase_patient: Callable[[bytes], object] | None = None,
+        erase_copies: Callable[[bytes], object] = lambda patient: None,
     ) -> None:
         self._institution = institution
         self._chain = chain
@@ -103,6 +105,7 @@ class Eraser:
         self._forget_share = forget_share
         self._clear_other_stores = clear_other_stores
         self._erase_patient = erase_patient
+        self._erase_copies = erase_copies
         self._erased_count, self._scrubbed_count = 1, 0
         """Counters of erasures and of scrubbed erasures. They start unequal, in case a crash interrupted a scrub."""
         self._rounds = 0
@@ -124,11 +127,7 @@ class Eraser:
         share_count = self._erase_shares(erasure_event)
         erasure = ERASURES.get(self._chain.state, erasure_event.erasure)
         # The database may know a patient for whom this institution holds no record and owes no attestation.
-        concerns_database = (
-            self._erase_patient is not None
-            and erasure_event.records is None
-            and erasure_event.compartment is None
-        )
+        concerns_database = self._erase_patient is not None and erasure_event.records is None
         if erasure is not None and (self._institution in erasure.missing or concerns_database):
             self._pending_erasures.add(erasure_event.erasure)
         _log.info(
@@ -319,12 +318,11 @@ class Eraser:
 
     def _erase_patients(self, erasure_ids: Sequence[bytes]) -> None:
         for erasure_state in (ERASURES.get(self._chain.state, erasure_id) for erasure_id in erasure_ids):
-            is_whole_patient = (
-                erasure_state is not None
-                and erasure_state.records is None
-                and erasure_state.compartment is None
-            )
-            if erasure_state is not None and is_whole_patient and self._erase_patient is not None:
+            if erasure_state is None:
+                continue
+            if erasure_state.records is not None or erasure_state.compartment is not None:
+                self._erase_copies(erasure_state.patient)
+            elif self._erase_patient is not None:
                 self._erase_patient(erasure_state.patient)
 
     def _needs_attestation(self, erasure_id: bytes) -> bool:

@@ -235,6 +235,8 @@ async def test_a_cds_hooks_jwt_acts_as_its_user_and_a_card_override_is_saved_in_
         one["resource"]["severity"]: one["resource"] for one in found if one["search"]["mode"] == "match"
     }
     assert [one["meta"]["versionId"] for one in issues.values()] == ["1", "1"]
+    # The sources are another institution's records, which the doctor's colleagues may not read.
+    assert not [issue for issue in issues.values() if {"detail", "reference"} & set(issue)]
     (mitigation,) = issues["high"]["mitigation"]
     assert mitigation["action"]["text"].endswith("Desensitised in March")
     assert mitigation["author"]["identifier"]["value"] == south.doctor.wallet.identity.hex()
@@ -258,6 +260,33 @@ async def test_a_cds_hooks_jwt_acts_as_its_user_and_a_card_override_is_saved_in_
     )
     assert files
     assert not any(text in raw for raw in files for text in (b"penicillin", b"CYP2C19", b"Desensitised"))
+
+
+async def test_linked_accounts_share_their_alerts_and_blocks(south):
+    first, second = await Patient.new(south.cluster), await Patient.new(south.cluster, allergy())
+    north, request = south.cluster.session(NORTH), hook(first.id, ORDERS[0])
+    await sdk.linking.link(north, first.wallet, second.wallet, vaults=south.cluster.clients)
+    await first.consent()
+    doctor = south.cluster.session(SOUTH, south.doctor.wallet)
+
+    (card,) = await LOCAL_POLL.poll(
+        lambda: cards_for(south.doctor, request), lambda cards: second.id in json.dumps(cards)
+    )
+    assert f"linked account {second.id}, which was not checked" in card["detail"]
+    assert second.id in (await south.doctor.get(f"/fhir/AllergyIntolerance?patient={first.id}")).text
+    assert second.id in (await advise(doctor, first.wallet.identity, ORDERS[:1]))[0].to_json()["detail"]
+
+    await second.consent()
+    (card,) = await settled(south.doctor, request, ["allergy"])
+    assert "in a linked account" in json.dumps(card)
+    assert [card.kind for card in await advise(doctor, first.wallet.identity, ORDERS[:1])] == ["allergy"]
+
+    await first.consent(doctor.identity, effect="deny")
+    path = f"/fhir/AllergyIntolerance?patient={second.id}"
+    assert (
+        await LOCAL_POLL.poll(lambda: south.doctor.get(path), lambda reply: reply.status != 200)
+    ).status == 403
+    assert (await south.service.get(path)).status == 200
 
 
 async def test_invalid_tokens_and_requests_are_refused(south):

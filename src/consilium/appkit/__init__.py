@@ -10,7 +10,7 @@ from consilium.appkit import errors  # noqa: F401 (declares the package's error 
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
-    from consilium.appkit import demo_actors, hooks, plugins, sensitive_terms, staff_actions
+    from consilium.appkit import demo_actors, hooks, plugins, sensitive_terms, sensitivity, staff_actions
     from consilium.appkit.active_items import Standing, standing as active_items_of
     from consilium.appkit.cli import (
         completion,
@@ -292,6 +292,7 @@ __all__ = [
     "require_known",
     "say",
     "sensitive_terms",
+    "sensitivity",
     "sheet",
     "signed",
     "staff_actions",
@@ -320,6 +321,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "plugins": ("all_offered", "missing_libraries", "offered"),
     "qr": ("PICTURES", "draw", "inline", "shown"),
     "sensitive_terms": ("categories_in", "is_sensitive", "report"),
+    "sensitivity": ("UNCLASSIFIED", "categories_of", "readable", "security_labels"),
     "staff_actions": ("Act",),
     "tag_reports": ("lookups", "unlinked"),
 }

@@ -23,8 +23,11 @@ class PrivacyHooks:
             out secrets that authorise anything.
         account: Yields the disclosures that the stores show. The patient sees those that are not in the institution's
             disclosure log as unproven. Pass None if the stores show none.
+        erase_copies: Deletes the stores' copies of chart records after an erasure of records or of a category. Its
+            third argument returns whether the record with an id is erased. It must be idempotent.
     """
 
     erase: Callable[[DatabaseTransaction, bytes], None] | None
     export: Callable[[DatabaseTransaction, bytes], Iterable[tuple[str, object]]]
     account: Callable[[DatabaseTransaction, bytes], Iterable[Disclosure]] | None
+    erase_copies: Callable[[DatabaseTransaction, bytes, Callable[[bytes], bool]], None] | None = None

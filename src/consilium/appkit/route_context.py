@@ -132,7 +132,16 @@ class Context(JobContext, Protocol):
     async def visible(self, accounts: Collection[bytes], *, completely: bool = False) -> set[bytes]:
         """Return the patients whom a list may show: those who are not erased and have not denied the caller.
 
-        Use `completely` for data that may be sensitive. It also drops patients who have denied only some categories.
+        Use `completely` for unclassified data. It also drops patients who withhold only some categories.
+        """
+
+    async def withheld_categories(
+        self, accounts: Collection[bytes], resource_type: str | None = None
+    ) -> dict[bytes, frozenset[int]]:
+        """Return the sensitivity categories that the caller may not see, for each patient who has any.
+
+        They are those that the patient has denied to the caller or has not shared with the calling app, and those in
+        which the caller's roles may not read `resource_type`. `sensitivity.readable` applies them to a list.
         """
 
     async def chart(self, patient: bytes, *types: str) -> list[dict[str, Any]]:

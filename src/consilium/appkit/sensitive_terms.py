@@ -5,12 +5,14 @@ The answer depends only on the term, so it reveals nothing about any patient.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
-from typing import Final
+from typing import Any, Final
 
 from consilium.formats import strict
 from consilium.formats.terminology import RXNORM, SNOMED, Matcher, Tables
+from consilium.ingest.classification.classifier import classify
+from consilium.ingest.classification.links import SourcedResource
 from consilium.ingest.classification.table import network_table
 from consilium.ingest.classification.word_search import sensitive_words
 
@@ -33,6 +35,11 @@ def is_sensitive(term: str, kinds: tuple[str, ...], tables: Tables) -> bool:
 def categories_in(text: str) -> set[int]:
     """Return the sensitivity categories (`contracts.api.classes`) whose keywords occur in a text."""
     return set(sensitive_words(text))
+
+
+def categories_of_resource(resource: Mapping[str, Any]) -> set[int]:
+    """Return the sensitivity categories in which an import would file a FHIR resource."""
+    return set(classify([SourcedResource(None, resource)])[0].classes)
 
 
 def report(terms: Iterable[str], kinds: tuple[str, ...], tables: Tables) -> None:

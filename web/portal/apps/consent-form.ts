@@ -18,7 +18,7 @@ const DEFAULT_HOURS = 30 * 24;
 
 /** Describes a scope. A category has its own label only for its own type, because the label does not name the type. */
 function choiceText({ type, restriction }: Choice): string {
-  const whole = has(`apps.type.${type}`) ? t(`apps.type.${type}`) : type;
+  const whole = has(`apps.type.${type}`) ? t(`apps.type.${type}`) : type.startsWith("__") ? t("apps.permission", { name: type.slice(2) }) : type;
   if (!restriction) return whole;
   const key = `apps.category.${type}.${/^category=(?:[^&,|]*\|)?([\w-]+)$/.exec(restriction)?.[1]}`;
   return has(key) ? t(key) : t("apps.restricted", { type: whole, restriction });

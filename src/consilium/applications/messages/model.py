@@ -123,6 +123,7 @@ class Thread(msgspec.Struct, frozen=True, kw_only=True):
         last_reply: The number of the team's last message, or 0.
         read: The number of the last message that each person on the patient's side has read.
         handler: The staff member who handles the thread.
+        is_hidden: Whether the patient or the team has hidden the thread from all representatives.
     """
 
     id: str
@@ -138,6 +139,11 @@ class Thread(msgspec.Struct, frozen=True, kw_only=True):
     read: dict[str, int] = {}
     handler: Writer | None = None
     is_done: bool = False
+    is_hidden: bool = False
+
+    def hidden(self) -> Thread:
+        """Return a copy of the thread that no representative may read."""
+        return msgspec.structs.replace(self, is_shared=False, representative=None, is_hidden=True)
 
     def is_open_to(self, representative: bytes, capacity: str) -> bool:
         """Return whether one of the patient's current representatives may read and answer the thread."""

@@ -6,7 +6,7 @@ import base64
 from collections.abc import Iterator
 
 from consilium.appkit import PrivacyHooks
-from consilium.applications.messages.database import files, teams, threads, tips
+from consilium.applications.messages.database import erasure, files, teams, threads, tips
 from consilium.database import DatabaseTransaction
 
 
@@ -37,4 +37,4 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
         yield "health tips", {"opted_in": subscription.is_on}
 
 
-PRIVACY = PrivacyHooks(erase=None, export=export, account=None)
+PRIVACY = PrivacyHooks(erase=None, export=export, account=None, erase_copies=erasure.erase_filed)

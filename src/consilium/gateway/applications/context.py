@@ -13,8 +13,10 @@ from consilium.appkit.staff_actions import Desk
 from consilium.client.rpc import Committed
 from consilium.client.session import Keep, Session
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.contracts.kernel.classes import GENERAL
 from consilium.database import Database
 from consilium.formats.fhir.values import parts
+from consilium.gateway.applications import categories
 from consilium.gateway.applications.idempotency import Attempt
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.core import request_facts
@@ -170,11 +172,26 @@ class RouteContext(ApplicationContext):
         ledger's access rules.
         """
         covered_accounts = covered_patients(self._requester, accounts)
-        gate = self.services.gate
-        find_withheld = gate.limited_patients if completely else gate.hidden_patients
-        hidden_accounts = await find_withheld(self._requester, covered_accounts)
+        hidden_accounts = (
+            set(await self.withheld_categories(covered_accounts))
+            if completely
+            else await self.services.gate.hidden_patients(self._requester, covered_accounts)
+        )
         request_facts.report_access(hidden=hidden_accounts if len(accounts) == 1 else ())
         return set(covered_accounts) - hidden_accounts
+
+    async def withheld_categories(
+        self, accounts: Collection[bytes], resource_type: str | None = None
+    ) -> dict[bytes, frozenset[int]]:
+        """Return the sensitivity categories that the caller may not see, for each patient who has any."""
+        withheld_by_patient = await categories.withheld_categories(
+            self, self.services.gate, self._requester, accounts, resource_type
+        )
+        hidden_accounts = [
+            account for account, withheld in withheld_by_patient.items() if GENERAL in withheld
+        ]
+        request_facts.report_access(hidden=hidden_accounts if len(accounts) == 1 else ())
+        return withheld_by_patient
 
     async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:
         """Return the names in the institution's own Patient resources."""

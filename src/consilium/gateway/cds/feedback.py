@@ -16,6 +16,7 @@ import msgspec
 import structlog
 from prometheus_client import CollectorRegistry, Counter
 
+from consilium.appkit import sensitivity
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.formats import dates
 from consilium.formats.decision_support import Card
@@ -45,10 +46,6 @@ OVERRIDE_REASONS: Final = [
 _ACT_CODES: Final = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
 _ISSUE_CODES: Final = {"allergy": "ALGY", "duplicate": "DUPTHPY", "interaction": "DRG"}
 _SEVERITIES: Final = {"critical": "high", "warning": "moderate", "info": "low"}
-_ALL_SENSITIVITIES: Final = ("ADOL", "ETH", "GDIS", "HIV", "PRS", "PSY", "SDV", "SEX")
-"""The sensitivity labels for the override of a CDS card that derives from a sensitive record. The override gets every
-label, because the reader does not know that record's category.
-"""
 _SENDER: Final = "decision support"
 """The sender name under which overrides are written. It contains a space, so it cannot equal a SMART client id."""
 
@@ -56,7 +53,10 @@ _log = structlog.get_logger("gateway")
 
 
 class ShownCard(msgspec.Struct, frozen=True, array_like=True):
-    """The details of a card that are needed to record its override."""
+    """The details of a card that are needed to record its override.
+
+    `is_local` is true if all of its sources are the institution's own records in the patient's account.
+    """
 
     kind: str
     indicator: str
@@ -65,6 +65,7 @@ class ShownCard(msgspec.Struct, frozen=True, array_like=True):
     digest: str
     sources: list[str]
     is_sensitive: bool
+    is_local: bool = False
 
 
 class ShownResponse(msgspec.Struct, frozen=True, array_like=True):
@@ -103,7 +104,7 @@ class Overrides:
     ) -> list[dict[str, Any]]:
         """Return the cards as JSON with their ids. If they cannot be stored, they are returned without ids."""
         response_id = UUID(bytes=secrets.token_bytes(15) + b"\0", version=4)
-        shown_cards = [_shown_card(card, chart.is_sensitive(card)) for card in cards]
+        shown_cards = [_shown_card(card, chart, patient, self._services.session.identity) for card in cards]
         shown_response = ShownResponse(
             requester.sender, user_id, requester.session.identity, patient, shown_cards
         )
@@ -153,7 +154,11 @@ def unknown_card(outcome: Outcome) -> Refused:
 
 
 def detected_issue(response: ShownResponse, card: ShownCard, outcome: Outcome) -> dict[str, Any]:
-    """Return the record of an override. Raises Refused `gateway.bad_request`."""
+    """Return the record of an override. Raises Refused `gateway.bad_request`.
+
+    All of the institution's clinicians can read it, so it refers to the card's sources and does not quote them. It
+    names the rule, which implies their content, only if those clinicians can read the sources too.
+    """
     try:
         outcome_time = dates.format_instant(dates.to_ms(dates.parse_datetime(outcome.outcome_timestamp)))
     except (ValueError, OverflowError):
@@ -182,29 +187,36 @@ def detected_issue(response: ShownResponse, card: ShownCard, outcome: Outcome) -
         "severity": _SEVERITIES[card.indicator],
         "patient": {"reference": f"Patient/{response.patient.hex()}"},
         "identifiedDateTime": outcome_time,
-        "detail": f"{card.summary}. Rule: {card.rule}.",
         "mitigation": [{"action": action, "date": outcome_time, "author": clinician}],
     }
-    if card.digest:
-        issue["reference"] = f"urn:sha256:{card.digest}"
+    if card.is_local and not card.is_sensitive:
+        issue["detail"] = f"{card.summary}. Rule: {card.rule}." if card.summary else f"Rule: {card.rule}."
+        if card.digest:
+            issue["reference"] = f"urn:sha256:{card.digest}"
     if card.sources:
         records = [
             {"identifier": {"system": "urn:consilium:record", "value": record_id}}
             for record_id in card.sources
         ]
         issue["evidence"] = [{"detail": records}]
-    if card.is_sensitive:
-        issue["meta"] = {
-            "security": [{"system": _ACT_CODES, "code": sensitivity} for sensitivity in _ALL_SENSITIVITIES]
-        }
+    if card.is_sensitive:  # A reader does not know a record's category.
+        issue["meta"] = {"security": sensitivity.security_labels(sensitivity.UNCLASSIFIED)}
     return issue
 
 
-def _shown_card(card: Card, is_sensitive: bool) -> ShownCard:
-    sources = [chart_record.record for chart_record in card.records if chart_record.record]
-    summary = one_line(card.summary, SUMMARY_CHARS_MAX)
+def _shown_card(card: Card, chart: ReadableChart, patient: bytes, institution: bytes) -> ShownCard:
+    entries = [chart.entries[chart_record] for chart_record in card.records]
+    # A reference to a linked account's record would reveal the link.
+    sources = [entry.record.hex() for entry in entries if entry.record and entry.patient == patient]
     return ShownCard(
-        card.kind, card.indicator, summary, card.rule.id, card.rule.digest, sources, is_sensitive
+        card.kind,
+        card.indicator,
+        "" if entries else one_line(card.summary, SUMMARY_CHARS_MAX),
+        card.rule.id,
+        card.rule.digest,
+        sources,
+        chart.is_sensitive(card),
+        is_local=all((entry.author, entry.patient) == (institution, patient) for entry in entries),
     )
 
 

@@ -62,10 +62,14 @@ CATEGORIES: Final[Mapping[str, Sequence[str]]] = {
 }
 """The categories that are offered instead of a whole resource type."""
 _PREFIX: Final = f"{scopes.PATIENT}/"
+_DATA_PREFIXES: Final = (_PREFIX, scopes.PERMISSION)
 
 
 class Choice(msgspec.Struct, frozen=True):
-    """A scope that the patient can grant, with the narrower scopes that they can grant instead."""
+    """A scope that the patient can grant, with the narrower scopes that they can grant instead.
+
+    `type` is a resource type, or the whole scope if it is an application's permission.
+    """
 
     scope: str
     type: str
@@ -100,13 +104,18 @@ class _Scope(NamedTuple):
 
 def choices_for(allowed_scope: str) -> tuple[Choice, ...]:
     """Return the choices for a requested scope string that the client's registration has already narrowed."""
-    return _choice_tree([_parse(scope) for scope in allowed_scope.split() if scope.startswith(_PREFIX)])
+    requested_scopes = dict.fromkeys(allowed_scope.split())
+    return (
+        *_choice_tree([_parse(scope) for scope in requested_scopes if scope.startswith(_PREFIX)]),
+        *(Choice(scope, scope, "", ()) for scope in requested_scopes if scope.startswith(scopes.PERMISSION)),
+    )
 
 
 def granted_scope(allowed_scope: str, chosen_scopes: Sequence[str]) -> str:
     """Return the scope string that results from the patient's choice.
 
-    The patient chooses the resource scopes and `offline_access`. The other scopes are granted as requested.
+    The patient chooses the resource scopes, the applications' permissions and `offline_access`. The other scopes give
+    only the account's id, and are granted as requested.
 
     Raises:
         Refused: `gateway.bad_request` if a chosen scope was not offered, or if nothing would be granted.
@@ -117,13 +126,13 @@ def granted_scope(allowed_scope: str, chosen_scopes: Sequence[str]) -> str:
         if scope not in offered_scopes:
             raise Refused("gateway.bad_request", f"the application did not request the scope {scope[:200]}")
     if scopes.OPENID not in requested_scopes and not any(
-        chosen_scope.startswith(_PREFIX) for chosen_scope in chosen_scopes
+        chosen_scope.startswith(_DATA_PREFIXES) for chosen_scope in chosen_scopes
     ):
         raise Refused("gateway.bad_request", "choose at least one resource scope, or decline the request")
     fixed_scopes = [
         requested_scope
         for requested_scope in requested_scopes
-        if requested_scope != scopes.OFFLINE and not requested_scope.startswith(_PREFIX)
+        if requested_scope != scopes.OFFLINE and not requested_scope.startswith(_DATA_PREFIXES)
     ]
     return " ".join(dict.fromkeys([*fixed_scopes, *chosen_scopes]))
 

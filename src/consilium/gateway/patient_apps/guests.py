@@ -7,6 +7,7 @@ recipient could forward it. The patient therefore also signs the approval.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import partial
 from typing import Annotated, Final, NamedTuple
 
@@ -34,6 +35,7 @@ people.
 """
 
 _TAG: Final = Tag("consilium/app-approval/1")
+_ROOT_BYTES: Final = 32
 
 
 class Approval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -54,9 +56,15 @@ class Approval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     signature: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{128}\Z")]
 
 
+class GuestSession(Session):
+    """A guest's session. `categories` has the sensitivity category of each shared compartment, if it is known."""
+
+    categories: Mapping[bytes, int]
+
+
 class Guest(NamedTuple):
-    """The guest identity that an application reads as. `sealed_root` is its wallet's root, encrypted to the
-    institution.
+    """The guest identity that an application reads as. `sealed_root` is its wallet's root, followed by the shared
+    compartments' categories, encrypted to the institution. Earlier releases stored only the root.
     """
 
     identity: bytes
@@ -106,7 +114,10 @@ async def approved_guest(institution_session: Session, request_id: str, approval
 
     if not await CertifiedState(institution_session.rpc).judge(is_valid):
         raise Refused("gateway.bad_request", "the link is not an active link of the patient who signed")
-    sealed_root = boxes.seal_to(institution_session.wallet.encryption_public, wallet.root)
+    categories = {shared.compartment: shared.class_code for shared in opened_link.shared.compartments}
+    sealed_root = boxes.seal_to(
+        institution_session.wallet.encryption_public, wallet.root + msgspec.msgpack.encode(categories)
+    )
     return Guest(wallet.identity, patient, sealed_root, opened_link.not_after_ms)
 
 
@@ -118,8 +129,10 @@ async def guest_session(institution_session: Session, store: Store, grant: Grant
     Raises:
         Refused: `gateway.unreachable` if the ledger's state cannot be read.
     """
-    wallet = Wallet.of_root(
-        boxes.open_sealed(institution_session.wallet.encryption, grant.guest_key), "app", "guest"
+    plaintext = boxes.open_sealed(institution_session.wallet.encryption, grant.guest_key)
+    wallet, encoded_categories = (
+        Wallet.of_root(plaintext[:_ROOT_BYTES], "app", "guest"),
+        plaintext[_ROOT_BYTES:],
     )
     try:
         check_ended = partial(_has_ended, wallet, grant.patient or b"", institution_session.clock_ms)
@@ -133,12 +146,16 @@ async def guest_session(institution_session: Session, store: Store, grant: Grant
     if has_ended:
         await store.database.run(store.end, grant)
         return None
-    return Session(
+    session = GuestSession(
         institution_session.rpc,
         institution_session.genesis,
         wallet,
         clock_ms=lambda: institution_session.clock_ms,
     )
+    session.categories = (
+        msgspec.msgpack.decode(encoded_categories, type=dict[bytes, int]) if encoded_categories else {}
+    )
+    return session
 
 
 def _has_ended(guest_wallet: Wallet, patient: bytes, time_ms: int, state: StateReader) -> bool | None:

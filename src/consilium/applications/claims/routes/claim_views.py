@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from consilium.appkit import Context, Response, RouteError
+from consilium.appkit import Context, Response, RouteError, sensitivity
 from consilium.applications.claims.cli import tables
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.tables import ClaimStatus
@@ -63,23 +63,44 @@ async def summary_response(claims_context: ClaimsContext, claim: KnownClaim) -> 
 async def require_visible(context: Context, patient: bytes) -> None:
     """Raise Refused `claims.not_permitted` if the patient is erased or has denied the caller."""
     if patient not in await context.visible([patient]):
-        raise RouteError(NOT_PERMITTED("the patient is erased, or has denied you access"), 403)
+        raise _not_permitted()
+
+
+def categories_of(claim: KnownClaim) -> frozenset[int]:
+    """Return the sensitivity categories of a claim and of the payers' responses to it. This blocks."""
+    replies = [*claim.text.earlier, *filter(None, [claim.reply])]
+    return sensitivity.categories_of(claim.text.bill.document, *(signed.reply.document for signed in replies))
+
+
+async def readable_claims(
+    context: Context, claims_context: ClaimsContext, claims: Sequence[KnownClaim]
+) -> dict[bytes, bytes]:
+    """Return the patient of each claim that the caller may see, by the claim's id."""
+    patients_by_claim = await patients_of(claims_context, claims)
+    covered_claims = [claim for claim in claims if claim.id in patients_by_claim]
+    permitted_claims = await sensitivity.readable(
+        context, covered_claims, lambda claim: patients_by_claim[claim.id], categories_of, "Claim"
+    )
+    return {claim.id: patients_by_claim[claim.id] for claim in permitted_claims}
 
 
 async def claim_for(context: Context, claims_context: ClaimsContext, claim_reference: str) -> KnownClaim:
     """Look up a claim that the caller may see. Raises Refused `claims.unknown_claim`, `claims.not_permitted`."""
     claim = await claims_context.claim(claim_reference)
-    for patient in (await patients_of(claims_context, [claim])).values():
-        await require_visible(context, patient)
+    patient = (await patients_of(claims_context, [claim])).get(claim.id)
+    if not await sensitivity.readable(context, [claim], lambda _: patient, categories_of, "Claim"):
+        raise _not_permitted()
     return claim
 
 
 async def only_visible(
     context: Context, claims_context: ClaimsContext, statuses: Sequence[ClaimStatus]
 ) -> tuple[list[ClaimStatus], list[bytes]]:
-    """Return the claims whose patients the caller may see, and those patients."""
-    patients_by_claim = await patients_of(claims_context, (status.claim for status in statuses))
-    visible_patients = await context.visible(set(patients_by_claim.values()))
-    return [
-        status for status in statuses if patients_by_claim.get(status.claim.id) in visible_patients
-    ], sorted(visible_patients)
+    """Return the claims that the caller may see, and their patients."""
+    patients_by_claim = await readable_claims(context, claims_context, [status.claim for status in statuses])
+    visible_statuses = [status for status in statuses if status.claim.id in patients_by_claim]
+    return visible_statuses, sorted(set(patients_by_claim.values()))
+
+
+def _not_permitted() -> RouteError:
+    return RouteError(NOT_PERMITTED("the patient is erased, or has denied you access"), 403)

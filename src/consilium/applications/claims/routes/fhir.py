@@ -27,7 +27,7 @@ from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model.documents import Bill, Reply
 from consilium.applications.claims.routes import fhir_answers as answers
 from consilium.applications.claims.routes.access import ADJUDICATE, BILL, PAY, READ
-from consilium.applications.claims.routes.claim_views import claim_for, require_visible
+from consilium.applications.claims.routes.claim_views import claim_for, readable_claims, require_visible
 from consilium.applications.claims.routes.fhir_answers import naming_fields, reporting_notes
 from consilium.applications.claims.routes.service import ClaimsService, office_of, patients_of, service_of
 from consilium.applications.claims.workflows import eligibility, members
@@ -131,6 +131,8 @@ async def explain_patient(context: Context, request: Request) -> Response:
             claim for cover in tables.covers_of(patient_id) for claim in tables.on_cover(cover.view.look)
         ]
     )
+    readable_ids = await readable_claims(context, office, claims)
+    claims = [claim for claim in claims if claim.id in readable_ids]
     return Response(answers.bundle(await answers.explanations(office, claims)), patients=[patient_id])
 
 

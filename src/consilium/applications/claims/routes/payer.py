@@ -21,9 +21,14 @@ from consilium.applications.claims.model.documents import Reply, Word
 from consilium.applications.claims.model.plan_terms import read as read_plan
 from consilium.applications.claims.model.totals import in_words
 from consilium.applications.claims.routes.access import ADJUDICATE, COVER, PAY, READ
-from consilium.applications.claims.routes.claim_views import ClaimSummary, claim_for, summary_response
+from consilium.applications.claims.routes.claim_views import (
+    ClaimSummary,
+    claim_for,
+    readable_claims,
+    summary_response,
+)
 from consilium.applications.claims.routes.provider import LISTED_MAX
-from consilium.applications.claims.routes.service import office_of, patients_of, service_of
+from consilium.applications.claims.routes.service import office_of, service_of
 from consilium.applications.claims.workflows.payer import AmountDue, review_reason
 from consilium.applications.claims.workflows.payer_match import institution_names, require_own_coverage
 from consilium.contracts.api import DOCUMENT_BYTES_MAX
@@ -215,23 +220,18 @@ async def payments_response(
 ) -> Response:
     """Build the JSON response for a list of payments.
 
-    A payment line omits its claim number if the caller may not see that claim's patient.
+    A payment line omits its claim number if the caller may not see that claim.
     """
     claim_ids = {claim_id for payment in known_payments for claim_id in payment.claims}
     claims = await office.book.query(
         lambda claim_tables: [claim for claim_id in claim_ids if (claim := claim_tables.claim(claim_id))]
     )
-    patient_ids_by_claim = await patients_of(office, claims)
-    visible_patients = await context.visible(set(patient_ids_by_claim.values()))
-    claims_by_id = {
-        known_claim.id: known_claim
-        for known_claim in claims
-        if patient_ids_by_claim.get(known_claim.id) in visible_patients
-    }
+    patients_by_claim = await readable_claims(context, office, claims)
+    claims_by_id = {claim.id: claim for claim in claims if claim.id in patients_by_claim}
     payments = [
         msgspec.convert(tables.payment_value(payment, claims_by_id), Payment) for payment in known_payments
     ]
-    return Response(payments, patients=sorted(visible_patients))
+    return Response(payments, patients=sorted(set(patients_by_claim.values())))
 
 
 def _limit_approval(reply: Reply, amount: str) -> Reply:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 
-from consilium.appkit import Context, Job, JobContext, Request, Response, Route, RouteError
+from consilium.appkit import Context, Job, JobContext, Request, Response, Route, RouteError, sensitivity
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.queries import find_payment
 from consilium.applications.claims.cli.tables import ClaimStatus
@@ -91,7 +91,7 @@ async def receive(context: Context, request: Request) -> Response:
     ):
         _require_allowed(context, transaction)
     directory = Directory(context.settings, await institution_names(context.session))
-    exchange = Exchange(await service_of(context), context.visible, set(), directory)
+    exchange = Exchange(await service_of(context), context.visible, set(), directory, context)
     try:
         response_body = await interchanges.answer_file(exchange, parsed_interchanges)
     except Refused as refusal:
@@ -135,7 +135,7 @@ async def one_claim(context: Context, request: Request) -> Response:
 
 
 async def payment_advice(context: Context, request: Request) -> Response:
-    """Write a payment as an 835. If the caller may not see a claim's patient, the 835 omits that claim but still
+    """Write a payment as an 835. If the caller may not see a claim, the 835 omits that claim but still
     includes its amount in the total.
     """
     office = await office_of(context)
@@ -190,13 +190,20 @@ async def queue_status(context: Context, request: Request) -> Response:
     patient_ids_by_card = {
         card_code: cover.text.person for card_code, cover in covers_by_card.items() if cover is not None
     }
-    visible_patients = await context.visible(set(patient_ids_by_card.values()))
+    readable_claims = await sensitivity.readable(
+        context,
+        [claim for claim in rejected_claims if claim.look in patient_ids_by_card],
+        lambda claim: patient_ids_by_card[claim.look],
+        lambda claim: sensitivity.categories_of(claim.document),
+        "Claim",
+    )
     rejections = [
         RejectedClaim(claim.control, claim.number, claim.patient, *claim.error)
-        for claim in rejected_claims
-        if claim.error is not None and patient_ids_by_card.get(claim.look) in visible_patients
+        for claim in readable_claims
+        if claim.error is not None
     ]
-    return Response(QueueStatus(*counts, rejections), patients=sorted(visible_patients))
+    patients = sorted({patient_ids_by_card[claim.look] for claim in readable_claims})
+    return Response(QueueStatus(*counts, rejections), patients=patients)
 
 
 async def dismiss(context: Context, request: Request) -> None:
@@ -309,7 +316,7 @@ async def _write_advice(
 async def _stamp(
     context: Context, transaction_type: bytes, subject_ids: Sequence[bytes], count: int
 ) -> tuple[int, datetime]:
-    exchange = Exchange(await service_of(context), context.visible, set())
+    exchange = Exchange(await service_of(context), context.visible, set(), context=context)
     return await exchange.stamp(hashlib.sha256(b"".join((transaction_type, *subject_ids))).digest(), count)
 
 

@@ -8,11 +8,14 @@ from datetime import timedelta
 import pytest
 import pytest_asyncio
 
+from consilium import sdk
 from consilium.applications.claims.tests.gateways import APP, ok, partners_on
 from consilium.applications.claims.tests.routes_fhir_fixtures import NUMBERS, SUBMIT, claim, item
 from consilium.applications.claims.tests.x12_messages import DAY, TODAY, Person
+from consilium.contracts.kernel.classes import HIV
 from consilium.ingest.validation.structure import check_resource
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.application_gateway import LOCAL_POLL
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), pytest.mark.timeout(300)]
 
@@ -189,3 +192,29 @@ async def test_billing_needs_its_own_scope(partners):
     assert (await filer.post(SUBMIT, claim(card, "F-6"))).status == 403
     assert (await partners.clinic.post(f"{APP}/payments", {})).status == 403
     assert await partners.state("F-6") is None
+
+
+async def test_a_denied_category_hides_the_claims_in_it(partners):
+    card, cluster = await partners.insure(Person("F8", "Hal")), partners.cluster
+    clerk = await partners.gateway.person("Pat", "claims.billing-clerk")
+    concept = {"coding": [{"system": "http://hl7.org/fhir/sid/icd-10-cm", "code": "B20"}]}
+    diagnosis = [{"sequence": 1, "diagnosisCodeableConcept": concept}]
+    ok(await partners.clinic.post(SUBMIT, claim(card, "F-8", diagnosis=diagnosis)))
+    ok(await partners.clinic.post(SUBMIT, claim(card, "F-9", item("99214", day=DAY - timedelta(days=1)))))
+    await partners.decide("F-8")
+    assert "B20" in ok(await clerk.get("/fhir/Claim/F-8/$explanation-of-benefit")).text
+
+    wallet = await sdk.records.open_compartments(
+        cluster.session(1, card["wallet"]), card["wallet"], cluster.session(1).identity, lambda _: None
+    )
+    patient = cluster.session(1, wallet)
+    compartments = [(await sdk.records.class_map_from(patient, wallet)).compartment(HIV)]
+    options = {"not_after_ms": sdk.consent.FOREVER, "effect": "deny", "compartments": compartments}
+    await sdk.consent.grant(patient, clerk.wallet.identity, ["TREAT", "HPAYMT"], **options)
+    reply = await LOCAL_POLL.poll(lambda: clerk.get(f"{APP}/claims/F-8"), lambda reply: reply.status != 200)
+    assert reply.code == "claims.not_permitted"
+    assert (await clerk.get("/fhir/Claim/F-8/$explanation-of-benefit")).status == 403
+    assert "B20" not in ok(await clerk.get(f"/fhir/Patient/{card['account']}/$explanation-of-benefit")).text
+    assert (await clerk.get(f"{APP}/desk/claims/F-8")).status == 404
+    ok(await clerk.get(f"{APP}/desk/claims/F-9"))
+    ok(await partners.clinic.get(f"{APP}/claims/F-8"))

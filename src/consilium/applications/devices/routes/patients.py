@@ -215,7 +215,7 @@ async def assign(context: Context, request: Request) -> Response:
     body: Assignment = request.value
     session, (database, owner, _) = context.session, await start_monitoring(context)
     patient, category = await context.account(body.patient), assignment.category_code(body.category)
-    if patient is None or not await context.visible([patient]):
+    if patient is None or not await context.visible([patient], completely=True):
         raise RouteError(NOT_A_PATIENT("no patient has this record number"), 422, field="patient")
     await assignment.require_patient(session, patient)
     if body.plan:

@@ -96,6 +96,11 @@ def piece(transaction: DatabaseTransaction, thread: Thread, sha256: str, piece_n
     return transaction.decrypt(row.content)
 
 
+def delete(transaction: DatabaseTransaction, thread: Thread, sha256: str) -> None:
+    """Delete one of a thread's attachments."""
+    transaction.execute(FILES.delete().where(FILES.c.key == _key(transaction, thread, sha256)))
+
+
 def pieces_of(attachment: Attachment) -> range:
     """Return the numbers of an attachment's pieces."""
     return range(-(-attachment.size // PIECE_BYTES))

@@ -81,11 +81,14 @@ def messages_of(transaction: DatabaseTransaction, thread: Thread) -> list[Messag
 
 def mark_filed(transaction: DatabaseTransaction, thread: Thread, message: Message, reference: str) -> None:
     """Record a message's reference in the chart. Raises Refused `messages.unknown_thread` after an erasure."""
-    patient_ref = transaction.database.patient_ref(bytes.fromhex(get(transaction, thread.id).patient))
+    update_message(transaction, get(transaction, thread.id), replace(message, filed_as=reference))
+
+
+def update_message(transaction: DatabaseTransaction, thread: Thread, message: Message) -> None:
+    """Replace a stored message."""
+    patient_ref = transaction.database.patient_ref(bytes.fromhex(thread.patient))
     update = MESSAGES.update().where(MESSAGES.c.thread == thread.id, MESSAGES.c.number == message.number)
-    transaction.execute(
-        update.values(message=transaction.pack(patient_ref, replace(message, filed_as=reference)))
-    )
+    transaction.execute(update.values(message=transaction.pack(patient_ref, message)))
 
 
 def send(

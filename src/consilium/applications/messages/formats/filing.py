@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final, Literal
 
-from consilium.appkit import sensitive_terms
+from consilium.appkit import sensitive_terms, sensitivity
 from consilium.applications.messages.model import Message, Thread
 from consilium.client import IDENTITY_SYSTEM
 from consilium.contracts.api import classes
@@ -25,16 +25,6 @@ Category = Literal[
 ]
 
 _CODE_SYSTEMS: Final = "http://terminology.hl7.org/CodeSystem"
-_LABELS: Final = {
-    "psychiatry": "PSY",
-    "substance-use": "ETH",
-    "hiv": "HIV",
-    "reproductive": "SEX",
-    "genetics": "GDIS",
-    "violence": "SDV",
-    "adolescent-confidential": "ADOL",
-    "restricted": "PHY",
-}
 
 
 def categories_in(thread: Thread, messages: Sequence[Message]) -> list[str]:
@@ -61,6 +51,7 @@ def communication(
         if writer.capacity == "staff"
         else f"{writer.name} ({writer.capacity})".strip(),
     }
+    category_codes = {code for code, name in classes.NAMES.items() if name in categories}
     payload: list[dict[str, Any]] = []
     if thread.medication and message.number == 1:
         payload.append({"contentString": f"Refill request: {thread.medication}"})
@@ -78,7 +69,7 @@ def communication(
     return {
         "resourceType": "Communication",
         "id": f"{thread.id}-{message.number}",
-        "meta": {"security": _labels(categories)},
+        "meta": {"security": sensitivity.security_labels(category_codes)},
         "status": "completed",
         "medium": [{"coding": [{"system": f"{_CODE_SYSTEMS}/v3-ParticipationMode", "code": "ONLINEWRIT"}]}],
         "subject": patient_reference,
@@ -92,15 +83,3 @@ def communication(
         ],
         "payload": payload,
     }
-
-
-def _labels(categories: Collection[str]) -> list[dict[str, str]]:
-    """Return the FHIR security labels for the categories.
-
-    The confidentiality code `N` (normal) shows that a person has reviewed the free text, so that it is not treated as
-    `restricted`.
-    """
-    level = "R" if "restricted" in categories else "N"
-    codes = [code for name, code in _LABELS.items() if name in categories]
-    labels = [{"system": f"{_CODE_SYSTEMS}/v3-ActCode", "code": code} for code in codes]
-    return [{"system": f"{_CODE_SYSTEMS}/v3-Confidentiality", "code": level}, *labels]

@@ -9,7 +9,7 @@ from consilium.applications.messages.database import teams, threads
 from consilium.applications.messages.errors import UNKNOWN_THREAD
 from consilium.applications.messages.model import Team, Thread, Writer
 from consilium.client import CertifiedState
-from consilium.contracts.api import teams as ledger_teams
+from consilium.contracts.api import representation, teams as ledger_teams
 
 SCHEMA_MODULE: Final = "consilium.applications.messages.database.schema"
 
@@ -46,3 +46,14 @@ async def open_thread(context: Context, thread_id: str) -> tuple[Thread, Team]:
     if team is None or not await context.visible([bytes.fromhex(thread.patient)], completely=True):
         raise UNKNOWN_THREAD(thread_id)
     return thread, team
+
+
+async def is_confidential(context: Context, thread: Thread) -> bool:
+    """Return whether a thread must stay out of the general records, which every guardian can read."""
+    if thread.is_hidden or thread.is_shared:
+        return thread.is_hidden
+    account = await CertifiedState(context.session.rpc).judge(
+        lambda state: representation.account_of(state, bytes.fromhex(thread.patient))
+    )
+    guardians = representation.current(account, representation.GUARDIAN, context.session.clock_ms)
+    return not all(thread.is_open_to(guardian.identity, representation.GUARDIAN) for guardian in guardians)

@@ -15,7 +15,13 @@ from consilium.applications.messages.errors import CHANGED, NOT_REGISTERED, UNKN
 from consilium.applications.messages.formats import filing
 from consilium.applications.messages.model import Draft, Message, Team, Thread, reference_to
 from consilium.applications.messages.routes import views
-from consilium.applications.messages.routes.access import open_thread, own_teams, store_of, writer_of
+from consilium.applications.messages.routes.access import (
+    is_confidential,
+    open_thread,
+    own_teams,
+    store_of,
+    writer_of,
+)
 from consilium.database import DatabaseTransaction
 
 THREADS_LISTED_MAX: Final = 500
@@ -65,7 +71,7 @@ async def read(context: Context, request: Request) -> Response:
     patient, store = bytes.fromhex(thread.patient), store_of(context)
     messages = await _messages(context, thread, thread.count)
     row = views.Row(thread, await _visible_patient_name(context, patient), team.name)
-    categories = await asyncio.to_thread(filing.categories_in, thread, messages)
+    categories = await _required_categories(context, thread, messages)
     teams_by_id = await store.run(teams.by_id)
     return Response(
         views.Detail(row, messages, _open_team_names(teams_by_id.values()), categories), patients=[patient]
@@ -92,7 +98,7 @@ async def change(context: Context, request: Request) -> Response:
         if changes.is_done is not None:
             thread = replace(thread, is_done=changes.is_done)
         if changes.is_confidential:
-            thread = replace(thread, is_shared=False, representative=None)
+            thread = thread.hidden()
         threads.save(transaction, thread)
 
     await store_of(context).run(apply, write=True)
@@ -151,7 +157,7 @@ async def file(context: Context, request: Request) -> Response:
     """
     thread, team = await open_thread(context, request.path["id"])
     messages, store = await _messages(context, thread, request.value.seen), store_of(context)
-    categories = {request.value.category, *await asyncio.to_thread(filing.categories_in, thread, messages)}
+    categories = {request.value.category, *await _required_categories(context, thread, messages)}
 
     def convert(message: Message, transaction: DatabaseTransaction) -> dict[str, Any]:
         contents = [files.content_of(transaction, thread, attachment) for attachment in message.attachments]
@@ -173,6 +179,14 @@ async def draft_key(context: Context, _: Request) -> views.DraftKey:
     """
     lookup = partial(context.database.lookup, "messages.draft-key", context.caller.person)
     return views.DraftKey(await store_of(context).run(lambda _: lookup(0) + lookup(1)))
+
+
+async def _required_categories(context: Context, thread: Thread, messages: Sequence[Message]) -> list[str]:
+    """Return the categories in which a thread is filed, in addition to the one that the caller chooses."""
+    categories = await asyncio.to_thread(filing.categories_in, thread, messages)
+    if await is_confidential(context, thread):
+        categories.append("restricted")
+    return list(dict.fromkeys(categories))
 
 
 async def _messages(context: Context, thread: Thread, count: int) -> list[Message]:

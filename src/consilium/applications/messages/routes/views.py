@@ -118,8 +118,8 @@ class PatientInbox(msgspec.Struct, frozen=True):
 
 
 class Detail(msgspec.Struct, frozen=True):
-    """A thread with its messages, the teams to which it can be reassigned, and the sensitivity categories whose
-    keywords occur in it.
+    """A thread with its messages, the teams to which it can be reassigned, and the sensitivity categories in
+    which it must be filed.
     """
 
     row: Row

@@ -14,7 +14,7 @@ from consilium.client.rpc import institutions, patient_call_format
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from tests.cluster.application_gateway import gateway_of
+from tests.cluster.application_gateway import LOCAL_POLL, gateway_of
 from tests.cluster.founded_network import command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -192,6 +192,20 @@ async def test_the_team_answers_without_a_trace_on_the_chain_and_files_the_threa
         assert [b'"HIV"' in one for one in filed] == [True, True]
         assert base64.b64encode(PDF) in b"".join(filed)
         assert patient.identity in await chain_since(cluster, height)  # Filing is visible, as any record is.
+
+        # A hidden thread is never filed as general, and erasing its record erases it from the inbox.
+        hidden_thread = await client.send(channel, Opening(team, "Private"), "The test showed two lines.")
+        await channel.call("hide", hidden_thread)
+        hidden_path = f"{ROUTES}/threads/{hidden_thread}"
+        (reference,) = (await nurse.post(f"{hidden_path}/filings", {"category": "general", "seen": 1})).json
+        await gateway.anchored(nurse, reference)
+        await cluster.wait_level()
+        assert '"PHY"' in (await nurse.get(f"/fhir/{reference}")).text
+        await sdk.erasure.request(
+            patient, "objected", record_ids=[bytes.fromhex(reference.partition("/")[2])]
+        )
+        reply = await LOCAL_POLL.poll(lambda: nurse.get(hidden_path), lambda reply: reply.status != 200)
+        assert reply.status == 404
 
         assert (await nurse.request("PATCH", path, {"team": open_team})).status == 204
         assert (await outsider.get(path)).json["row"]["thread"]["handler"] is None

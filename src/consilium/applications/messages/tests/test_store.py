@@ -89,6 +89,28 @@ def refused(code):
     return pytest.raises(Refused, match=f"messages.{code}")
 
 
+def test_erasing_a_filed_message_erases_the_copy_in_the_inbox(clinic):
+    thread_id = clinic.call("send", clinic.draft("Is it positive?", files=[clinic.upload(PDF)]))
+    clinic.reply(thread_id)
+    thread = clinic.run(threads.get, thread_id)
+    question, answer = clinic.run(threads.messages_of, thread)
+    record_ids = [new_id(), new_id()]
+    clinic.run(threads.mark_filed, thread, question, f"Communication/{record_ids[0].hex()}")
+
+    clinic.run(privacy.PRIVACY.erase_copies, ADA, lambda record_id: False)
+    assert clinic.call("read", thread_id).messages[0].text == "Is it positive?"
+    clinic.run(privacy.PRIVACY.erase_copies, ADA, record_ids.__contains__)
+    conversation = clinic.call("read", thread_id)
+    assert conversation.thread.subject == "[Erased]"
+    assert [message.text for message in conversation.messages] == ["[Erased]", "An answer"]
+    with refused("unknown_thread"):
+        clinic.run(files.content_of, thread, question.attachments[0])
+
+    clinic.run(threads.mark_filed, thread, answer, f"Communication/{record_ids[1].hex()}")
+    clinic.run(privacy.PRIVACY.erase_copies, ADA, record_ids.__contains__)
+    assert clinic.threads_of(ADA) == set()
+
+
 def test_a_repeated_message_has_no_second_effect(clinic):
     draft = clinic.draft(files=[clinic.upload(PDF)])
     thread = clinic.call("send", draft)

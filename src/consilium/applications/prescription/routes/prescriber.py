@@ -7,14 +7,23 @@ from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace as replace_field
 from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
-from consilium.appkit import Context, JobContext, LazyStore, Request, Response, RouteError, terminology_of
+from consilium.appkit import (
+    Context,
+    JobContext,
+    LazyStore,
+    Request,
+    Response,
+    RouteError,
+    sensitivity,
+    terminology_of,
+)
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus, order_marks
 from consilium.applications.prescription.database import drafts
@@ -209,7 +218,7 @@ async def waiting(context: Context, request: Request) -> Response:
     waiting_drafts = await _store(context).run(
         lambda transaction: drafts.waiting_for(transaction, caller_id, time_ms)
     )
-    visible_patients = await context.visible(_patients(*waiting_drafts))
+    waiting_drafts = await _readable(context, waiting_drafts)
     rows = [
         WaitingDraft(
             draft.id,
@@ -219,9 +228,8 @@ async def waiting(context: Context, request: Request) -> Response:
             _text_to_sign(draft, time_ms),
         )
         for draft in waiting_drafts
-        if draft.patient is None or draft.patient in visible_patients
     ]
-    return Response(rows, patients=list(visible_patients))
+    return Response(rows, patients=_patients(*waiting_drafts))
 
 
 async def sweep(context: JobContext) -> None:
@@ -320,7 +328,19 @@ async def _cancel_if_unsigned(
 async def _require_draft(context: Context, request: Request) -> Draft:
     if (draft := await _load_draft(context, request.path["id"])) is None:
         raise UNKNOWN_DRAFT(f"Task/{request.path['id']}")
+    if not await _readable(context, [draft]):
+        raise Refused("gateway.denied")
     return draft
+
+
+async def _readable(context: Context, stored_drafts: Sequence[Draft]) -> list[Draft]:
+    """Return the drafts whose patient has not denied the caller the medication's category."""
+    return await sensitivity.readable(
+        context,
+        stored_drafts,
+        lambda draft: draft.patient,
+        lambda draft: sensitivity.categories_of(draft.text.prescription.bundle),
+    )
 
 
 async def _prescribing_context(context: Context, prescriber: bytes) -> DispensingPoint:

@@ -142,7 +142,7 @@ async def _account(context: Context, reference: str) -> bytes | None:
     if not reference.strip():
         return None
     account = await context.account(reference.strip())
-    if account is None or account not in await context.visible([account]):
+    if account is None or account not in await context.visible([account], completely=True):
         raise RouteError(
             Refused("records.not_a_patient", "no patient has this record number"), 422, field="patient"
         )

@@ -153,7 +153,9 @@ async def own_participant(context: Context, participant_id: bytes) -> Participan
 async def require_visible(context: Context, log: SiteLog, participant_id: bytes) -> list[bytes]:
     """Return a participant's linked accounts. Raises `trials.unknown` if the caller must not see the participant."""
     accounts = log.accounts_of([participant_id])
-    if participant_id not in log.people or len(await context.visible(accounts)) < len(accounts):
+    if participant_id not in log.people or len(await context.visible(accounts, completely=True)) < len(
+        accounts
+    ):
         raise UNKNOWN("this site has no such participant")
     return accounts
 
@@ -162,7 +164,7 @@ async def worklist(context: Context, request: Request) -> Response:
     """List the participants of all trials of this site."""
     trials, rows = await _site_trials(context), []
     accounts = {account for trial in trials for account in trial.log.accounts_of(trial.log.people)}
-    visible_accounts = await context.visible(accounts)
+    visible_accounts = await context.visible(accounts, completely=True)
     names = await context.names(visible_accounts)
     for trial in trials:
         participant_ids = [

@@ -58,10 +58,14 @@ async def test_a_wallet_needs_the_permission_and_the_patients_consent_to_immuniz
             )
             return status, body
 
-        status, body = await issue("patient/Immunization.rs")
+        status, body = await issue("patient/Immunization.rs __vaccination.issue")
         assert status == 200, body
         (card,) = inputs.read(json.dumps(body).encode()).cards
         assert verification.summarise(jws.decode(card).bundle)["patient"]["name"] == "Ada Example"
-        assert (await issue("patient/Observation.rs"))[0] == 403
+        assert (await issue("patient/Observation.rs __vaccination.issue"))[0] == 403
+        assert (await issue("patient/Immunization.rs"))[0] == 403
         assert (await issue("patient/Immunization.rs", "launch/patient patient/*.rs"))[0] == 403
-        assert (await issue("patient/Immunization.rs", patient="ab" * 16))[0] in (403, 404)
+        assert (await issue("patient/Immunization.rs __vaccination.issue", patient="ab" * 16))[0] in (
+            403,
+            404,
+        )

@@ -12,6 +12,7 @@ from consilium.applications.claims.database.store import KnownCover, Side
 from consilium.applications.claims.errors import UNKNOWN_CARD, UNKNOWN_CLAIM
 from consilium.applications.claims.model.adjudication import PlanAccumulators, Service
 from consilium.applications.claims.model.documents import is_replaced
+from consilium.applications.claims.routes.claim_views import claim_for
 from consilium.applications.claims.routes.desk import claim_form
 from consilium.applications.claims.routes.desk.presenter import Presenter, value_of
 from consilium.applications.claims.routes.desk.views import (
@@ -108,7 +109,7 @@ async def submit_claim(context: Context, request: Request) -> Response:
     )
     corrected_claim = None
     if form.corrects:
-        corrected_claim = await claims_context.claim(form.corrects)
+        corrected_claim = await claim_for(context, claims_context, form.corrects)
         if corrected_claim.id not in {
             claim_on_cover.id for claim_on_cover in await claims_context.book.on_cover(known_cover.view.look)
         }:
@@ -121,8 +122,10 @@ async def submit_claim(context: Context, request: Request) -> Response:
     claim = await claims_context.billing.submit(
         claim_form.bill_of(form, header, known_cover, plan, corrected_claim)
     )
-    (row,) = await presenter.claims(await claims_context.load_statuses([claim.id]))
-    return presenter.response(row)
+    (status,) = await claims_context.load_statuses([claim.id])
+    # The clerk has just entered the claim, so its category does not hide it.
+    (member,) = (await presenter.members([known_cover])).values()
+    return presenter.response(presenter.claim(status, member))
 
 
 async def replace_lost_card(context: Context, request: Request) -> Response:

@@ -95,7 +95,7 @@ def _summary(presenter: Presenter, payment: KnownPayment) -> DeskPayment:
 
 
 def _line(claim: KnownClaim | None, amount: int, members: Mapping[bytes, DeskMember]) -> DeskPaymentLine:
-    member = None if claim is None else members.get(claim.look)
+    member = None if claim is None else members.get(claim.id)
     if claim is None or member is None:
         return DeskPaymentLine("" if claim is None else claim.id.hex(), "", "", None, amount)
     return DeskPaymentLine(claim.id.hex(), called(claim), member.name, claim.text.bill.total, amount)

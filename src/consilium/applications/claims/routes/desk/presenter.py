@@ -18,6 +18,7 @@ from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.adjudication import covers, day_of, patient_pays
 from consilium.applications.claims.model.documents import Bill, Reply, is_replaced
+from consilium.applications.claims.routes.claim_views import readable_claims
 from consilium.applications.claims.routes.desk.claim_form import is_correctable
 from consilium.applications.claims.routes.desk.views import DeskClaim, DeskLine, DeskMember, Status
 from consilium.applications.claims.routes.service import office_of
@@ -74,19 +75,24 @@ class Presenter:
         )
 
     async def members_of(self, claims: Iterable[KnownClaim]) -> dict[bytes, DeskMember]:
-        """Describe the coverages of these claims, omitting patients whom the caller may not see."""
-        card_codes = {claim.look for claim in claims}
+        """Describe the coverage of each claim that the caller may see, keyed by the claim's id."""
+        all_claims = list(claims)
+        readable_ids = await readable_claims(self.context, self.office, all_claims)
+        card_codes = {claim.id: claim.look for claim in all_claims if claim.id in readable_ids}
         known_covers = await self.office.book.query(
-            lambda tables: [tables.cover(card_code) for card_code in card_codes]
+            lambda tables: [tables.cover(card_code) for card_code in set(card_codes.values())]
         )
-        return await self.members([known_cover for known_cover in known_covers if known_cover is not None])
+        members = await self.members([known_cover for known_cover in known_covers if known_cover is not None])
+        return {
+            claim_id: members[card_code] for claim_id, card_code in card_codes.items() if card_code in members
+        }
 
     async def claims(self, statuses: Sequence[ClaimStatus]) -> list[DeskClaim]:
-        """Describe claims in order, omitting those of patients whom the caller may not see."""
+        """Describe claims in order, omitting those that the caller may not see."""
         members = await self.members_of(status.claim for status in statuses)
-        visible_statuses = [status for status in statuses if status.claim.look in members]
+        visible_statuses = [status for status in statuses if status.claim.id in members]
         return await asyncio.to_thread(
-            lambda: [self._claim(status, members[status.claim.look]) for status in visible_statuses]
+            lambda: [self.claim(status, members[status.claim.id]) for status in visible_statuses]
         )
 
     def _member(self, known_cover: KnownCover, day: date) -> DeskMember:
@@ -101,7 +107,8 @@ class Presenter:
             status="replaced" if is_replaced(cover) else "active" if covers(cover, day) else "inactive",
         )
 
-    def _claim(self, claim_status: ClaimStatus, member: DeskMember) -> DeskClaim:
+    def claim(self, claim_status: ClaimStatus, member: DeskMember) -> DeskClaim:
+        """Describe one claim, without checking whether the caller may see it."""
         claim, state = claim_status
         bill, status = claim.text.bill, status_of(state)
         reply = None if claim.reply is None else claim.reply.reply

@@ -10,7 +10,7 @@ from typing import Final, Literal
 import msgspec
 from msgspec.structs import replace
 
-from consilium.appkit import Context, Request, Response
+from consilium.appkit import Context, Request, Response, sensitivity
 from consilium.applications.claims import client
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.tables import ClaimStatus
@@ -103,6 +103,14 @@ async def _rejected(presenter: Presenter) -> list[DeskFailure]:
         ]
     )
     members = await presenter.members([known_cover for known_cover in covers if known_cover is not None])
+    patients_by_card = {cover.view.look: cover.text.person for cover in covers if cover is not None}
+    rejected_claims = await sensitivity.readable(
+        presenter.context,
+        rejected_claims,
+        lambda claim: patients_by_card.get(claim.look),
+        lambda claim: sensitivity.categories_of(claim.document),
+        "Claim",
+    )
     return [
         DeskFailure(
             queued_claim.control,

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from consilium.appkit import sensitivity
 from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.database.store import KnownClaim, KnownCover, QueuedClaim
 from consilium.applications.claims.formats import x12
@@ -15,6 +16,7 @@ from consilium.applications.claims.formats.fhir import read_bills
 from consilium.applications.claims.formats.x12_names import control_number
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.routes.claim_views import categories_of
 from consilium.applications.claims.routes.edi import statuses, values
 from consilium.applications.claims.routes.edi.exchange import Exchange
 from consilium.applications.claims.routes.edi.statuses import StatusCode
@@ -90,7 +92,12 @@ async def _answer(
                 (queued_claim, read_bills(queued_claim.document)[0]) for queued_claim in queued
             ]
 
-    claims, queued = await claims_context.book.query(load_claims)
+    all_claims, all_queued = await claims_context.book.query(load_claims)
+    patient = covers[0].text.person
+    claims = await exchange.readable(patient, all_claims, categories_of)
+    queued = await exchange.readable(
+        patient, all_queued, lambda pair: sensitivity.categories_of(pair[1].document)
+    )
     matching_ids = [
         claim.id
         for claim in claims

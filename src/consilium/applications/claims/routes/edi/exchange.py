@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from typing import TypeVar
 
+from consilium.appkit import Context, sensitivity
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.database.store import KnownCover
 from consilium.applications.claims.errors import NOT_PERMITTED
@@ -13,6 +15,8 @@ from consilium.applications.claims.routes.edi.parties import Directory
 from consilium.applications.claims.routes.service import ClaimsService
 from consilium.applications.claims.workflows.members import Member, current_cards
 from consilium.ledger.api import Refused
+
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,12 +27,14 @@ class Exchange:
         visible: Returns those of the given patients whom the caller may see.
         disclosed: The patients whose stored data the response contains.
         directory: The payers' ids, against which a claim's addressee is checked.
+        context: The request, if its caller's sensitivity categories apply.
     """
 
     service: ClaimsService
     visible: Callable[[Collection[bytes]], Awaitable[set[bytes]]]
     disclosed: set[bytes]
     directory: Directory | None = None
+    context: Context | None = None
 
     @property
     def office(self) -> ClaimsContext:
@@ -46,6 +52,14 @@ class Exchange:
             if cards[0].text.person not in visible_patients:
                 cards_by_member[member] = NOT_PERMITTED("the patient is erased, or has denied you access")
         return cards_by_member
+
+    async def readable(
+        self, patient: bytes, claims: Sequence[_T], categorize: Callable[[_T], Collection[int]]
+    ) -> Sequence[_T]:
+        """Return those of a patient's claims that the caller may see."""
+        if self.context is None:
+            return claims
+        return await sensitivity.readable(self.context, claims, lambda _: patient, categorize, "Claim")
 
     async def stamp(self, subject: bytes, count: int = 1) -> tuple[int, datetime]:
         """Reserve `count` X12 control numbers, and return the first one with a local timestamp.

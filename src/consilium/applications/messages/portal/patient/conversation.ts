@@ -63,7 +63,7 @@ class ConversationView extends Page {
     if (!others.length) return nothing;
     const hide = async (): Promise<void> => {
       await this.#mailbox.call("hide", id);
-      await this.#refresh("messages.hidden");
+      await this.#refresh(this.#conversation.messages.some(({ filed_as }) => filed_as) ? "messages.hiddenButFiled" : "messages.hidden");
     };
     return html`<div class="told"><p>${t("messages.readers", { names: listed(others) })}</p>${actionButton({ label: t("messages.hide"), run: hide })}</div>`;
   }
