@@ -14,7 +14,7 @@ from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, wallet_of
 from consilium.client.user_files import read_given
-from consilium.formats.terminology import DrugTable, system_name, table_files
+from consilium.formats.terminology import DrugTable, rxnorm_files, system_name, table_files
 from consilium.formats.terminology.tables import RuleTable, Table
 from consilium.ledger.errors import Refused
 
@@ -30,12 +30,17 @@ app = group()
         "consilium terminology load drugs.csv --node demo/node-0",
         "consilium terminology load ValueSet-asthma.json --name asthma --node demo/node-0",
         "consilium terminology load interactions.csv --node demo/node-0",
+        "consilium terminology load RxNorm_full_prescribe/rrf --node demo/node-0",
     ),
 )
 @reported
 def load(
     file: Annotated[
-        Path, argument("FILE", "A FHIR ValueSet or a Bundle of them, or a CSV file of codes, drugs or rules.")
+        Path,
+        argument(
+            "FILE",
+            "A FHIR ValueSet or a Bundle of them, a CSV file of codes, drugs or rules, or a folder of RxNorm.",
+        ),
     ],
     node: options.NodeFolder,
     name: Annotated[
@@ -55,9 +60,13 @@ def load(
     from consilium.database import terminology
     from consilium.formats.decision_support import read_rules
 
-    raw = read_given(file, table_files.FILE_BYTES_MAX)
-    rules = read_rules(raw, file.name, name.strip())
-    tables = [rules] if rules else table_files.read_tables(raw, file.name, name.strip(), system)
+    tables: list[Table]
+    if rxnorm_files.is_release(file):
+        tables = [rxnorm_files.read_release(file, name.strip())]
+    else:
+        raw = read_given(file, table_files.FILE_BYTES_MAX)
+        rules = read_rules(raw, file.name, name.strip())
+        tables = [rules] if rules else table_files.read_tables(raw, file.name, name.strip(), system)
     with _transaction(node, write=True) as transaction:
         summaries = [
             {**_summary(loaded_table), "replaced": terminology.save(transaction, loaded_table)}

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Literal, NamedTuple
 
 from consilium.formats import dates
+from consilium.formats.fhir.partly_converted import unconverted_text
 from consilium.formats.fhir.values import Resource
 
 Indicator = Literal["critical", "warning", "info"]
@@ -18,6 +19,7 @@ Kind = Literal["allergy", "duplicate", "interaction", "gene", "overdue", "not-ch
 INDICATORS: Final[tuple[Indicator, ...]] = ("critical", "warning", "info")
 SUMMARY_CHARS_MAX: Final = 139
 NAME_CHARS_MAX: Final = 120
+UNCONVERTED_CHARS_MAX: Final = 400
 EXTENSION: Final = "consilium.card"
 TOPICS: Final = "urn:consilium:cds:topic"
 _MARKDOWN: Final = re.compile(r"[\\`*_\[\]<>&#|~!]|(?<=:)/|(?<=www)\.|^[-+=]")
@@ -51,6 +53,11 @@ class ChartRecord:
     def day(self) -> str:
         """The day on which the resource was recorded, or an empty string."""
         return dates.day_of(self.recorded_ms).isoformat() if self.recorded_ms else ""
+
+    @property
+    def unconverted(self) -> str:
+        """The text of the record's source that could not be converted, or an empty string."""
+        return one_line(unconverted_text(self.resource), UNCONVERTED_CHARS_MAX)
 
     def __str__(self) -> str:
         author = f" by {self.institution}" if self.institution else ""
@@ -124,7 +131,15 @@ class Card:
         }
 
     def _notices(self) -> list[str]:
-        return list(dict.fromkeys(record.notice for record in self.records if record.notice))
+        conversion_notices = [
+            f"{record.reference} is only partly converted. Its source also says: {record.unconverted}"
+            for record in self.records
+            if record.unconverted
+        ]
+        return [
+            *conversion_notices,
+            *dict.fromkeys(record.notice for record in self.records if record.notice),
+        ]
 
     def _lines(self) -> list[str]:
         sources = [f"Source: {record}." for record in self.records]

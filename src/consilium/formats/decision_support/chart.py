@@ -9,20 +9,21 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from consilium.formats.decision_support.cards import ChartRecord
-from consilium.formats.decision_support.phenotypes import GeneResult, read_result
+from consilium.formats.decision_support.phenotypes import GeneResult, read_diagnosis, read_result
 from consilium.formats.decision_support.rules import Rules
 from consilium.formats.decision_support.substances import (
     IdentifiedDrug,
+    concept_fact,
     identify,
     identify_medication,
     name_parts,
-    vocabulary,
-    words,
+    product_fact,
 )
+from consilium.formats.decision_support.vocabulary import vocabulary, words
 from consilium.formats.fhir import values
+from consilium.formats.fhir.partly_converted import unconverted_text
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import ICD_10, MEDICATIONS, SNOMED, Code, Concept, Fact, References, Truth
-from consilium.formats.terminology.facts import medication_fact
 from consilium.formats.terminology.statuses import is_current, occurred
 
 RESOURCE_TYPES: Final = (
@@ -106,14 +107,14 @@ class Chart:
         """The allergies that are not refuted, resolved or entered in error, also those recorded as a diagnosis."""
         allergies = []
         for record in self.of_types("AllergyIntolerance", "Condition"):
-            resource, concepts = record.resource, _allergens(record.resource)
+            resource, concepts = _without_conversion_mark(record), _allergens(record.resource)
             if not concepts:
                 continue
             certainty = is_current(resource, self.today)
             if certainty is Truth.NO and not _is_past_reaction(resource):
                 continue
             for concept in concepts:
-                allergen = identify(medication_fact(_as_medication(concept), References(), self.rules.tables))
+                allergen = identify(concept_fact(concept, self.rules.tables))
                 may_be_drug = _may_be_drug(resource, allergen)
                 if may_be_drug or resource.get("resourceType") != "Condition":
                     is_certain = certainty is Truth.YES and record.is_confirmed
@@ -126,20 +127,21 @@ class Chart:
         references = References(record.resource for record in self.of_types("Medication"))
         medications = []
         for record in sorted(self.of_types(*MEDICATIONS), key=lambda record: -record.recorded_ms):
-            if (certainty := is_current(record.resource, self.today)) is not Truth.NO:
-                drug = identify_medication(medication_fact(record.resource, references, self.rules.tables))
+            if (certainty := is_current(_without_conversion_mark(record), self.today)) is not Truth.NO:
+                drug = identify_medication(product_fact(record.resource, references, self.rules.tables))
                 is_certain = certainty is Truth.YES and record.is_confirmed
                 medications.append(Medication(record.resource, drug, record, is_certain))
         return medications
 
     @cached_property
     def gene_results(self) -> list[GeneResult]:
-        """The Observations that may be about a gene."""
+        """The Observations that may be about a gene, and the diagnoses that state a phenotype."""
         records = self.of_types("Observation")
         references = References(
             record.resource for record in records if "valueQuantity" not in record.resource
         )
-        results = (read_result(record, lambda target: references.resolve(target, {})) for record in records)
+        results = [read_result(record, lambda target: references.resolve(target, {})) for record in records]
+        results += [result for record in self.of_types("Condition") for result in read_diagnosis(record)]
         return [result for result in results if result is not None]
 
     def drafts(self, orders: Sequence[Resource], others: Iterable[Resource]) -> list[Medication]:
@@ -150,11 +152,9 @@ class Chart:
         chart_references = References(record.resource for record in self.of_types("Medication"))
         draft_medications = []
         for order in orders:
-            fact = medication_fact(order, supplied_references, self.rules.tables)
+            fact = product_fact(order, supplied_references, self.rules.tables)
             if not fact.is_complete:
-                fact = max(
-                    fact, medication_fact(order, chart_references, self.rules.tables), key=_is_resolved
-                )
+                fact = max(fact, product_fact(order, chart_references, self.rules.tables), key=_is_resolved)
             draft_medications.append(Medication(order, identify_medication(fact)))
         return draft_medications
 
@@ -163,10 +163,17 @@ def _is_resolved(fact: Fact) -> bool:
     return fact.is_complete
 
 
-def _as_medication(concept: Concept) -> Resource:
-    """Wrap an allergen as a medication resource, so that a drug table can supply its ingredients if it is a product."""
-    codings = [{"system": code.system, "code": code.code} for code in concept.codes]
-    return {"medicationCodeableConcept": [{"coding": codings}, *({"text": name} for name in concept.names)]}
+def _without_conversion_mark(record: ChartRecord) -> Resource:
+    """Return a resource without the modifier that marks it as partly converted. Its substance and status were
+    converted, so its alerts keep their urgency, and their cards show the rest of the source.
+    """
+    if not record.unconverted:
+        return record.resource
+    modifiers = values.parts(record.resource.get("modifierExtension"))
+    other_modifiers = [
+        modifier for modifier in modifiers if not unconverted_text({"modifierExtension": [modifier]})
+    ]
+    return {**record.resource, "modifierExtension": other_modifiers}
 
 
 def _allergens(resource: Resource) -> list[Concept]:

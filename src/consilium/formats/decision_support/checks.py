@@ -1,7 +1,8 @@
 """Run the decision support rules, and report what they could not check.
 
-A *gap* is something in this chart or order that could not be evaluated, and it gets its own warning. A *limit* is a
-check for which there is no table or no readable result. Limits are listed on one card, so that they add no alert.
+There are three answers: an alert, `no-alerts` for what was checked, and `not-checked`. A *gap* is something in this
+chart or order that could not be evaluated, and it gets a `not-checked` warning. A *limit* is a check for which there is
+no table or no readable result. Limits are listed on one card, so that they add no alert.
 """
 
 from __future__ import annotations
@@ -13,9 +14,10 @@ from typing import Final
 from consilium.formats.decision_support import medication_rules as medications
 from consilium.formats.decision_support.cards import INDICATORS, Card, ChartRecord, Rule
 from consilium.formats.decision_support.chart import Chart, Medication
-from consilium.formats.decision_support.gene_rules import gene_cards
+from consilium.formats.decision_support.gene_rules import gene_cards, has_gene_result
 from consilium.formats.decision_support.rules import TermIndex
 from consilium.formats.decision_support.schedule_rules import overdue_cards
+from consilium.formats.decision_support.substances import IdentifiedDrug
 from consilium.formats.fhir.values import Resource
 
 ORDER_TYPES: Final = ("MedicationRequest", "MedicationOrder")
@@ -78,17 +80,20 @@ def check_orders(
         "Medication",
         "Patient",
     }
-    if unchecked_types or not selected_drafts:
+    if unchecked_types:
         limits.append(
-            f"Not checked: {_format_names(sorted(unchecked_types)) or 'anything'}. Only medication orders are checked."
+            f"Not checked: {_format_names(sorted(unchecked_types))}. Only medication orders are checked."
         )
-    identification_gaps, sources = (
-        _identification_gaps(chart, selected_drafts, [*current_medications, *unselected_drafts])
-        if selected_drafts
-        else ([], [])
+    if not selected_drafts:
+        summary = "Not checked: there is no medication order"
+        return _finalise_cards([Card("not-checked", "info", summary, (), _COVERAGE)], [*gaps], limits, [])
+    identification_gaps, sources = _identification_gaps(
+        chart, selected_drafts, [*current_medications, *unselected_drafts]
     )
-    limits += _table_limits(chart, selected_drafts)
-    return _finalise_cards(cards, [*gaps, *identification_gaps], limits, sources)
+    limits += _limits(chart, selected_drafts)
+    order_names = _format_names(draft.drug.name for draft in selected_drafts)
+    checked = f"Checked for allergies and duplicate therapy, including classes and prodrugs: {order_names}."
+    return _finalise_cards(cards, [*gaps, *identification_gaps], limits, sources, [checked])
 
 
 def check_patient(chart: Chart, gaps: Iterable[str] = ()) -> list[Card]:
@@ -97,7 +102,8 @@ def check_patient(chart: Chart, gaps: Iterable[str] = ()) -> list[Card]:
     medications_by_drug: dict[object, Medication] = {}
     for medication in chart.medications:
         if medication.is_certain:
-            medications_by_drug.setdefault(medication.drug.substances or medication.drug.name, medication)
+            drug = medication.drug
+            medications_by_drug.setdefault(drug.substances if drug.is_complete else drug.name, medication)
     current_medications = list(medications_by_drug.values())
     for position, medication in enumerate(current_medications):
         cards += medications.allergy_cards(chart, medication)
@@ -121,7 +127,7 @@ def check_patient(chart: Chart, gaps: Iterable[str] = ()) -> list[Card]:
     identification_gaps, sources = (
         _identification_gaps(chart, current_medications, []) if current_medications else ([], [])
     )
-    limits += _table_limits(chart, current_medications)
+    limits += _limits(chart, current_medications)
     cards += _check_overdue(chart, gaps, limits)
     return _finalise_cards(cards, [*gaps, *identification_gaps], limits, sources)
 
@@ -164,36 +170,38 @@ def _is_void(order: Resource) -> bool:
 def _identification_gaps(
     chart: Chart, checked_medications: Sequence[Medication], other_medications: Sequence[Medication]
 ) -> tuple[list[str], list[ChartRecord]]:
-    """Return a warning about the unidentified medications and allergens, which could be compared only by name or code.
-    Also return their chart records.
+    """Return a warning about each medication and allergen that could not be ruled out, and their chart records.
+
+    An ingredient without a known class matters only if there is something to compare it with.
     """
-    unidentified_medications = [
-        medication
-        for medication in (*checked_medications, *other_medications)
-        if not medication.drug.is_complete
-    ]
-    allergies = [
-        allergy for allergy in chart.allergies if allergy.may_be_drug and not allergy.allergen.is_complete
-    ]
-    names_by_group = {
-        "ordered medications": [
-            medication.drug.name for medication in unidentified_medications if medication.record is None
-        ],
-        "current medications": [
-            medication.drug.name for medication in unidentified_medications if medication.record is not None
-        ],
-        "allergies": [allergy.allergen.name for allergy in allergies],
+    all_medications = [*checked_medications, *other_medications]
+    allergies = [allergy for allergy in chart.allergies if allergy.may_be_drug]
+    has_comparison = bool(allergies) or len(all_medications) > 1 or has_gene_result(chart)
+    drugs_by_group: dict[str, list[tuple[IdentifiedDrug, ChartRecord | None]]] = {
+        "ordered medications": [(draft.drug, None) for draft in all_medications if draft.record is None],
+        "current medications": [(taken.drug, taken.record) for taken in all_medications if taken.record],
+        "allergies": [(allergy.allergen, allergy.record) for allergy in allergies],
     }
-    gaps = [
-        f"The substances of these {group} are not known, so an alert may be missing: {_format_names(group_names)}."
-        for group, group_names in names_by_group.items()
-        if group_names
-    ]
+    gaps, sources = list[str](), list[ChartRecord]()
+    for group, drugs in drugs_by_group.items():
+        unidentified_names = [drug.name for drug, _ in drugs if not drug.is_identified]
+        unclassified_names = [name for drug, _ in drugs if drug.is_identified for name in drug.unclassified]
+        if unidentified_names:
+            gaps.append(
+                f"The substances of these {group} are not known, so an alert may be missing: "
+                f"{_format_names(unidentified_names)}."
+            )
+        if unclassified_names and has_comparison:
+            gaps.append(
+                f"The classes, prodrugs and enantiomers of these substances in the {group} are not known, so an "
+                f"alert may be missing: {_format_names(unclassified_names)}."
+            )
+        sources += [record for drug, record in drugs if record and not drug.is_complete]
+    # The unconverted text may name a further allergen, even if the record is resolved or denies all allergies.
+    if partial_records := [record for record in chart.of_types("AllergyIntolerance") if record.unconverted]:
+        gaps.append("An allergy record is only partly converted, and the rest of its source was not checked.")
     gaps += _missing_value_sets(chart.rules.first, chart.rules.second, chart.rules.drugs)
-    return gaps, [
-        *(allergy.record for allergy in allergies),
-        *(record for medication in unidentified_medications for record in medication.records),
-    ]
+    return gaps, [*partial_records, *sources]
 
 
 def _missing_value_sets(*indexes: TermIndex) -> list[str]:
@@ -201,16 +209,20 @@ def _missing_value_sets(*indexes: TermIndex) -> list[str]:
     return [f"Some rules need value sets that are not loaded: {_format_names(names)}."] if names else []
 
 
-def _table_limits(chart: Chart, checked_medications: Sequence[Medication]) -> list[str]:
+def _limits(chart: Chart, checked_medications: Sequence[Medication]) -> list[str]:
     rules, limit_notes = chart.rules, []
     if not checked_medications:
         return []
+    if any(record.unconverted for medication in chart.medications for record in medication.records):
+        limit_notes.append(
+            "Not checked: the source text of a current medication that is only partly converted. Read it in the chart."
+        )
     if not rules.interactions:
         limit_notes.append("Not checked: interactions, because no interaction table is loaded.")
     elif unlisted_names := [
         medication.drug.name
         for medication in checked_medications
-        if not (rules.first.rows_of_drug(medication.drug) | rules.second.rows_of_drug(medication.drug))
+        if not any(rules.interaction_rows(medication.drug))
     ]:
         limit_notes.append(
             f"Not checked: interactions of {_format_names(unlisted_names)}, which no interaction table lists."
@@ -221,7 +233,11 @@ def _table_limits(chart: Chart, checked_medications: Sequence[Medication]) -> li
 
 
 def _finalise_cards(
-    cards: list[Card], gap_notes: list[str], limit_notes: list[str], source_records: Sequence[ChartRecord]
+    cards: list[Card],
+    gap_notes: list[str],
+    limit_notes: list[str],
+    source_records: Sequence[ChartRecord],
+    checked_notes: Sequence[str] = (),
 ) -> list[Card]:
     """Sort the cards by urgency, and add a warning card for the data that could not be evaluated (gaps). The checks
     that were not run (limits) are listed on that card, or on the first card if there are no gaps.
@@ -245,9 +261,8 @@ def _finalise_cards(
             if limit_notes
             else "No alerts in the checked records"
         )
-        cards = [
-            Card("no-alerts", "info", summary, ("This does not mean that there is no risk.",), _COVERAGE)
-        ]
+        paragraphs = (*checked_notes, "This does not mean that there is no risk.")
+        cards = [Card("no-alerts", "info", summary, paragraphs, _COVERAGE)]
     return [replace(cards[0], limits=stated_limits), *cards[1:]]
 
 

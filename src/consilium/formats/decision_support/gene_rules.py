@@ -3,19 +3,30 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from consilium.formats.decision_support.cards import INDICATORS, Card, Indicator, Rule, one_line
 from consilium.formats.decision_support.chart import Chart, Medication
 from consilium.formats.decision_support.medication_rules import distinct
-from consilium.formats.decision_support.phenotypes import GeneResult, normalised
+from consilium.formats.decision_support.phenotypes import GeneResult, is_gene, normalised
 from consilium.formats.decision_support.rules import RuleRow
 
 ALTERNATIVES_MAX: Final = 6
 CONCLUSION_CHARS_MAX: Final = 600
 _USUAL_DOSE: Final = re.compile(r"\b(?:standard|normal|recommended|desired)\b[\w ]* dos", re.IGNORECASE)
 _CHANGE: Final = re.compile(r"avoid|alternat|reduc|increas|decreas|lower|limit|%|\bnot\b", re.IGNORECASE)
+_HLA_RISK_ALLELES: Final = {
+    ("HLA-A", "carbamazepine"): "*31:01",
+    ("HLA-B", "abacavir"): "*57:01",
+    ("HLA-B", "allopurinol"): "*58:01",
+    **{("HLA-B", name): "*15:02" for name in ("carbamazepine", "oxcarbazepine", "phenytoin", "fosphenytoin")},
+}
+_NORMAL: Final = re.compile(r"normal(?: metabolizer| function| risk of [\w -]+)?")
+_NEGATIVE: Final = re.compile(r"(?:(?:hla-[ab])? ?\*[\d:]+ )?(?:negative|absent)")
+_NORMAL_NEEDS_ACTION: Final = frozenset({"CYP3A5", "CFTR"})
+"""The genes for which the usual dose or the indication assumes an abnormal result."""
 
 
 class _Phenotype(NamedTuple):
@@ -40,12 +51,22 @@ def gene_cards(chart: Chart, medication: Medication, limit_notes: list[str]) -> 
             (row.rule.name, row.cells["drug"], tuple(sorted(_required_phenotypes(row)))), []
         ).append(row)
     listed_genes = {gene for _, _, genes in rows_by_group for gene in genes}
-    unlisted_genes = sorted(
-        {gene for substance in medication.drug.substances for gene in substance.genes} - listed_genes
-    )
+    # If two ingredients depend on one gene, the table's rows may cover only one of them.
+    counts_by_gene = Counter(gene for substance in medication.drug.substances for gene in substance.genes)
+    unlisted_genes = [
+        gene for gene, count in sorted(counts_by_gene.items()) if count > (gene in listed_genes)
+    ]
     rows_by_group |= {("", "", (gene,)): [] for gene in unlisted_genes}
     for (_, _, genes), rows in rows_by_group.items():
-        phenotypes_by_gene = {gene: phenotype for gene in genes if (phenotype := _phenotype(chart, gene))}
+        phenotypes_by_gene = {
+            gene: phenotype
+            for gene in genes
+            if (
+                phenotype := _phenotype(
+                    _results(chart, gene, set() if rows else _risk_alleles(gene, medication))
+                )
+            )
+        }
         # The sentence is the same whether a result does not exist or is withheld.
         limit_notes += [
             f"Not checked: {drug_name} against the gene {gene}. No result is among the records that you may read."
@@ -56,11 +77,40 @@ def gene_cards(chart: Chart, medication: Medication, limit_notes: list[str]) -> 
             yield _card(chart, medication, phenotypes_by_gene, rows)
 
 
-def _phenotype(chart: Chart, gene: str) -> _Phenotype | None:
-    """Combine the chart's results for a gene into one phenotype, or return None if there are none. A certain result
+def has_gene_result(chart: Chart) -> bool:
+    """Return whether the readable records have a result for a gene of CPIC's guidelines."""
+    return any(is_gene(gene) for result in chart.gene_results for gene in result.genes)
+
+
+def _risk_alleles(gene: str, medication: Medication) -> set[str]:
+    keys = ((gene, substance.name) for substance in medication.drug.substances)
+    return {_HLA_RISK_ALLELES[key] for key in keys if key in _HLA_RISK_ALLELES}
+
+
+def _results(chart: Chart, gene: str, risk_alleles: set[str]) -> list[GeneResult]:
+    """Return the results for a gene. A test for one HLA allele says nothing about another, so it is omitted unless it
+    names one of `risk_alleles`, or that set is empty.
+    """
+    return [
+        result
+        for result in chart.gene_results
+        if gene in result.genes
+        and not (risk_alleles and len(result.alleles) == 1 and risk_alleles.isdisjoint(result.alleles))
+    ]
+
+
+def _is_normal(gene: str, phenotype: _Phenotype) -> bool:
+    """Return whether a certain phenotype needs no change of the prescription."""
+    text = min(phenotype.candidates)
+    if gene.startswith("HLA-"):
+        return bool(_NEGATIVE.fullmatch(text)) and all(result.alleles for result in phenotype.results)
+    return bool(_NORMAL.fullmatch(text)) and gene not in _NORMAL_NEEDS_ACTION
+
+
+def _phenotype(results: Sequence[GeneResult]) -> _Phenotype | None:
+    """Combine the results for a gene into one phenotype, or return None if there are none. A certain result
     overrides an uncertain one, unless they contradict each other.
     """
-    results = [result for result in chart.gene_results if gene in result.genes]
     results = [result for result in results if not result.is_genotype] or results
     if not results:
         return None
@@ -120,6 +170,8 @@ def _card(
             [_advice(matching_rows[0])],
             _indicator(matching_rows[0]),
         )
+    elif not rows and all(_is_normal(gene, phenotype) for gene, phenotype in phenotypes_by_gene.items()):
+        paragraphs, indicator = ["This gene can affect the medication, and the result is normal."], "info"
     else:
         paragraphs = [_no_row_message(rule, bool(rows))]
     return Card(

@@ -8,7 +8,8 @@ from typing import Final, NamedTuple
 
 from consilium.formats.decision_support.cards import NAME_CHARS_MAX, Card, ChartRecord, Indicator, one_line
 from consilium.formats.decision_support.chart import Allergy, Chart, Medication
-from consilium.formats.decision_support.substances import DrugClass, IdentifiedDrug, Substance, display, words
+from consilium.formats.decision_support.substances import IdentifiedDrug, display
+from consilium.formats.decision_support.vocabulary import DrugClass, Substance, words
 from consilium.formats.fhir import values
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import ATC, Concept, Truth, match
@@ -34,6 +35,8 @@ def compare(allergen: IdentifiedDrug, drug: IdentifiedDrug) -> Comparison:
     """Return whether an allergy to a substance or a class applies to a medication."""
     if shared_substances := allergen.substances & drug.substances:
         return Comparison(Truth.YES, f"contains {_substance_names(shared_substances)}")
+    if shared_moieties := allergen.moieties & drug.moieties:
+        return Comparison(Truth.YES, f"and the allergen are both forms of {min(shared_moieties)}")
     applicable_classes = allergen.named_classes.union(
         drug_class for drug_class in allergen.classes if drug_class.shares_allergy
     )
@@ -41,18 +44,28 @@ def compare(allergen: IdentifiedDrug, drug: IdentifiedDrug) -> Comparison:
         return Comparison(Truth.YES, f"belongs to the {_narrowest_class_name(classes)}")
     allergen_codes = [code for code in allergen.concept.codes if code.system]
     is_named = any(not drug.unknown_names.isdisjoint(words(name)) for name in allergen.concept.names)
+    is_named |= not set(map(str.casefold, allergen.concept.names)).isdisjoint(
+        map(str.casefold, drug.concept.names)
+    )
     if not drug.is_complete:
         is_named |= any(not allergen.unknown_names.isdisjoint(words(name)) for name in drug.concept.names)
     if is_named or match((code for code in drug.concept.codes if code.system), allergen_codes) is Truth.YES:
         return Comparison(Truth.YES, "matches the allergy's name or code")
-    cross_reacting_names = {name for drug_class in allergen.classes for name in drug_class.cross_reacts}
     if classes := frozenset(
-        drug_class for drug_class in drug.classes if drug_class.name in cross_reacting_names
+        drug_class
+        for drug_class in drug.classes
+        if any(_may_cross_react(drug_class, allergen_class) for allergen_class in allergen.classes)
     ):
         return Comparison(
             Truth.YES, f"belongs to the {_narrowest_class_name(classes)}, which may cross-react", True
         )
     return Comparison(Truth.NO if allergen.is_complete and drug.is_complete else Truth.UNKNOWN)
+
+
+def _may_cross_react(first: DrugClass, second: DrugClass) -> bool:
+    if first == second:
+        return not first.is_broad
+    return first.name in second.cross_reacts or second.name in first.cross_reacts
 
 
 def allergy_cards(chart: Chart, medication: Medication) -> Iterator[Card]:
@@ -134,14 +147,12 @@ def interaction_cards(
 ) -> Iterator[Card]:
     """Yield one card for each row of the interaction tables that applies."""
     rules, drug = chart.rules, medication.drug
-    rows_as_first, rows_as_second = rules.first.rows_of_drug(drug), rules.second.rows_of_drug(drug)
+    rows_as_first, rows_as_second = rules.interaction_rows(drug)
     partners_by_row: dict[int, list[Medication]] = {}
-    for first_partner in other_medications if rows_as_first or rows_as_second else ():
-        rows = rows_as_first & rules.second.rows_of_drug(
-            first_partner.drug
-        ) | rows_as_second & rules.first.rows_of_drug(first_partner.drug)
-        for row_index in rows:
-            partners_by_row.setdefault(row_index, []).append(first_partner)
+    for partner in other_medications if rows_as_first or rows_as_second else ():
+        partner_as_first, partner_as_second = rules.interaction_rows(partner.drug)
+        for row_index in (rows_as_first & partner_as_second) | (rows_as_second & partner_as_first):
+            partners_by_row.setdefault(row_index, []).append(partner)
     for row_index, partners in sorted(partners_by_row.items()):
         partners.sort(key=lambda partner: not partner.is_certain)
         (rule, cells), first_partner = rules.interactions[row_index], partners[0]
@@ -193,6 +204,8 @@ def _identifiers(element: Resource) -> set[tuple[str, str]]:
 def _duplication_reason(drug: IdentifiedDrug, other_drug: IdentifiedDrug) -> str:
     if shared_substances := drug.substances & other_drug.substances:
         return f"also contains {_substance_names(shared_substances)}"
+    if shared_moieties := drug.moieties & other_drug.moieties:
+        return f"is also a form of {min(shared_moieties)}"
     shared_codes = set(drug.concept.codes).intersection(other_drug.concept.codes)
     is_same = any(
         code.system and (code.system != ATC or len(code.code) == _ATC_SUBSTANCE_CHARS)
@@ -229,4 +242,6 @@ def _substance_names(substances: Iterable[Substance]) -> str:
 
 
 def _narrowest_class_name(classes: Iterable[DrugClass]) -> str:
-    return min(classes, key=lambda drug_class: (not drug_class.shares_allergy, drug_class.name)).name
+    return min(
+        classes, key=lambda drug_class: (drug_class.is_broad, not drug_class.shares_allergy, drug_class.name)
+    ).name

@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
 from consilium.formats.decision_support import rule_files
 from consilium.formats.decision_support.cards import Rule
-from consilium.formats.decision_support.substances import IdentifiedDrug, phrases, vocabulary, words
+from consilium.formats.decision_support.substances import (
+    IdentifiedDrug,
+    concept_fact,
+    identify_medication,
+    phrases,
+)
+from consilium.formats.decision_support.vocabulary import vocabulary, words
 from consilium.formats.terminology import CVX, Code, Concept, Tables, Truth
 from consilium.formats.terminology.tables import RuleTable
 from consilium.formats.terminology.term_syntax import value_set_name
@@ -75,6 +81,16 @@ class TermIndex:
         """Return the numbers of the rows that match a medication."""
         return self.rows_of(drug.concept, (*drug.substances, *drug.classes))
 
+    def rows_of_forms(self, drug: IdentifiedDrug) -> set[int]:
+        """Return the numbers of the rows that match a medication, or a substance of which it is a form. For example,
+        the interactions of phenytoin apply to fosphenytoin.
+        """
+        moieties = [
+            vocabulary().substances[name] for substance in drug.substances for name in substance.form_of
+        ]
+        codes = sorted(Code.parse(code) for moiety in moieties for code in moiety.codes)
+        return self.rows_of_drug(drug) | self.rows_of(Concept(tuple(codes)), moieties)
+
 
 class Rules:
     """The rules in an institution's tables. `Rules()` has only the built-in ones. Building the indexes blocks."""
@@ -90,6 +106,21 @@ class Rules:
         self.done, self.only_if, self.unless = (
             TermIndex(self.schedule, name, tables) for name in ("codes", "only_if", "unless")
         )
+
+    @classmethod
+    def of_interactions(cls, rows: Iterable[Mapping[str, str]], tables: Tables) -> Rules:
+        """Return rules that have only these interactions, with the drug tables and value sets of `tables`."""
+        table = RuleTable("", rule_files.INTERACTIONS, "", tuple({"row": "", **row} for row in rows))
+        return cls(Tables([*(other for other in tables.tables if not isinstance(other, RuleTable)), table]))
+
+    def identify(self, name: str, codes: Iterable[str]) -> IdentifiedDrug:
+        """Identify a medication by its name and its codes, which have the form `SYSTEM|CODE`."""
+        product = Concept(tuple(sorted(map(Code.parse, codes))), (name,))
+        return identify_medication(concept_fact(product, self.tables))
+
+    def interaction_rows(self, drug: IdentifiedDrug) -> tuple[set[int], set[int]]:
+        """Return the numbers of the interactions that have a medication in their first column, and in their second."""
+        return self.first.rows_of_forms(drug), self.second.rows_of_forms(drug)
 
     def built_in(self, name: str) -> Rule:
         """Return the citation for the built-in rule with this name. Its version is the digest of the built-in list of
@@ -112,7 +143,9 @@ def _keys_of_term(term: str) -> Iterable[object]:
         return [_CodeKey(form.system, _normalise_code(form), term.endswith("*")) for form in code.forms()]
     # A brand of several substances matches by its name only, and not through each of them.
     entries = vocabulary().entries.get(words(term), set())
-    return [words(term), *(entries if len(entries) == 1 else ())]
+    code = Code("", term.removesuffix("*"))  # A local code, such as `AMX500`, may look like a name.
+    code_key = _CodeKey("", _normalise_code(code), term.endswith("*"))
+    return [code_key, words(term), *(entries if len(entries) == 1 else ())]
 
 
 @lru_cache(_CACHED_CONCEPTS)

@@ -1,32 +1,34 @@
 """Identify the substances and drug classes in a medication or an allergen, from its codes and its names.
 
-`substances.json` lists common substances. An institution's drug table adds the ingredients and ATC codes of its
-products. Whatever neither of them explains is marked as unidentified, so that a comparison with it is unknown.
+A drug table says which ingredients a product has, and the built-in vocabulary says how each ingredient is related to
+others. A comparison can rule out a relation only if both are known.
 """
 
 from __future__ import annotations
 
-import hashlib
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cache, lru_cache
-from importlib import resources
+from functools import lru_cache
 from typing import Final, NamedTuple
 
-import msgspec
-
 from consilium.formats.decision_support.cards import NAME_CHARS_MAX, one_line
-from consilium.formats.terminology import ATC, RXNORM, Code, Concept, Fact
+from consilium.formats.decision_support.vocabulary import (
+    TEXT_CHARS_MAX,
+    WORD,
+    DrugClass,
+    Substance,
+    vocabulary,
+    words,
+)
+from consilium.formats.fhir.values import Resource
+from consilium.formats.terminology import ATC, Code, Concept, Fact, References, Tables
+from consilium.formats.terminology.resources import medication_of
 from consilium.formats.text_search import folded
 
 PHRASE_WORDS_MAX: Final = 5
-TEXT_CHARS_MAX: Final = 1_000
-"""Only the beginning of a longer name is read, and the name counts as unidentified."""
 _CACHED_NAMES: Final = 20_000
 _WORD_CHARS_MIN: Final = 3
-_ATC_SUBSTANCE_CHARS: Final = 7
-_WORD: Final = re.compile(r"[^\W\d_]+")
 _PART_SEPARATOR: Final = re.compile(r"[/+&;,]|\b(?:and|with|plus|und|mit)\b", re.IGNORECASE)
 _NEXT_INGREDIENT: Final = re.compile(
     r"(\d ?(?:mg|mcg|g))[ -]{1,3}(?!maxim)(?=[^\W\d_]{6,30}(?: [^\W\d_]{3,30})? \d[\d.]* ?(?:mg|mcg|g)\b)",
@@ -36,47 +38,24 @@ _NEXT_INGREDIENT: Final = re.compile(
 _COMBINATION_SUFFIX: Final = re.compile(r"\b(?:ac|dm|hc|pm)\b|-d\b", re.IGNORECASE)
 _NUMBERED_PRODUCT: Final = re.compile(r"#\s*\d|\bno\.? ?\d|\btylenol [1-4]\b(?![.,]| ?g)", re.IGNORECASE)
 """Patterns that indicate a product with an additional substance, such as `Advil PM` or `Tylenol #3`."""
-_SPELLING: Final = str.maketrans("yzk", "icc")
-
-
-class DrugClass(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A group of substances.
-
-    Attributes:
-        stem: Matches the members' names, as `words` spells them.
-        codes: The codes that stand for the class, or for an allergy to it.
-        shares_allergy: Whether an allergy to one member applies to the others.
-        is_duplicate: Whether two members are duplicate therapy.
-        cross_reacts: The classes to which a patient with this allergy may also react.
-    """
-
-    name: str
-    atc: tuple[str, ...]
-    stem: str = ""
-    names: tuple[str, ...] = ()
-    codes: tuple[str, ...] = ()
-    shares_allergy: bool = False
-    is_duplicate: bool = False
-    cross_reacts: tuple[str, ...] = ()
-
-
-class Substance(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """An active ingredient. `codes` identify it, `also_in` lists the codes of other concepts that contain it, and
-    `genes` lists the genes that affect its use.
-    """
-
-    name: str
-    codes: tuple[str, ...] = ()
-    names: tuple[str, ...] = ()
-    genes: tuple[str, ...] = ()
-    also_in: tuple[str, ...] = ()
-
-
-class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    classes: tuple[DrugClass, ...]
-    substances: tuple[Substance, ...]
-    filler_words: tuple[str, ...]
-    other_allergens: tuple[str, ...]
+_BRAND_AFTER_STRENGTH: Final = re.compile(r"(\d[^\[\]\d]*)\[([^\[\]/+&;,]*)\]$")
+"""Matches the brand with which RxNorm ends a name that has already listed the ingredients."""
+_MINERAL: Final = re.compile(r"\s*(?:sodium|potassium|calcium|magnesium|natrium|kalium)\b")
+"""Matches a part such as `potassium nitrate`, whose words would only name a salt if they followed a substance."""
+_VITAMIN: Final = re.compile(r"\bvitamin[ae]? ?(b[ -]?12|b-?[126]|d2|k1?|[ace])\b", re.IGNORECASE)
+_VITAMINS: Final = {
+    "a": "retinol",
+    "b1": "thiamine",
+    "b2": "riboflavin",
+    "b6": "pyridoxine",
+    "b12": "cyanocobalamin",
+    "c": "ascorbic acid",
+    "d2": "ergocalciferol",
+    "e": "tocopherol",
+    "k": "phytonadione",
+    "k1": "phytonadione",
+}
+"""The vitamins' substances. `words` drops digits, so it cannot tell these names apart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +67,8 @@ class IdentifiedDrug:
         classes: The classes of its substances, and `named_classes`.
         named_classes: The classes that it names as a whole, as in "allergy to beta-lactams".
         unknown_names: The first word of each part of its name that has no known substance.
-        is_complete: Whether all its substances are known.
+        is_identified: Whether it is known which ingredients it has.
+        unclassified: The ingredients whose classes, prodrugs and enantiomers are not known.
     """
 
     name: str
@@ -97,7 +77,20 @@ class IdentifiedDrug:
     classes: frozenset[DrugClass]
     named_classes: frozenset[DrugClass]
     unknown_names: frozenset[str]
-    is_complete: bool
+    is_identified: bool
+    unclassified: tuple[str, ...] = ()
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether enough is known to rule out a relation with another such drug."""
+        return self.is_identified and not self.unclassified
+
+    @property
+    def moieties(self) -> frozenset[str]:
+        """The names of its substances, and of the substances of which they are forms."""
+        return frozenset(
+            name for substance in self.substances for name in (substance.name, *substance.form_of)
+        )
 
 
 class _Part(NamedTuple):
@@ -113,57 +106,15 @@ class _Part(NamedTuple):
     is_explained: bool
 
 
-class Vocabulary:
-    """The built-in substances and classes, indexed by code and by name."""
-
-    def __init__(self, raw: bytes) -> None:
-        file = msgspec.json.decode(raw, type=_File)
-        self.digest = hashlib.sha256(raw).hexdigest()
-        self.classes = file.classes
-        self.filler = frozenset(word for line in file.filler_words for word in words(line))
-        self.other_allergens = frozenset(word for line in file.other_allergens for word in words(line))
-        self.entries: dict[Code | tuple[str, ...], set[Substance | DrugClass]] = {}
-        all_entries: list[Substance | DrugClass] = [*file.substances, *file.classes]
-        for entry in all_entries:
-            if isinstance(entry, Substance):
-                codes = [*map(Code.parse, (*entry.codes, *entry.also_in))]
-            else:
-                groups = [Code(ATC, group) for group in entry.atc if entry.shares_allergy]
-                codes = [*map(Code.parse, entry.codes), *groups]
-            for key in (*codes, *map(words, (entry.name, *entry.names))):
-                self.entries.setdefault(key, set()).add(entry)
-
-    def classes_of_word(self, word: str) -> set[DrugClass]:
-        """Return the drug classes whose name stem matches this word."""
-        return {
-            drug_class
-            for drug_class in self.classes
-            if drug_class.stem and re.fullmatch(drug_class.stem, word)
-        }
-
-
-@cache
-def vocabulary() -> Vocabulary:
-    """Return the built-in vocabulary. The first call reads a file."""
-    return Vocabulary(resources.files(__package__).joinpath("substances.json").read_bytes())
-
-
-def words(text: str) -> tuple[str, ...]:
-    """Split a text into words and normalise their spelling, so that `Penicillins`, `Penizillin` and `penicilina`
-    compare equal.
-    """
-    folded_text = folded(text[:TEXT_CHARS_MAX]).replace("ph", "f").replace("th", "t").translate(_SPELLING)
-    return tuple(
-        re.sub(r"(?<=..)(.)\1", r"\1", re.sub(r"(?<=...)[aeo]?s?$", "", word))
-        for word in _WORD.findall(folded_text)
-    )
-
-
 def name_parts(name: str) -> list[str]:
     """Split a medication's or allergen's name into parts that may each name one substance. The German suffix `allergie`
     is separated from the word before it.
     """
-    separated_name = _NEXT_INGREDIENT.sub(r"\1/", name[:TEXT_CHARS_MAX])
+    name = _VITAMIN.sub(
+        lambda vitamin: _VITAMINS.get(re.sub("[ -]", "", vitamin[1].lower()), vitamin[0]),
+        name[:TEXT_CHARS_MAX],
+    )
+    separated_name = _NEXT_INGREDIENT.sub(r"\1/", name)
     return _PART_SEPARATOR.split(re.sub("(?i)(?=allergie)", " ", separated_name))
 
 
@@ -179,54 +130,97 @@ def display(concept: Concept, default: str) -> str:
     return one_line(next(iter((*concept.names, *map(str, concept.codes))), default), NAME_CHARS_MAX)
 
 
+def product_fact(resource: Resource, references: References, tables: Tables) -> Fact:
+    """Return a resource's medication with the ingredients that the resource and the drug tables list."""
+    product, ingredients, is_resolved = medication_of(resource, references)
+    return concept_fact(product, tables, ingredients)._replace(is_complete=is_resolved)
+
+
+def concept_fact(product: Concept, tables: Tables, stated_ingredients: Sequence[Concept] = ()) -> Fact:
+    """Return a medication or an allergen with the names, ATC codes and ingredients that the drug tables add."""
+    ingredients = [
+        *(
+            part
+            for ingredient in stated_ingredients
+            for part in tables.ingredients_of(ingredient) or (ingredient,)
+        ),
+        *tables.ingredients_of(product),
+    ]
+    concepts = [product, *stated_ingredients, *ingredients]
+    rows = [row for code in product.codes if (row := tables.drug([code]))]
+    codes = [code for concept in concepts for own in concept.codes for code in tables.drug_codes([own])]
+    names = [*product.names, *(row.name for row in rows), *(name for part in concepts for name in part.names)]
+    concept = Concept(tuple(dict.fromkeys(codes)), tuple(dict.fromkeys(filter(None, names))))
+    return Fact(concept, is_medication=True, ingredients=tuple(dict.fromkeys(ingredients)))
+
+
 @lru_cache(_CACHED_NAMES)
 def identify(fact: Fact) -> IdentifiedDrug:
     """Identify a medication or an allergen."""
     vocab, concept = vocabulary(), fact.concept
     matched_entries = {entry for code in concept.codes for entry in vocab.entries.get(code, ())}
-    atc_codes = [code.code for code in concept.codes if code.system == ATC]
-    parts_by_name = {name: [_read_part(part) for part in name_parts(name)] for name in concept.names}
+    parts_by_name = {name: _read_name(name) for name in concept.names}
     parts = [part for parts_of_name in parts_by_name.values() for part in parts_of_name]
     matched_entries.update(*(part.entries for part in parts))
-    unknown_names = {part.unknown_name for part in parts if part.unknown_name}
-    is_complete = (
-        _has_known_ingredients(fact) if fact.ingredients else _is_explained(concept.codes, parts_by_name)
-    )
     substances = frozenset(entry for entry in matched_entries if isinstance(entry, Substance))
+    ingredients = [identify_medication(Fact(part)) for part in fact.ingredients if not _has_listed_code(part)]
+    unknown_ingredients = [ingredient for ingredient in ingredients if not ingredient.is_complete]
+    if fact.ingredients and _lists_all_ingredients(fact):
+        is_identified, unclassified = True, [ingredient.name for ingredient in unknown_ingredients]
+        unknown_names = {name for ingredient in unknown_ingredients for name in ingredient.unknown_names}
+        # The stem of a brand name, such as `Adriamycin`, says nothing once the ingredients are known.
+        substances = frozenset(substance for substance in substances if substance.is_listed).union(
+            *(ingredient.substances for ingredient in unknown_ingredients)
+        )
+    else:
+        is_identified = not unknown_ingredients and _is_explained(concept.codes, parts_by_name)
+        unclassified = sorted(substance.name for substance in substances if not substance.is_listed)
+        unknown_names = {part.unknown_name for part in parts if part.unknown_name}
     named_classes = frozenset(entry for entry in matched_entries if isinstance(entry, DrugClass))
-    substance_codes = [
-        Code.parse(code)
-        for substance in sorted(substances, key=lambda substance: substance.name)
-        for code in substance.codes
+    substance_codes = sorted(Code.parse(code) for substance in substances for code in substance.codes)
+    atc_codes = [code.code for code in (*concept.codes, *substance_codes) if code.system == ATC]
+    class_names = [
+        *(drug_class.name for drug_class in named_classes),
+        *(class_name for substance in substances for class_name in substance.classes),
+        *(name for code in atc_codes for name, entry in vocab.classes.items() if code.startswith(entry.atc)),
     ]
-    atc_codes += [code.code for code in substance_codes if code.system == ATC]
-    classes = {
-        drug_class
-        for drug_class in vocab.classes
-        if any(code.startswith(drug_class.atc) for code in atc_codes)
-    }
-    classes.update(
-        *(vocab.classes_of_word(word) for substance in substances for word in words(substance.name))
-    )
     return IdentifiedDrug(
         name=display(concept, "an unnamed substance"),
         concept=Concept(tuple(dict.fromkeys((*concept.codes, *substance_codes))), concept.names),
         substances=substances,
-        classes=named_classes.union(classes, _parent_classes(named_classes)),
+        classes=vocab.with_parents(class_names),
         named_classes=named_classes,
         unknown_names=frozenset(unknown_names),
-        is_complete=is_complete and fact.is_complete,
+        is_identified=is_identified and fact.is_complete,
+        unclassified=tuple(dict.fromkeys(unclassified)),
     )
 
 
 def identify_medication(fact: Fact) -> IdentifiedDrug:
-    """Identify a medication's substances. If it names only a broad drug class, as `antibiotic ointment` does, the
-    result is marked as incomplete.
-    """
+    """Identify a medication. Unlike an allergen, it is not identified by a class alone, as in `antibiotic ointment`."""
     drug = identify(fact)
-    classes = () if drug.substances else drug.named_classes
-    is_vague = bool(classes) and not any(drug_class.shares_allergy for drug_class in classes)
-    return replace(drug, is_complete=False) if is_vague else drug
+    own_classes = vocabulary().with_parents(
+        name for substance in drug.substances for name in substance.classes
+    )
+    is_specific = fact.ingredients or (drug.substances and drug.named_classes <= own_classes)
+    return drug if is_specific else replace(drug, is_identified=False)
+
+
+def _has_listed_code(ingredient: Concept) -> bool:
+    """Return whether all codes of an ingredient are those of built-in substances, so that its name does not matter."""
+    entries_by_code = [vocabulary().entries.get(code, set()) for code in ingredient.codes]
+    return bool(entries_by_code) and all(
+        any(isinstance(entry, Substance) for entry in entries) for entries in entries_by_code
+    )
+
+
+def _lists_all_ingredients(fact: Fact) -> bool:
+    """Return whether each ingredient has a name or a code, and no name of the product lists more of them.
+
+    A product may carry only the code of its first ingredient, and a drug table then lists only that one.
+    """
+    named_count = max((name.count(" / ") + 1 for name in fact.concept.names), default=0)
+    return named_count <= len(fact.ingredients) and all(map(any, fact.ingredients))
 
 
 def _is_explained(codes: Sequence[Code], parts_by_name: Mapping[str, Sequence[_Part]]) -> bool:
@@ -249,57 +243,41 @@ def _is_explained(codes: Sequence[Code], parts_by_name: Mapping[str, Sequence[_P
     return bool(known_systems or explained_count)
 
 
-def _has_known_ingredients(fact: Fact) -> bool:
-    """Return whether each listed ingredient is a known substance, or is classified by an ATC code."""
-    substance_atc_codes = {
-        code for code in fact.concept.codes if code.system == ATC and len(code.code) == _ATC_SUBSTANCE_CHARS
-    }
-    # The ATC code of one ingredient says nothing about the others.
-    identified_ingredients = [identify(Fact(ingredient)) for ingredient in fact.ingredients]
-    product_atc_codes = substance_atc_codes.difference(
-        *(ingredient.concept.codes for ingredient in identified_ingredients)
+def _read_name(name: str) -> list[_Part]:
+    """Read the parts of a name. A brand after the strength is read only if the rest is not fully explained."""
+    name = name[:TEXT_CHARS_MAX]
+    if (brand_match := _BRAND_AFTER_STRENGTH.search(name)) is None:
+        return [*map(_read_part, name_parts(name))]
+    parts = [*map(_read_part, name_parts(name[: brand_match.end(1)]))]
+    return parts if all(part.is_explained for part in parts) else [*parts, _read_part(brand_match[2])]
+
+
+def _entries_in(part_words: tuple[str, ...]) -> tuple[set[Substance | DrugClass], set[str]]:
+    """Return the vocabulary's entries that some words name, and the words that name them.
+
+    The most specific entry wins: `ethinyl estradiol` is not also estradiol, and `macrolide antibiotics` are not all
+    antibiotics.
+    """
+    vocab = vocabulary()
+    known_phrases = {phrase for phrase in phrases(part_words) if phrase in vocab.entries}
+    inner_phrases = {inner for phrase in known_phrases for inner in phrases(phrase) if inner != phrase}
+    entries = {entry for phrase in known_phrases - inner_phrases for entry in vocab.entries[phrase]}
+    parents = vocab.with_parents(
+        parent for entry in entries if isinstance(entry, DrugClass) for parent in entry.parents
     )
-    if not product_atc_codes and not all(
-        identify(Fact(listed_ingredient)).is_complete for listed_ingredient in fact.listed
-    ):
-        return False
-    return all(
-        (product_atc_codes and _is_comparable(ingredient))
-        or not substance_atc_codes.isdisjoint(ingredient.codes)
-        or identify(Fact(ingredient)).is_complete
-        for ingredient in fact.ingredients
-    )
+    return entries - parents, {word for phrase in known_phrases for word in phrase}
 
 
-def _parent_classes(classes: Iterable[DrugClass]) -> set[DrugClass]:
-    """Return the drug classes that contain one of the given classes."""
-    return {
-        parent_class
-        for drug_class in classes
-        for parent_class in vocabulary().classes
-        if all(code.startswith(parent_class.atc) for code in drug_class.atc)
-    }
-
-
-def _is_comparable(ingredient: Concept) -> bool:
-    """Return whether an ingredient has a name or code by which it would be recognised if it were a known substance."""
-    return bool(ingredient.names) or any(code.system in (ATC, RXNORM) for code in ingredient.codes)
-
-
+@lru_cache(_CACHED_NAMES)
 def _read_part(text: str) -> _Part:
     vocab, part_words, folded_text = vocabulary(), words(text), folded(text)
-    matched_entries: set[Substance | DrugClass] = set()
-    recognised_words: set[str] = set()
-    for phrase in phrases(part_words):
-        if entries := vocab.entries.get(phrase):
-            matched_entries |= entries
-            recognised_words.update(phrase)
-    word_matches = list(zip(part_words, _WORD.finditer(folded_text), strict=False))
+    matched_entries, recognised_words = _entries_in(part_words)
+    word_matches = list(zip(part_words, WORD.finditer(folded_text), strict=False))
     for word, word_match in word_matches:
-        if (word,) not in vocab.entries and (classes := vocab.classes_of_word(word)):
-            matched_entries.add(Substance(word_match[0]))
+        if word not in recognised_words and (class_names := vocab.classes_of_stem(word)):
+            matched_entries.add(Substance(word_match[0], class_names, is_listed=False))
             # The stem of a broad class identifies nothing: `Vibramycin` is a brand of doxycycline.
-            if any(drug_class.shares_allergy or drug_class.is_duplicate for drug_class in classes):
+            if not all(vocab.classes[class_name].is_broad for class_name in class_names):
                 recognised_words.add(word)
     unknown_words = [
         (word, word_match.start())
@@ -307,7 +285,8 @@ def _read_part(text: str) -> _Part:
         if len(word) >= _WORD_CHARS_MIN and word not in vocab.filler and word not in recognised_words
     ]
     if not matched_entries:
-        return _Part(matched_entries, unknown_words[0][0] if unknown_words else "", not unknown_words)
+        is_explained = not (unknown_words or _MINERAL.match(folded_text))
+        return _Part(matched_entries, unknown_words[0][0] if unknown_words else "", is_explained)
     # The name ends at the strength. What follows describes the form and the dosage.
     first_known_end = next(
         (word_match.end() for word, word_match in word_matches if word in recognised_words), len(folded_text)
@@ -319,10 +298,5 @@ def _read_part(text: str) -> _Part:
     combination_marker = _COMBINATION_SUFFIX.search(folded_text[:name_end]) or _NUMBERED_PRODUCT.search(
         folded_text[: name_end + 3]
     )
-    # Any other words describe the class, as in `penicillin-type drugs`.
-    is_class = all(isinstance(entry, DrugClass) for entry in matched_entries)
-    return _Part(
-        matched_entries,
-        "",
-        is_class or not (combination_marker or any(start < name_end for _, start in unknown_words)),
-    )
+    is_explained = not (combination_marker or any(start < name_end for _, start in unknown_words))
+    return _Part(matched_entries, "", is_explained)

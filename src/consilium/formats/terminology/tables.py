@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from functools import cached_property
+from typing import Final
 
 import msgspec
 from msgspec.structs import astuple
 
-from consilium.formats.terminology.codes import Code
+from consilium.formats.terminology.codes import Code, Concept
 from consilium.formats.terminology.truth import Truth
+
+_BRACKETED_BRAND: Final = re.compile(r"\[([^\[\]]+)\]$")
+_STRENGTH: Final = re.compile(r"\b\d[\d.,/]* ?(?:%|(?:mg|mcg|μg|g|ml|units?|unt|iu|meq)\b)")
+_FURTHER_SUBSTANCE: Final = re.compile(r"[+&;,]|/ |\b(?:and|with|plus)\b|[^\W\d]{6} \d[\d.]* ?(?:mg|mcg|g)\b")
+_BESIDE_BRAND: Final = re.compile(r"^allerg(?:y|ic) to |\b(?:oral|tab(?:let)?s?|cap(?:sule)?s?|injection)\b")
+_NAME_CHARS_MAX: Final = 300
 
 
 class Drug(msgspec.Struct, frozen=True, array_like=True):
@@ -28,6 +36,16 @@ class Drug(msgspec.Struct, frozen=True, array_like=True):
     form: str = ""
     atc: tuple[str, ...] = ()
     schedule: str = ""
+
+    def ingredient_concepts(self) -> tuple[Concept, ...]:
+        """Return one concept for each ingredient. If there are as many names as codes, they are paired in order."""
+        names = [ingredient for ingredient in self.ingredients if "|" not in ingredient]
+        codes = [Code.parse(ingredient) for ingredient in self.ingredients if "|" in ingredient]
+        if len(names) == len(codes):
+            return tuple(Concept((code,), (name,)) for code, name in zip(codes, names, strict=True))
+        if len(names) > len(codes):
+            return tuple(Concept((), (name,)) for name in names)
+        return tuple(Concept((code,)) for code in codes)
 
 
 class DrugTable(msgspec.Struct, frozen=True, tag="drugs"):
@@ -135,6 +153,23 @@ class Tables:
         ingredients = (Code.parse(ingredient) for ingredient in drug.ingredients if "|" in ingredient)
         return (*codes, *(Code.of("atc", atc_code) for atc_code in drug.atc), *ingredients)
 
+    def ingredients_of(self, product: Concept) -> tuple[Concept, ...]:
+        """Return the ingredients that the drug tables list for a product's codes, or else for its brand name.
+
+        A concept may have the codes of a product and of its components, so all their rows count. A row that lists
+        its own code as an ingredient is a substance, and says nothing about the rest of a product.
+        """
+        rows = [row for code in product.codes if (row := self.drug([code])) and code not in self._products]
+        if ingredients := [ingredient for row in rows for ingredient in row.ingredient_concepts()]:
+            return tuple(dict.fromkeys(ingredients))
+        matches = [self._brands.get(_brand_key(name), ()) for name in product.names]
+        ingredients = [ingredient for match in matches for ingredient in match]
+        has_other_ingredient = any(
+            code in self._products and all(code not in ingredient.codes for ingredient in ingredients)
+            for code in product.codes
+        )
+        return tuple(dict.fromkeys(ingredients)) if all(matches) and not has_other_ingredient else ()
+
     def is_ingredient(self, codes: Iterable[Code]) -> bool:
         """Return whether a drug table lists one of these codes as an ingredient."""
         return any(code in self._products for code in codes)
@@ -142,6 +177,17 @@ class Tables:
     def products_of(self, codes: Iterable[Code]) -> list[Drug]:
         """Return the drugs that have one of these codes as an ingredient."""
         return [drug for code in codes for drug in self._products.get(code, ())]
+
+    @cached_property
+    def _brands(self) -> dict[str, tuple[Concept, ...]]:
+        """The ingredients of each brand, omitting a brand whose products have different ingredients."""
+        lists_by_brand: dict[str, set[frozenset[Concept]]] = {}
+        drugs = (drug for table in self.tables if isinstance(table, DrugTable) for drug in table.drugs)
+        for drug in {(drug.name, drug.ingredients): drug for drug in drugs if drug.ingredients}.values():
+            brand_match = _BRACKETED_BRAND.search(drug.name)
+            if key := _brand_key(brand_match[1] if brand_match else drug.name):
+                lists_by_brand.setdefault(key, set()).add(frozenset(drug.ingredient_concepts()))
+        return {key: tuple(sorted(*lists)) for key, lists in lists_by_brand.items() if len(lists) == 1}
 
     @cached_property
     def _products(self) -> dict[Code, list[Drug]]:
@@ -161,3 +207,13 @@ class Tables:
                 for form in Code.of(drug.system, drug.code).forms():
                     drugs_by_code.setdefault(form, []).append(drug)
         return drugs_by_code
+
+
+def _brand_key(name: str) -> str:
+    """Return a name without its strength and form, or an empty string if it may list several substances."""
+    name = name.casefold()
+    strength = _STRENGTH.search(name[:_NAME_CHARS_MAX])
+    brand, rest = (name[: strength.start()], name[strength.end() :]) if strength else (name, "")
+    if len(name) > _NAME_CHARS_MAX or _FURTHER_SUBSTANCE.search(rest):
+        return ""
+    return " ".join(re.findall(r"[\w#]+", _BESIDE_BRAND.sub(" ", brand)))

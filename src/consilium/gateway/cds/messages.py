@@ -21,6 +21,7 @@ ORDER_SELECT: Final = "order-select"
 ORDER_SIGN: Final = "order-sign"
 ORDERS_MAX: Final = 200
 FEEDBACK_MAX: Final = 128
+REASONS_MAX: Final = 10
 COMMENT_CHARS_MAX: Final = 2_000
 
 _ORDER_CHECKS: Final = (
@@ -132,12 +133,28 @@ class OverrideReason(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Outcome(msgspec.Struct, frozen=True, rename="camel"):
-    """What a clinician did with a card."""
+    """What a clinician did with a card. Epic's guide spells the specification's `overrideReason` as
+    `overrideReasons`.
+    """
 
     card: Name
     outcome: Literal["accepted", "overridden"]
     outcome_timestamp: Name
     override_reason: OverrideReason | None = None
+    override_reasons: (
+        OverrideReason | Annotated[list[OverrideReason], Meta(max_length=REASONS_MAX)] | None
+    ) = None
+
+    def __post_init__(self) -> None:
+        """Merge the reasons under both names into `override_reason`. Further coded reasons become comments."""
+        plural = self.override_reasons if isinstance(self.override_reasons, list) else [self.override_reasons]
+        reasons = list(filter(None, (self.override_reason, *plural)))
+        codings = list(dict.fromkeys(reason.reason for reason in reasons if reason.reason))
+        comments = [coding.display or coding.code for coding in codings[1:]]
+        comments += dict.fromkeys(filter(None, (reason.user_comment.strip() for reason in reasons)))
+        if reasons:
+            merged_reason = OverrideReason(next(iter(codings), None), ". ".join(comments))
+            msgspec.structs.force_setattr(self, "override_reason", merged_reason)
 
 
 class Feedback(msgspec.Struct, frozen=True):

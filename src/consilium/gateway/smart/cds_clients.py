@@ -14,7 +14,7 @@ from joserfc.jwk import KeySet
 from consilium.formats import signed_tokens
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.smart import scopes
-from consilium.gateway.smart.assertions import ASSERTION_S_MAX, JTI_CHARS_MAX, LEEWAY_S
+from consilium.gateway.smart.assertions import JTI_CHARS_MAX, LEEWAY_S
 from consilium.gateway.smart.client_registry import Clients
 from consilium.gateway.smart.clients import AuthlibClient, Client
 from consilium.gateway.smart.keysets import Fetcher, key_set
@@ -24,6 +24,8 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
 
 ALGORITHMS: Final = ("ES384", "RS384", "ES256", "RS256")
+LIFETIME_S_MAX: Final = 3_600
+"""The specification sets no limit, and Epic's tokens last 15 minutes. Each `jti` is stored until its token expires."""
 
 
 class _Claims(msgspec.Struct, frozen=True):
@@ -136,8 +138,8 @@ def _check_claims(claims: _Claims, audience: str) -> None:
         raise _unauthorised(f"the token's audience must be {audience}")
     if claims.exp < now_s - LEEWAY_S or max(claims.iat, claims.nbf) > now_s + LEEWAY_S:
         raise _unauthorised("the token has expired or is not valid yet")
-    if claims.exp > now_s + ASSERTION_S_MAX + LEEWAY_S:
-        raise _unauthorised(f"the token must expire within {ASSERTION_S_MAX} seconds")
+    if claims.exp > now_s + LIFETIME_S_MAX + LEEWAY_S:
+        raise _unauthorised(f"the token must expire within {LIFETIME_S_MAX} seconds")
     if not 0 < len(claims.jti) <= JTI_CHARS_MAX:
         raise _unauthorised(f"the token's jti must have 1 to {JTI_CHARS_MAX} characters")
 

@@ -1,5 +1,6 @@
 """Drug-gene results."""
 
+import csv
 import json
 
 import pytest
@@ -101,6 +102,53 @@ def test_a_drug_gene_rule_can_depend_on_two_genes():
 def test_a_known_drug_gene_pair_gets_a_card_without_a_table():
     (card,) = check([POOR], ["Clopidogrel"])
     assert (card.kind, card.rule.name) == ("gene", "drug-gene pairs")
+
+
+@pytest.mark.parametrize(
+    ("record", "drug", "expected"),
+    [
+        (phenotype("HLA-A", "*31:01 positive"), "Carbamazepine", "warning gene"),
+        (phenotype("G6PD", "Deficient"), "Nitrofurantoin", "warning gene"),
+        (observation("MT-RNR1 m.1555A>G", valueString="Detected"), "Gentamicin", "warning gene"),
+        ({"resourceType": "Condition", "code": concept("G6PD deficiency")}, "Rasburicase", "warning gene"),
+        ({"resourceType": "Condition", "code": concept("icd|D55.0")}, "Dapsone", "warning gene"),
+        (
+            {"resourceType": "Condition", "code": concept("Malignant hyperthermia")},
+            "Sevoflurane",
+            "warning gene",
+        ),
+        (phenotype("G6PD", "Normal"), "Nitrofurantoin", "info gene"),
+        (phenotype("CYP3A5", "Normal Metabolizer"), "Tacrolimus", "warning gene"),
+        (observation("HLA-B*57:01", valueString="Positive"), "Abacavir", "warning gene"),
+        (observation("HLA-B*57:01", valueString="Negative"), "Abacavir", "info gene"),
+        (observation("HLA-B*57:01", valueString="Negative"), "Allopurinol", "info no-alerts"),
+        (phenotype("CYP2D6", "Poor Metabolizer"), "Fluoxetine", "info no-alerts"),
+    ],
+)
+def test_a_result_or_diagnosis_warns_without_a_table_unless_it_is_normal(record, drug, expected):
+    assert set(kinds(check([record], [drug]))) == {expected}
+
+
+def test_a_table_for_one_ingredient_does_not_remove_the_warning_for_another():
+    table = (
+        "drug,gene1,phenotype1,recommendation\nomeprazole,CYP2C19,Poor Metabolizer,Use the standard dose.\n"
+    )
+    assert kinds(check([POOR], ["omeprazole / clopidogrel"], table)) == ["warning gene", "info gene"]
+
+
+def test_exactly_the_final_cpic_pairs_of_levels_a_and_b_raise_an_alert(test_data):
+    pairs = list(csv.DictReader((test_data / "medications/cpic-pairs.csv").read_text().splitlines()))
+    actionable = {
+        (pair["Gene"], pair["Drug"])
+        for pair in pairs
+        if pair["CPICLevel"] in ("A", "B") and pair["CPICLevelStatus"] == "Final"
+    }
+    assert len(actionable) == 110
+    for pair in pairs:
+        codes = [f"rxnorm|{pair['RxNorm']}"] if pair["RxNorm"].isdecimal() else []
+        for drug in (pair["Drug"], *codes):
+            cards = check([phenotype(pair["Gene"], "Poor Metabolizer")], [drug])
+            assert ("warning gene" in kinds(cards)) == ((pair["Gene"], pair["Drug"]) in actionable), pair
 
 
 def test_the_sample_genomes_get_the_expected_drug_gene_recommendations(test_data):

@@ -49,7 +49,7 @@ def genotype(gene_call: Call, resource_id: str, provenance: Provenance) -> Resou
     """Return the Observation of a gene's diplotype. It has a value only if exactly one diplotype matches the
     genotypes.
     """
-    is_known = len(gene_call.diplotypes) == 1
+    is_known = len(gene_call.diplotypes) == 1 and not gene_call.is_inferred
     return {
         **_observation("genotype", resource_id, provenance),
         "code": {**_concept(_LOINC, "84413-4"), "text": f"{gene_call.gene} genotype"},

@@ -1,20 +1,25 @@
-"""Call a gene's phenotype by listing every diplotype that agrees with the genotypes."""
+"""Call a gene's phenotype by listing every diplotype that agrees with the genotypes.
+
+DPYD and SLCO1B1 have further rules. Source: PharmCAT, "Gene Definition Exceptions".
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import combinations_with_replacement, product
 from typing import Final
 
+from consilium.applications.genomes.model import lowest_function
 from consilium.applications.genomes.model.genotypes import UNKNOWN_ALLELE, Genotypes, genotypes_of
-from consilium.applications.genomes.model.panel import INDETERMINATE, Gene, Site
+from consilium.applications.genomes.model.panel import Gene, Site
 from consilium.applications.genomes.model.variants import Variant
 
 UNCERTAIN: Final = "uncertain"
 LISTED_MAX: Final = 5
 """The maximum number of diplotypes or positions that a conclusion lists."""
+_SLCO1B1_DECIDING_VARIANT: Final = "rs4149056"
 
 _Haplotype = tuple[frozenset[str], ...]
 
@@ -28,6 +33,8 @@ class Call:
         phenotypes: The phenotypes of those diplotypes.
         uncalled: The positions without a reliable call at which those diplotypes differ.
         unexplained: The positions with contradictory lines, or with a sequence that the panel does not list.
+        variants: The named variants that the person certainly has, once for each copy, if they decide the phenotype.
+        is_inferred: Whether `diplotypes` only stand for the variants that decide, so that they are not the genotype.
     """
 
     gene: str
@@ -35,6 +42,8 @@ class Call:
     phenotypes: tuple[str, ...]
     uncalled: tuple[Site, ...] = ()
     unexplained: tuple[Site, ...] = ()
+    variants: tuple[str, ...] = ()
+    is_inferred: bool = False
 
     @property
     def phenotype(self) -> str:
@@ -44,19 +53,30 @@ class Call:
     @property
     def conclusion(self) -> str:
         """The result in words. An uncertain result includes the reason."""
+        if self.phenotype != UNCERTAIN and self.is_inferred:
+            return f"{self.gene}: {self.phenotype}. {self.reason}"
         if self.phenotype != UNCERTAIN:
             return f"{self.gene} {_format_list(self.diplotypes, ' or ')}: {self.phenotype}."
         return f"{self.gene} is uncertain. {self.reason}"
 
     @property
     def reason(self) -> str:
-        """Why the result is uncertain, or an empty string."""
+        """Why the result is uncertain or how it was inferred, or an empty string."""
+        variants_sentence = (
+            f"These variants are present: {', '.join(self.variants)}." if self.variants else ""
+        )
+        if self.phenotype == UNCERTAIN:
+            return f"{self._doubt} {variants_sentence}".strip()
+        if self.is_inferred:
+            return f"{variants_sentence} The phenotype is that of {_format_list(self.diplotypes, ' or ')}.".strip()
+        return ""
+
+    @property
+    def _doubt(self) -> str:
         if self.unexplained:
             return f"The calls at {_format_list(self.unexplained)} match no allele of the panel."
         if not self.diplotypes:
             return "No pair of the panel's alleles has this combination of variants."
-        if self.phenotype != UNCERTAIN:
-            return ""
         phenotypes_sentence = f"These phenotypes fit: {', '.join(self.phenotypes)}."
         if self.uncalled:
             return f"{phenotypes_sentence} There is no reliable call at {_format_list(self.uncalled)}."
@@ -66,6 +86,53 @@ class Call:
 def call_gene(gene: Gene, variants: Sequence[Variant]) -> Call:
     """Return the diplotypes and phenotypes that are consistent with a person's variants."""
     genotypes = genotypes_of(gene, variants)
+    gene_call = _match_diplotypes(gene, genotypes)
+    if gene.name in lowest_function.GENES and (inference := lowest_function.infer(gene, genotypes)):
+        if inference.phenotypes == gene_call.phenotypes:
+            return replace(gene_call, variants=inference.variants)
+        return replace(
+            gene_call,
+            diplotypes=inference.diplotypes,
+            phenotypes=inference.phenotypes,
+            uncalled=tuple(
+                site_genotypes.site for site_genotypes in genotypes if not site_genotypes.is_called
+            ),
+            variants=inference.variants,
+            is_inferred=True,
+        )
+    if gene.name == "SLCO1B1" and not gene_call.diplotypes:
+        return _call_by_variant(gene, genotypes, _SLCO1B1_DECIDING_VARIANT) or gene_call
+    return gene_call
+
+
+def _call_by_variant(gene: Gene, genotypes: Sequence[Genotypes], rsid: str) -> Call | None:
+    """Return the result that one variant gives alone, or None unless the person has it. Its absence does not show
+    that the other variants are harmless.
+    """
+    index = next((index for index, site in enumerate(gene.sites) if site.rsid == rsid), None)
+    if index is None or not genotypes[index].is_called:
+        return None
+    names_by_sequence = {
+        sequence: name
+        for name in gene.alleles
+        if gene.differing_sites(name) in ([], [index])
+        for sequence in gene.alleles[name][index]
+    }
+    sequences = min(genotypes[index].pairs, default=())
+    variant_count = sum(sequence != gene.sites[index].ref for sequence in sequences)
+    if not variant_count or not names_by_sequence.keys() >= set(sequences):
+        return None
+    pair = sorted((names_by_sequence[sequence] for sequence in sequences), key=_natural_order)
+    return Call(
+        gene.name,
+        ("/".join(pair),),
+        (gene.phenotype_of(*pair),),
+        variants=(rsid,) * variant_count,
+        is_inferred=True,
+    )
+
+
+def _match_diplotypes(gene: Gene, genotypes: Sequence[Genotypes]) -> Call:
     alleles_by_site = [
         {allele for pair in site_genotypes.pairs for allele in pair} for site_genotypes in genotypes
     ]
@@ -87,9 +154,7 @@ def call_gene(gene: Gene, variants: Sequence[Variant]) -> Call:
     return Call(
         gene.name,
         diplotypes=tuple(map("/".join, matching_pairs)),
-        phenotypes=tuple(
-            sorted({gene.phenotypes.get(frozenset(pair), INDETERMINATE) for pair in matching_pairs})
-        ),
+        phenotypes=tuple(sorted({gene.phenotype_of(*pair) for pair in matching_pairs})),
         uncalled=tuple(
             site_genotypes.site
             for index, site_genotypes in enumerate(genotypes)

@@ -70,6 +70,14 @@ class Gene:
     alleles: Mapping[str, tuple[frozenset[str], ...]]
     phenotypes: Mapping[frozenset[str], str]
 
+    def phenotype_of(self, first_allele: str, second_allele: str) -> str:
+        """Return the phenotype of a diplotype."""
+        return self.phenotypes.get(frozenset((first_allele, second_allele)), INDETERMINATE)
+
+    def differing_sites(self, allele: str) -> list[int]:
+        """Return the indexes of the sites at which an allele cannot have the reference sequence."""
+        return [index for index, site in enumerate(self.sites) if site.ref not in self.alleles[allele][index]]
+
 
 @dataclass(frozen=True, slots=True)
 class Panel:

@@ -5,20 +5,19 @@ The table is CSV with a header row, and its columns can be in any order:
     first,second,severity,sentence
     http://www.whocc.no/atc|B01AA03,http://www.whocc.no/atc|M01A*,serious,Both slow clotting: bleeding.
 
-A code is written as `system|code`, or alone to match any system. A trailing `*` matches a prefix. Results are
-reported in the table's order, so list the most serious interactions first.
+Decision support matches the cells with the medicines, so a pharmacy finds the same interactions as a prescriber.
+Results are reported in the table's order, so list the most serious interactions first.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import combinations
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from consilium.client import read_given
-from consilium.formats import csv_reader
+from consilium.formats import csv_reader, decision_support, terminology
 from consilium.ledger.api import Refused
 
 TABLE_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -35,7 +34,7 @@ class Interaction(NamedTuple):
 
 
 class InteractionReport(NamedTuple):
-    """The interactions that were found, and the medicines that the table does not mention at all."""
+    """The interactions that were found, and the medicines that the table does not cover completely."""
 
     found: Sequence[Interaction]
     unknown: Sequence[str]
@@ -44,18 +43,18 @@ class InteractionReport(NamedTuple):
 class Interactions:
     """An indexed drug interaction table."""
 
-    def __init__(self, rows: Sequence[tuple[str, str, str, str]]) -> None:
+    def __init__(
+        self, rows: Sequence[tuple[str, str, str, str]], tables: terminology.Tables | None = None
+    ) -> None:
         self._rows = rows
-        self._rows_by_pattern: defaultdict[str, tuple[set[int], set[int]]] = defaultdict(
-            lambda: (set(), set())
+        self._rules = decision_support.Rules.of_interactions(
+            (dict(zip(TITLES, row, strict=True)) for row in rows), tables or terminology.Tables()
         )
-        for row_index, row in enumerate(rows):
-            for side in (0, 1):
-                self._rows_by_pattern[row[side]][side].add(row_index)
 
     def among(self, medicines: Mapping[str, Collection[str]]) -> InteractionReport:
         """Check medicines that are taken together, given as a mapping from name to codes (`system|code`)."""
-        rows_by_medicine = {name: self._matching_rows(codes) for name, codes in medicines.items()}
+        drugs = {name: self._rules.identify(name, codes) for name, codes in medicines.items()}
+        rows_by_medicine = {name: self._rules.interaction_rows(drug) for name, drug in drugs.items()}
         numbered_interactions: list[tuple[int, Interaction]] = []
         for (medicine, (first_rows, second_rows)), (
             other_medicine,
@@ -68,28 +67,17 @@ class Interactions:
                 )
         unlisted_medicines = [
             name
-            for name, (first_column_rows, second_column_rows) in rows_by_medicine.items()
-            if not first_column_rows | second_column_rows
+            for name, drug in drugs.items()
+            if not any(rows_by_medicine[name])
+            or drug.unclassified
+            or (drug.substances and not drug.is_complete)
         ]
         return InteractionReport(
             [interaction for _, interaction in sorted(numbered_interactions)], unlisted_medicines
         )
 
-    def _matching_rows(self, codes: Collection[str]) -> tuple[set[int], set[int]]:
-        """Return two sets of row indexes: the rows whose first column matches one of the codes, and those whose second
-        does.
-        """
-        patterns = {
-            pattern for code in codes for pattern in _matching_patterns(code)
-        } & self._rows_by_pattern.keys()
-        first_rows, second_rows = set[int](), set[int]()
-        for pattern in patterns:
-            first_rows |= self._rows_by_pattern[pattern][0]
-            second_rows |= self._rows_by_pattern[pattern][1]
-        return first_rows, second_rows
 
-
-def read(path: Path) -> Interactions:
+def read(path: Path, tables: terminology.Tables | None = None) -> Interactions:
     """Read an interaction table. Raises Refused `cli.bad_value` with the line number, and `cli.unreadable`."""
     try:
         table = csv_reader.read_table(read_given(path, TABLE_BYTES_MAX), TITLES, allow_short_rows=True)
@@ -106,12 +94,4 @@ def read(path: Path) -> Interactions:
                 "cli.bad_value", f"{path}, line {line_number}: all {len(TITLES)} cells must be filled in"
             )
         rows.append((first_code, second_code, severity, sentence))
-    return Interactions(rows)
-
-
-def _matching_patterns(code: str) -> Iterator[str]:
-    """Yield every table pattern that matches a code."""
-    for text, start in ((code, code.rfind("|") + 1), (code.rpartition("|")[2], 0)):
-        yield text
-        for end in range(start, len(text) + 1):
-            yield f"{text[:end]}*"
+    return Interactions(rows, tables)

@@ -74,3 +74,9 @@ def test_an_invalid_table_is_rejected_with_the_location_of_the_error(
     with pytest.raises(Refused, match=says) as caught:
         table(tmp_path, text)
     assert caught.value.code == "cli.bad_value"
+
+
+def test_medicines_are_identified_as_they_are_for_a_prescriber(tmp_path: Path) -> None:
+    report = table(tmp_path).among({"Coumadin 5 mg": set(), "naproxen / Zorblax": set()})
+    assert [interaction.severity for interaction in report.found] == ["serious"]
+    assert report.unknown == ["naproxen / Zorblax"]

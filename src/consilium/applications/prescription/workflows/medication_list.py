@@ -21,6 +21,7 @@ from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, summary_json
 from consilium.client import in_parts
+from consilium.formats import terminology
 from consilium.ledger.api import Refused
 
 COLUMNS: Final = ("medicine", "status", "last day", "slip")
@@ -119,13 +120,15 @@ def _final_summary(summary: Seen, time_ms: int) -> Seen:
 # --- output -----------------------------------------------------------------------------------------------------------
 
 
-def check_interactions(medicines: Sequence[Medicine], table_file: Path) -> InteractionReport:
+def check_interactions(
+    medicines: Sequence[Medicine], table_file: Path, tables: terminology.Tables | None = None
+) -> InteractionReport:
     """Check the medicines that the patient takes against an interaction table."""
     codes_by_name: dict[str, set[str]] = {}
     for medicine in medicines:
         if medicine.is_taken:
             codes_by_name.setdefault(medicine.name, set()).update(medicine.products)
-    return interactions.read(table_file).among(codes_by_name)
+    return interactions.read(table_file, tables).among(codes_by_name)
 
 
 def answer(medicines: Sequence[Medicine], report: InteractionReport | None) -> Answer:
@@ -153,7 +156,9 @@ def _format_interactions(report: InteractionReport) -> str:
     ]
     lines = lines or ["The table lists no interactions between these medicines."]
     if report.unknown:
-        lines.append(f"Not checked, because the table does not include them: {', '.join(report.unknown)}.")
+        lines.append(
+            f"Not checked, because the table does not include all their ingredients: {', '.join(report.unknown)}."
+        )
     return "\n".join(lines)
 
 
