@@ -256,7 +256,7 @@ groups:
         expr: increase(consilium_gateway_audit_lost_total[10m]) > 0
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} answers requests without storing their audit events"
+          summary: "{{ $labels.instance }} cannot store audit events, and may be refusing reads"
           remedy: "The `gateway.audit_lost` lines in its log give the cause. `consilium doctor DIR` checks the database."
           page: docs/guides/operators/monitoring.md#audit-feed
 

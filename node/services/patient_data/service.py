@@ -179,8 +179,6 @@ class PatientDataService:
         """Return a page of staff's reads. Anyone but the patient gets only the openings of general records."""
         from consilium.database import staff_reads
 
-        if not self._database.was_created:
-            return [], False
         is_patient = consultation is None or consultation.basis == accounting.PATIENT
         database = self._database()
         database.prepare(staff_reads.SCHEMA)

@@ -126,7 +126,7 @@ class OpenCharts:
         if cached_chart is not None:
             self._polls.count_request(key)
             if not (cached_chart.is_behind and self.is_receiving_events):
-                return cached_chart.read.chart
+                return _logged(cached_chart.read).chart
         elif not requester.is_patient_app:  # The patient has allowed such an application to read unattended.
             self._polls.reject_polling(key)
         chart = (await self._shared_read(requester, patient, key)).chart
@@ -160,7 +160,11 @@ class OpenCharts:
                 self._open(requester, patient, key, permitted_only)
             )
             task.add_done_callback(lambda _: self._finish_opening(key))
-        return await asyncio.shield(task)
+        try:
+            return _logged(await asyncio.shield(task))
+        except Refused as refusal:
+            request_facts.report_access(refused=[patient] if refusal.code == "gateway.denied" else ())
+            raise
 
     async def open_many(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Open several charts, each with its own logged access decision. Denied patients are omitted."""
@@ -402,3 +406,11 @@ class OpenCharts:
     def _evict(self, key: _Key) -> None:
         del self._charts_by_key[key]
         self._polls.forget(key)
+
+
+def _logged(read_chart: ReadChart) -> ReadChart:
+    """Report an opened chart to the patient's log of reads, and return it."""
+    chart = read_chart.chart
+    has_general_records = any(entry.record and entry.record not in read_chart.sensitive for entry in chart)
+    request_facts.report_chart(chart.patient, has_general_records=has_general_records)
+    return read_chart

@@ -18,12 +18,14 @@ from consilium.client.rpc.disclosure_log import (
     Disclosure,
     ProvedDisclosure,
     ResearchUse,
+    StaffRead,
     data_request_digest,
     log_request_digest,
 )
 from consilium.contracts.access.consent import CONSENTS, Consent, Provision
 from consilium.contracts.access.disclosures import CONSULTATION_WINDOW_MS, ConsultAccounting
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database import staff_reads
 from consilium.ledger.codec import encode
 from consilium.ledger.errors import Refused
 from consilium.node.custody.local_reads.service import LocalReadService
@@ -73,7 +75,7 @@ class Node(Hospital):
         while more:
             signed = Signed(signer.key.public, self.clock_ms, signature)
             page = self.service.page(patient.id, part, len(found), key.public, signed, selector)
-            kind = {"data": DataItem, "research": ResearchUse}.get(part, ProvedDisclosure)
+            kind = {"data": DataItem, "research": ResearchUse, "reads": StaffRead}.get(part, ProvedDisclosure)
             codec = msgspec.msgpack if kind is ProvedDisclosure else msgspec.json
             items = msgspec.msgpack.decode(boxes.open_sealed(key, page.sealed), type=list[bytes])
             found += [codec.decode(one, type=kind) for one in items]
@@ -139,6 +141,21 @@ def test_an_auditor_and_a_guardian_see_research_uses_without_the_full_disclosure
     assert node.ask("research", signer=PAUL, selector=by_guardian) == [ResearchUse(day_ms, None)]
     with pytest.raises(Refused, match=r"identity\."):
         node.ask("disclosures", signer=PAUL, selector=by_guardian)
+
+
+def test_a_guardian_sees_only_the_staff_reads_of_general_records(node):
+    general = StaffRead(1, DAN.id.hex(), "clinician", "Clinician", "TREAT", "chart", is_general=True)
+    others = [
+        msgspec.structs.replace(general, source=name, is_general=False) for name in ("chart", "messages")
+    ]
+    staff_reads.add(node.database, [(PETRA.id, read) for read in (general, *others)])
+    denied = consult(node, PAUL)
+    care.with_guardians(node.world, PAUL)
+    assert set(node.ask("reads")) == {general, *others}
+    assert node.ask("reads", signer=PAUL, selector=consult(node, PAUL)) == [general]
+    for selector, code in ((None, r"identity\."), (denied, r"accounting\.denied")):
+        with pytest.raises(Refused, match=code):
+            node.ask("reads", signer=PAUL, selector=selector)
 
 
 def test_research_uses_need_the_readers_own_current_consultation_for_that_patient(node):
