@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -12,8 +12,9 @@ import structlog
 
 from consilium.client.rpc import patient_requests as calls
 from consilium.config.sections import NotificationsSection
+from consilium.contracts.people.suspensions import SUSPENSIONS
 from consilium.contracts.records.tombstones import patient_erased
-from consilium.database import Database
+from consilium.database import Database, DatabaseTransaction
 from consilium.ledger.errors import Refused
 from consilium.node.services.notifications import events, mail, messages, push, store
 from consilium.node.services.notifications.outcomes import Outcome
@@ -70,7 +71,8 @@ class Notifier:
             # This check holds the write lock, so that no address can follow the deletion of the patient's rows.
             if patient_erased(self._chain.state, person_id):
                 raise Refused("erasure.erased", person_id.hex())
-            error = self._settings.apply(transaction, person_id, change, self._clock_ms())
+            keys_replaced_ms = self._remove_lost_devices(transaction, person_id)
+            error = self._settings.apply(transaction, person_id, change, self._clock_ms(), keys_replaced_ms)
             settings = self._settings.describe(
                 transaction, person_id, self._push.public_key if self._push else ""
             )
@@ -81,7 +83,25 @@ class Notifier:
     def notify(self, person_id: bytes) -> None:
         """Queue a non-urgent notification for one person."""
         with self._database.write() as transaction:
-            store.enqueue(transaction, {person_id: False}, self._clock_ms())
+            self._enqueue(transaction, {person_id: False}, self._clock_ms())
+
+    def _enqueue(
+        self, transaction: DatabaseTransaction, urgency_by_person: Mapping[bytes, bool], now_ms: int
+    ) -> None:
+        for person_id in urgency_by_person:
+            self._remove_lost_devices(transaction, person_id)
+        store.enqueue(transaction, urgency_by_person, now_ms)
+
+    def _remove_lost_devices(self, transaction: DatabaseTransaction, person_id: bytes) -> int:
+        """Remove the push subscriptions of a person's lost keys, and return when those were replaced, or 0.
+
+        This follows the state and not an event, because a restore can bring a subscription back.
+        """
+        suspension = SUSPENSIONS.get(self._chain.state, person_id)
+        if suspension is None:
+            return 0
+        store.remove_lost_devices(transaction, person_id, suspension.replaced_ms)
+        return suspension.replaced_ms
 
     def follow(self) -> bool:
         """Queue the notifications for one page of events, and store the new event position in the same transaction.
@@ -99,7 +119,7 @@ class Notifier:
             return False
         recipients = events.recipients(page, chain.state, now_ms)
         with self._database.write() as transaction:
-            store.enqueue(transaction, recipients, now_ms)
+            self._enqueue(transaction, recipients, now_ms)
             transaction.upsert(
                 POSITION, {"id": 1, "height": next_position.height, "event": next_position.index}
             )

@@ -34,7 +34,12 @@ class Settings:
         self._code_rate_limiter = RateLimiter(CODES_PER_DAY_MAX, DAY_MS)
 
     def apply(
-        self, transaction: DatabaseTransaction, person: bytes, change: calls.NotificationChange, now_ms: int
+        self,
+        transaction: DatabaseTransaction,
+        person: bytes,
+        change: calls.NotificationChange,
+        now_ms: int,
+        keys_replaced_ms: int,
     ) -> Refused | None:
         """Apply a change. It is idempotent. Raises Refused `notifications.*`.
 
@@ -45,7 +50,7 @@ class Settings:
         match change:
             case calls.AddPush(endpoint, p256dh, auth, language):
                 channel, key = (
-                    Channel("push", endpoint, language, p256dh, auth),
+                    Channel("push", endpoint, language, p256dh, auth, keys_replaced_ms=keys_replaced_ms),
                     store.key_of(transaction, person, endpoint),
                 )
                 push.require_usable(channel, self._section.push_hosts)

@@ -58,7 +58,10 @@ KEYS: Final = SCHEMA.table(
 
 
 class Channel(msgspec.Struct, frozen=True):
-    """A push subscription or an email address. An address is unconfirmed while it has a `code`."""
+    """A push subscription or an email address. An address is unconfirmed while it has a `code`.
+
+    `keys_replaced_ms` is when the person had last replaced lost keys, at the time of the subscription.
+    """
 
     kind: Kind
     address: str
@@ -68,6 +71,7 @@ class Channel(msgspec.Struct, frozen=True):
     code: str = ""
     code_until_ms: int = 0
     wrong_codes: int = 0
+    keys_replaced_ms: int = 0
 
 
 class Pending(NamedTuple):
@@ -104,6 +108,13 @@ def remove(transaction: DatabaseTransaction, key: bytes) -> None:
     """Delete a channel and its pending notification."""
     for table in (CHANNELS, QUEUE):
         transaction.execute(table.delete().where(table.c.key == key))
+
+
+def remove_lost_devices(transaction: DatabaseTransaction, person: bytes, keys_replaced_ms: int) -> None:
+    """Delete the push subscriptions that a person made before they replaced lost keys at this time."""
+    for key, channel in channels_of(transaction, person).items():
+        if channel.kind == "push" and channel.keys_replaced_ms < keys_replaced_ms:
+            remove(transaction, key)
 
 
 def enqueue(transaction: DatabaseTransaction, urgency_by_person: Mapping[bytes, bool], now_ms: int) -> None:

@@ -6,7 +6,7 @@ The names in `__all__` are part of the application API (docs/reference/applicati
 from typing import Final
 
 from consilium.contracts.access.consent import Provision
-from consilium.contracts.access.lost_keys import has_strict_recovery, replace_keys
+from consilium.contracts.access.lost_keys import replace_keys
 from consilium.contracts.access.relatives import is_permitted
 from consilium.contracts.kernel import classes, facts, fields, settings, weights
 from consilium.contracts.kernel.calendar import DAY_MS, day_of, is_quarter_day
@@ -32,7 +32,7 @@ from consilium.contracts.kernel.operation import (
 from consilium.contracts.kernel.payments import INSTALMENT_SUFFIX, PAID, PLEDGED, drawdown, payment, pledge
 from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.kernel.signaling_kinds import RoomKind
-from consilium.contracts.kernel.switches import protocol_version
+from consilium.contracts.kernel.switches import has_strict_powers, protocol_version
 from consilium.contracts.kernel.workflow import Move, Workflow
 from consilium.contracts.network import documents
 from consilium.contracts.network.documents import (
@@ -49,6 +49,7 @@ from consilium.contracts.people import (
     carried,
     credentials,
     foreign,
+    guardianship,
     identity,
     representation,
     teams,
@@ -122,8 +123,9 @@ __all__ = [
     "fields",
     "foreign",
     "grant",
+    "guardianship",
     "has_died",
-    "has_strict_recovery",
+    "has_strict_powers",
     "identity",
     "institution_of",
     "is_permitted",
@@ -161,6 +163,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "served",
     ),
     "facts": ("FACTS", "Fact"),
+    "guardianship": ("END_REQUESTED", "EndGuardianship", "EndRequest", "pending_request"),
     "identity": (
         "APPLICATION",
         "IDENTITIES",

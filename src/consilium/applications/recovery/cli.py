@@ -87,7 +87,7 @@ async def propose(session: Session, offered: Annotated[ProposeRecovery, Made(_re
     transaction = await client.propose(session, offered)
     return Answer(
         {"patient": offered.patient.hex(), "key": offered.key.hex(), **committed(transaction)},
-        f"key {offered.key.hex()} is proposed: the other guardians can now approve it",
+        f"key {offered.key.hex()} is proposed: other guardians and institutions can now approve it",
     )
 
 
@@ -97,7 +97,10 @@ async def propose(session: Session, offered: Annotated[ProposeRecovery, Made(_re
 )
 @signed(by=anybody)
 async def approve(session: Session, key: KeyArgument, patient: options.Patient) -> Answer:
-    """Approve a proposed key, as another guardian or institution. The waiting period starts when enough have."""
+    """Approve a proposed key, as another guardian or institution. The waiting period starts when enough have.
+
+    An institution must first check the patient's identity, and that the key is on the patient's own device.
+    """
     transaction = await client.approve(session, patient, key)
     return Answer(
         {"patient": patient.hex(), "key": key.hex(), **committed(transaction)}, f"key {key.hex()} is approved"
@@ -110,7 +113,10 @@ async def approve(session: Session, key: KeyArgument, patient: options.Patient) 
 )
 @signed(by=anybody)
 async def complete(session: Session, key: KeyArgument, patient: options.Patient) -> Answer:
-    """Complete a recovery after the waiting period, as a guardian. The new key replaces all of the old keys."""
+    """Complete a recovery after the waiting period, as a guardian. The new key replaces all of the old keys.
+
+    From protocol version 7, the patient must then confirm what the old keys granted: see `consilium keys suspended`.
+    """
     transaction = await client.complete(session, patient, key)
     return Answer(
         {"patient": patient.hex(), "key": key.hex(), **committed(transaction)},

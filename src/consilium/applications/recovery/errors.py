@@ -19,7 +19,7 @@ BAD_REQUEST_FILE: Final = Refusal(
 HAS_GUARDIAN: Final = Refusal(
     "recovery.has_guardian",
     "The patient has a guardian, whose appointment would end if the patient took over the account.",
-    "Enrol the patient after the guardian has resigned or the appointment has ended.",
+    "Activate protocol version 7, or enrol the patient after the appointment has ended.",
 )
 HAS_OWN_KEY: Final = Refusal(
     "recovery.has_own_key",
@@ -51,6 +51,11 @@ NUMBER_TAKEN: Final = Refusal(
     "A patient with this record number already exists.",
     "Find that patient, or use a new record number.",
 )
+PAST_MAJORITY: Final = Refusal(
+    "recovery.past_majority",
+    "The guardian's term would end after the patient comes of age.",
+    "Choose an earlier quarter day. If the adult will need a guardian, appoint one after they have come of age.",
+)
 WRONG_NUMBER: Final = Refusal(
     "recovery.wrong_number",
     "The patient has no open recovery with this number.",
@@ -67,5 +72,6 @@ REFUSALS: Final = declared(
     NO_PATIENT,
     NOT_ENROLLED,
     NUMBER_TAKEN,
+    PAST_MAJORITY,
     WRONG_NUMBER,
 )

@@ -66,12 +66,13 @@ def move_to_new_wallet(
             }
             report.stands(json_output)
             clients_by_institution = {holder.institution: holder.rpc for holder in connected_custodians}
-            await records.deliver_begun(
-                replacement.session,
-                replacement.wallet,
-                replacement.committed,
-                clients_by_institution,
-            )
+            if replacement.wallet.compartments:
+                await records.deliver_begun(
+                    replacement.session,
+                    replacement.wallet,
+                    replacement.committed,
+                    clients_by_institution,
+                )
         return json_output
 
     return asyncio.run(run())

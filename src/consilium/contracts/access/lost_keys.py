@@ -21,7 +21,7 @@ import msgspec
 from consilium.contracts.access import consent, death
 from consilium.contracts.kernel import fields
 from consilium.contracts.kernel.operation import Contract, EventKind, OperationSpec, Quota, Rank
-from consilium.contracts.kernel.switches import protocol_version
+from consilium.contracts.kernel.switches import has_strict_powers
 from consilium.contracts.people import identity, representation, suspensions, vital_status
 from consilium.contracts.people.suspensions import SUSPENSIONS, SuspendedExecutor, Suspension
 from consilium.contracts.records import takeover
@@ -30,9 +30,6 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_SUBJECTS_MAX, OperationContext
 from consilium.ledger.state import StateReader
 from consilium.ledger.weight import Weight
-
-VERSION_MIN: Final = 7
-"""The first protocol version that has this contract."""
 
 GrantKind = Literal["consent", "executor", "representative"]
 
@@ -66,11 +63,6 @@ REVIEWED: Final = EventKind("lost_keys.reviewed", ReviewGrant)
 
 
 # --- queries ----------------------------------------------------------------------------------------------------------
-
-
-def has_strict_recovery(state: StateReader, time_ms: int) -> bool:
-    """Return whether the network has voted for the rules of protocol version 7 for recoveries."""
-    return protocol_version(state, time_ms) >= VERSION_MIN
 
 
 def suspension_of(state: StateReader, patient: bytes, time_ms: int) -> Suspension | None:
@@ -127,7 +119,7 @@ def replace_keys(
     Raises Refused `identity.bad_proof` or `.key_taken`.
     """
     former_identity = takeover.replace_keys(patient, key, encryption_key, proof, context)
-    if has_strict_recovery(context.state, context.time_ms):
+    if has_strict_powers(context.state, context.time_ms):
         _suspend(patient, key, context)
     return former_identity
 

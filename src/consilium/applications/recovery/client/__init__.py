@@ -54,6 +54,8 @@ async def propose(session: Session, offered: contract.ProposeRecovery) -> Commit
 async def approve(session: Session, patient: bytes, key: bytes) -> Committed:
     """Approve a proposed key, as another guardian or institution.
 
+    An institution must first check the patient's identity.
+
     Args:
         patient: The patient's id.
         key: The proposed public signing key.

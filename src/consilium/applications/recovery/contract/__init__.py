@@ -8,6 +8,8 @@ first regain read access. A patient who fears a compromise can then start new ep
 Each guardian has their own proposal and cannot remove another's, so one guardian can neither replace what the
 others agreed nor restart the waiting period. A proposal that others have approved stays until it is completed, is
 vetoed or expires. Proposing a key that is already proposed counts as approving it.
+
+From protocol version 7, a recovery needs an institution's identity check, which only `version_2` can record.
 """
 
 from __future__ import annotations
@@ -27,6 +29,7 @@ from consilium.contracts.api import (
     application_slot,
     check_new_key,
     fields,
+    has_strict_powers,
     replace_keys,
     representation,
     settings,
@@ -127,7 +130,8 @@ PENDING: Final = Refusal(
 TOO_FEW_APPROVALS: Final = Refusal(
     "recovery.too_few_approvals",
     "The recovery does not have enough approvals. Former guardians' approvals do not count.",
-    "Ask the current guardians to approve it. From version 2, a second institution can also approve it.",
+    "Ask the current guardians or a second institution to approve it. From protocol version 7, an institution that "
+    "is independent of the guardians must check the patient's identity and approve it.",
 )
 UNKNOWN: Final = Refusal(
     "recovery.unknown",
@@ -156,6 +160,10 @@ def _guardians(patient: bytes, context: OperationContext) -> list[bytes]:
     guardians = [appointment.identity for appointment in appointments]
     if context.sender not in guardians:
         raise NOT_A_GUARDIAN(patient.hex())
+    if has_strict_powers(context.state, context.time_ms):
+        raise TOO_FEW_APPROVALS(
+            "an institution must approve, so the network must activate version 2 of recovery"
+        )
     return guardians
 
 

@@ -6,6 +6,10 @@ Guardians and institutions that enrol patients can approve it. The waiting perio
 - two institutions, or as many as must cooperate to decrypt the patient's records if that is more; or
 - more than half of the guardians, unless one institution controls everyone who has approved.
 
+From protocol version 7, one of the approvers must also be an institution that is independent of the guardians. Its
+approval states that it has checked the patient's identity. Otherwise a guardian could propose a key of their own, and
+become the patient. A blocked guardian takes no part.
+
 The state is that of version 1, so open proposals continue under these rules.
 """
 
@@ -39,6 +43,7 @@ from consilium.contracts.api import (
     custody_of,
     fields,
     has_died,
+    has_strict_powers,
     identity,
     institution_of,
     replace_class_commitments,
@@ -96,11 +101,14 @@ class Participants:
         custodians, threshold = custody_of(state, patient)
         self._responsible_institutions = [sponsor, *custodians]
         self._institutions_needed = min(max(INSTITUTIONS_MIN, threshold), ENTRIES_MAX)
-        appointments = representation.current(account, representation.GUARDIAN, time_ms)
-        self.guardians = [
+        self._appointed_guardians = [
             appointment.identity
-            for appointment in appointments
-            if not has_died(state, appointment.identity, time_ms)
+            for appointment in representation.current(account, representation.GUARDIAN, time_ms)
+        ]
+        self.guardians = [
+            guardian
+            for guardian in _unblocked_guardians(state, patient, time_ms)
+            if not has_died(state, guardian, time_ms)
         ]
 
     def may_approve(self, party: bytes) -> bool:
@@ -115,12 +123,26 @@ class Participants:
 
     def have_agreed(self, approvers: list[bytes]) -> bool:
         """Return whether these approvals are enough."""
+        if self.lacks_identity_check(approvers):
+            return False
         if sum(map(self._enrols_patients, approvers)) >= self._institutions_needed:
             return True
         guardian_approvals = sum(approver in self.guardians for approver in approvers)
         controllers = dict.fromkeys(map(self._controller, approvers))
         is_independent = None in controllers or len(controllers) >= INSTITUTIONS_MIN
         return is_independent and guardian_approvals >= contract.approvals_needed(len(self.guardians))
+
+    def lacks_identity_check(self, approvers: list[bytes]) -> bool:
+        """Return whether the rules require an approval by an institution that is independent of the guardians, and
+        there is none. An institution depends on a guardian if it is one, employs one or manages one's wallet.
+        """
+        if not has_strict_powers(self._state, self._time_ms):
+            return False
+        dependent_institutions = list(map(self._controller, self._appointed_guardians))
+        return not any(
+            self._enrols_patients(approver) and approver not in dependent_institutions
+            for approver in approvers
+        )
 
     def proposals(self) -> list[Recovery]:
         """Return the open proposals of current participants, with only current participants' approvals."""
@@ -142,6 +164,16 @@ class Participants:
             representative.identity == account.manager for representative in account.representatives
         )
         return account.manager if is_managed else institution_of(self._state, party)
+
+
+def _unblocked_guardians(state: StateReader, patient: bytes, time_ms: int) -> list[bytes]:
+    """Return a patient's current guardians, without those whose powers the patient's block has suspended."""
+    account = representation.account_of(state, patient)
+    return [
+        guardian.identity
+        for guardian in representation.current(account, representation.GUARDIAN, time_ms)
+        if not representation.powers_of(state, guardian.identity, patient, time_ms).is_blocked
+    ]
 
 
 def request_id(key: bytes) -> bytes:
@@ -166,9 +198,9 @@ def _find_proposal(proposals: list[Recovery], patient: bytes, key: bytes) -> Rec
 
 
 def _emit(event_kind: EventKind, patient: bytes, proposal: Recovery, context: OperationContext) -> None:
-    account = representation.account_of(context.state, patient)
-    guardians = representation.current(account, representation.GUARDIAN, context.time_ms)
-    notified_guardians = [guardian.identity for guardian in guardians[:NOTIFIED_GUARDIANS_MAX]]
+    notified_guardians = _unblocked_guardians(context.state, patient, context.time_ms)[
+        :NOTIFIED_GUARDIANS_MAX
+    ]
     event_data = RecoveryChanged(proposal.key, len(proposal.approved_by), proposal.ready_ms)
     event_kind.emit(context, [patient, request_id(proposal.key), *notified_guardians], event_data)
 
@@ -253,6 +285,8 @@ def _cancel(body: CancelRecovery, context: OperationContext) -> None:
 def _complete(body: CompleteRecovery, context: OperationContext) -> None:
     participants = _participants(body.patient, context)
     proposal = _find_proposal(participants.proposals(), body.patient, body.key)
+    if participants.lacks_identity_check(proposal.approved_by):
+        raise contract.TOO_FEW_APPROVALS("no independent institution has checked the patient's identity")
     if not participants.have_agreed(proposal.approved_by):
         raise contract.TOO_FEW_APPROVALS(f"approvals so far: {len(proposal.approved_by)}")
     if proposal.ready_ms is None or context.time_ms < proposal.ready_ms:

@@ -1,4 +1,5 @@
 // Opens a request to appoint a guardian: a second institution countersigns it here, and the first then submits it.
+// The page also lists the requests to end a guardianship, which a second institution confirms.
 
 import { html } from "lit";
 import { quarterDay } from "consilium-web/portal/account/quarter-day.ts";
@@ -18,10 +19,25 @@ interface Review {
   is_countersigned: boolean;
 }
 
+interface PendingEnding {
+  patient: string;
+  patient_name: string;
+  guardian: string;
+  guardian_name: string;
+  institution: string;
+  is_ours: boolean;
+}
+
 class CountersignPage extends WorkPage {
   static override properties = { opened: { state: true } };
   protected readonly application = "recovery";
   declare opened: { file: Blob; review: Review } | undefined;
+
+  #endings: PendingEnding[] = [];
+
+  override async load(): Promise<void> {
+    this.#endings = await this.api.get<PendingEnding[]>("guardian-endings");
+  }
 
   async #close(notice = ""): Promise<void> {
     this.opened = undefined;
@@ -30,7 +46,7 @@ class CountersignPage extends WorkPage {
 
   override view(): unknown {
     if (!this.opened) {
-      return form({
+      return html`${form({
         button: t("countersign.open"),
         fields: [{ name: "file", type: "file", label: t("countersign.file"), accept: ".json,application/json", maxBytes: FILE_BYTES_MAX }],
         submit: async (values) => {
@@ -38,7 +54,7 @@ class CountersignPage extends WorkPage {
           this.opened = { file, review: await this.api.post<Review>("guardian-reviews", file, "") };
           await this.refresh();
         },
-      });
+      })}${this.#endings.map((ending) => this.#ending(ending))}`;
     }
     const { file, review } = this.opened;
     return html`<p><button type="button" class="link" @click=${() => this.#close()}>${t("shell.back")}</button></p>
@@ -49,6 +65,19 @@ class CountersignPage extends WorkPage {
         [t("countersign.requester"), review.institution],
       ])}
       ${review.is_ours ? this.#submission(file, review) : this.#countersignature(file)}`;
+  }
+
+  #ending({ patient, patient_name, guardian, guardian_name, institution, is_ours }: PendingEnding): unknown {
+    return html`<h2>${t("reception.end.title", { name: nameOrId(patient_name, patient) })}</h2>
+      ${summaryList([[t("countersign.guardian"), nameOrId(guardian_name, guardian)], [t("countersign.requester"), institution]])}
+      ${is_ours ? html`<p>${t("reception.end.pending")}</p>` : form({
+        button: t("reception.end.confirm"),
+        fields: [{ name: "checked", type: "checkbox", label: t("reception.end.checked") }],
+        submit: async (_values, key) => {
+          const outcome = await this.api.post<{ has_ended: boolean }>("guardian-endings", { patient, guardian }, key);
+          await this.#close(t(outcome.has_ended ? "reception.end.done" : "reception.end.pending"));
+        },
+      }, patient + guardian)}`;
   }
 
   #submission(file: Blob, review: Review): unknown {

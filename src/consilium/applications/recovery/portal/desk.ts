@@ -13,6 +13,10 @@ export interface Patient {
   compartments: string[];
   guardians: { account: string; name: string; until_ms: number }[];
   recovery_wait_ms: number;
+  /** Whether the network lets reception enrol a patient who has a guardian, and end a guardianship. */
+  has_strict_powers: boolean;
+  /** The latest end of a guardian's term. It is null for an adult. */
+  latest_term_end_ms: number | null;
 }
 
 const TEXT_CHARS_MAX = 200;
@@ -30,10 +34,11 @@ export const searchOf = (values: FormValues): { number: string; born: string } =
 export const nameOrId = (name: string, account: string): string => name || t("reception.stranger", { id: short(account) });
 
 /** A guardianship ends at the start of a quarter, so that its end reveals no birthday. */
-export function quarterDays(): number[] {
+export function quarterDays(latestMs: number | null): number[] {
   const now = new Date();
   const quarter = now.getUTCMonth() - (now.getUTCMonth() % 3);
-  return Array.from({ length: GUARDIANSHIP_QUARTERS_MAX }, (_, index) => Date.UTC(now.getUTCFullYear(), quarter + 3 * (index + 1)));
+  return Array.from({ length: GUARDIANSHIP_QUARTERS_MAX }, (_, index) => Date.UTC(now.getUTCFullYear(), quarter + 3 * (index + 1)))
+    .filter((timeMs) => timeMs <= (latestMs ?? Infinity));
 }
 
 export const saveRequest = (name: string, request: unknown): void => download(name, new Blob([JSON.stringify(request, null, 2)], { type: "application/json" }));

@@ -11,7 +11,7 @@ import { nameOrId, type Patient, quarterDays, saveRequest, searchFields, searchO
 
 const HOUR_MS = 60 * 60 * 1000;
 
-type Task = "register" | "claim" | "recovery" | "guardian";
+type Task = "register" | "claim" | "recovery" | "guardian" | "end";
 
 class ReceptionPage extends WorkPage {
   static override properties = { found: { state: true }, task: { state: true }, isChecked: { state: true }, appointment: { state: true } };
@@ -51,7 +51,7 @@ class ReceptionPage extends WorkPage {
     if (!task || task === "register") return this.#summary(found);
     return html`<p>${this.#button(t("shell.back"), () => this.#show(found), "link")}</p>
       <h2 tabindex="-1">${t(`reception.${task}.title`, { name: found.name })}</h2>
-      ${task === "guardian" ? this.#guardian(found) : this.#newDevice(found, task)}`;
+      ${task === "guardian" ? this.#guardian(found) : task === "end" ? this.#ending(found) : this.#newDevice(found, task)}`;
   }
 
   #finder(): unknown {
@@ -82,7 +82,7 @@ class ReceptionPage extends WorkPage {
   #summary(patient: Patient): unknown {
     const guardians = patient.guardians.map((one) => t("reception.guardianUntil", { name: nameOrId(one.name, one.account), until: quarterDay(one.until_ms) }));
     const task = (name: Task, style?: string): unknown => this.#button(t(`reception.${name}`), () => this.#show(patient, name), style);
-    const canEnrol = patient.is_managed && !guardians.length;
+    const canEnrol = patient.is_managed && (patient.has_strict_powers || !guardians.length);
     return html`<h2 tabindex="-1">${nameOrId(patient.name, patient.account)}</h2>
       ${summaryList([
         [t("reception.number"), this.#search.number],
@@ -93,6 +93,7 @@ class ReceptionPage extends WorkPage {
       ${patient.is_managed && !canEnrol ? html`<p>${t("refused.recovery.has_guardian")}</p>` : nothing}
       <div class="buttons">
         ${canEnrol ? task("claim", "") : nothing}${task("guardian")}${patient.is_managed ? nothing : task("recovery")}
+        ${patient.has_strict_powers && guardians.length ? task("end") : nothing}
       </div>
       <p>${this.#button(t("reception.next"), () => this.#show(undefined), "link")}</p>`;
   }
@@ -100,6 +101,7 @@ class ReceptionPage extends WorkPage {
   #newDevice(patient: Patient, kind: AccountOffer["kind"]): unknown {
     if (!this.isChecked) {
       return html`<p>${t(`reception.${kind}.why`, { count: Math.ceil(patient.recovery_wait_ms / HOUR_MS) })}</p>
+      ${kind === "claim" && patient.guardians.length ? html`<p>${t("reception.claim.guardians")}</p>` : nothing}
       ${kind === "claim" && !patient.is_new ? html`<p>${t("reception.claim.second")}</p>` : nothing}${form({
         button: t("reception.showCode"),
         fields: [{ name: "checked", type: "checkbox", label: t("reception.checked") }],
@@ -129,15 +131,34 @@ class ReceptionPage extends WorkPage {
         await this.#finish(t(isAppointed ? "reception.appointed" : "reception.declined", { name: patient.name, guardian: appointment.guardianName }));
       });
     }
+    const latestMs = patient.latest_term_end_ms;
+    const endDays = quarterDays(latestMs);
+    if (!endDays.length) return html`<p>${t("reception.guardian.almostAdult")}</p>`;
     return html`<p>${t(patient.is_managed ? "reception.guardian.second" : "reception.guardian.patient")}</p>${form({
       button: t(patient.is_managed ? "reception.saveRequest" : "reception.showCode"),
       fields: [
         ...searchFields("reception.guardian"),
-        { name: "until", type: "select", label: t("reception.until"), hint: t("reception.until.hint"),
-          choices: quarterDays().map((timeMs) => ({ value: String(timeMs), label: quarterDay(timeMs) })) },
+        { name: "until", type: "select", label: t("reception.until"), hint: t(latestMs === null ? "reception.until.hint" : "reception.until.child"),
+          value: latestMs === null ? undefined : String(endDays.at(-1)),
+          choices: endDays.map((timeMs) => ({ value: String(timeMs), label: quarterDay(timeMs) })) },
         { name: "checked", type: "checkbox", label: t(patient.is_managed ? "reception.checked.custody" : "reception.checked.guardian") },
       ],
       submit: (values) => this.#prepareAppointment(patient, values),
+    })}`;
+  }
+
+  #ending(patient: Patient): unknown {
+    return html`<p>${t("reception.end.why")}</p>${form({
+      button: t("reception.end.submit"),
+      fields: [
+        { name: "guardian", type: "select", label: t("countersign.guardian"),
+          choices: patient.guardians.map(({ account, name }) => ({ value: account, label: nameOrId(name, account) })) },
+        { name: "checked", type: "checkbox", label: t("reception.end.checked") },
+      ],
+      submit: async (values, key) => {
+        const outcome = await this.api.post<{ has_ended: boolean }>("guardian-endings", { patient: patient.account, guardian: values.text("guardian") }, key);
+        await this.#finish(t(outcome.has_ended ? "reception.end.done" : "reception.end.pending"));
+      },
     })}`;
   }
 

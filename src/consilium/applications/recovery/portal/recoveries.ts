@@ -60,7 +60,7 @@ class RecoveriesPage extends WorkPage {
   #approval(row: Row): unknown {
     return html`${backLink("#/recoveries", t("shell.back"))}<h2>${t("recoveries.approve.title")}</h2>
       ${summaryList([[t("reception.patient"), patientOf(row)], [t("recoveries.proposer"), proposerOf(row)], [t("recoveries.started"), formatTime(row.proposed_ms)]])}
-      <p>${t(row.name ? "recoveries.check" : "recoveries.check.stranger")}</p>
+      <p>${t(row.name ? "recoveries.check" : "recoveries.check.stranger")} ${t("recoveries.check.device")}</p>
       <p>${t("recoveries.effect")}</p>
       ${form({
         button: t("recoveries.approve"),

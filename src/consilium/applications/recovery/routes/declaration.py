@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
 from consilium.appkit import Job, Role, Route, Routes
 from consilium.applications.recovery.errors import HAS_GUARDIAN, HAS_OWN_KEY, NO_PATIENT
-from consilium.applications.recovery.routes import enrolment, guardians, patients, recoveries
+from consilium.applications.recovery.routes import endings, enrolment, guardians, patients, recoveries
 from consilium.client import drafts
 
 COMPLETION_INTERVAL_S: Final = 2.0
@@ -16,9 +16,13 @@ CLAIM_BYTES_MAX: Final = 256 * 1024
 
 
 class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The table `[recovery]`. Reception registers patients under the identifier system `record_number_system`."""
+    """The table `[recovery]`. Reception registers patients under the identifier system `record_number_system`.
+
+    A child's guardian is appointed at most until the last quarter day before the child reaches `age_of_majority`.
+    """
 
     record_number_system: str = ""
+    age_of_majority: Annotated[int, msgspec.Meta(ge=12, le=25)] = 18
 
 
 _JSON: Final = ("application/json",)
@@ -26,7 +30,7 @@ _JSON: Final = ("application/json",)
 ROUTES: Final = Routes(
     permissions={
         "enrol": "Register patients, and hand a managed account to the patient's device.",
-        "appoint": "Request, countersign and submit the appointment of a guardian.",
+        "appoint": "Request, countersign and submit the appointment of a guardian, and ask to end one.",
         "recover": "Start, approve and cancel the recovery of an account.",
     },
     roles={"receptionist": Role("Receptionist", ("enrol", "appoint", "recover"))},
@@ -140,6 +144,23 @@ ROUTES: Final = Routes(
             accepts=_JSON,
             status=204,
             bytes_max=drafts.DRAFT_BYTES_MAX,
+        ),
+        Route(
+            "GET",
+            "guardian-endings",
+            endings.worklist,
+            "appoint",
+            "List the requests to end a guardianship that wait for a second institution.",
+            returns=list[endings.PendingEnding],
+        ),
+        Route(
+            "POST",
+            "guardian-endings",
+            endings.end,
+            "appoint",
+            "Ask to end a guardianship, or confirm another institution's request.",
+            body=endings.Ending,
+            returns=endings.EndingOutcome,
         ),
     ),
 )

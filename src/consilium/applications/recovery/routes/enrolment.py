@@ -4,6 +4,9 @@ A new account holds nothing to steal, so reception hands it over immediately. Fo
 proposes the device's key as a recovery, and hands the account over once a second institution has approved that key.
 There is no waiting period, because the patient has no key with which to veto. Meanwhile, the encrypted claim is a
 deposit at the institution's own node, where an erasure reaches it.
+
+A handover ends all guardianships. From protocol version 7, reception can enrol a patient who has a guardian, but always
+needs the approval: that of a second institution, or that of the guardians.
 """
 
 from __future__ import annotations
@@ -18,7 +21,13 @@ import msgspec
 from consilium.appkit import Context, JobContext, Request, Response, managed_session
 from consilium.applications.recovery import client, contract
 from consilium.applications.recovery.errors import HAS_GUARDIAN, HAS_OWN_KEY
-from consilium.applications.recovery.routes.patients import Id, account_of, is_new, require_own_patient
+from consilium.applications.recovery.routes.patients import (
+    Id,
+    account_of,
+    is_new,
+    is_strict,
+    require_own_patient,
+)
 from consilium.applications.recovery.routes.recoveries import open_recoveries
 from consilium.client import Session, deposits, handover, own_id
 from consilium.contracts.api import representation
@@ -59,8 +68,8 @@ async def hand_over(context: Context, request: Request) -> Response:
     if not is_complete:
         if (patient_session := await managed_session(context, patient)) is None:
             raise HAS_OWN_KEY()
-        await _require_no_guardian(patient_session)
-        if is_complete := await is_new(session, patient):
+        has_guardian = await _check_guardians(patient_session)
+        if is_complete := not has_guardian and await is_new(session, patient):
             with suppress(Refused):  # The device repeats the backup at each login until it succeeds.
                 await client.back_up(patient_session)
             await handover.hand_over(patient_session, claim)
@@ -102,7 +111,7 @@ async def _advance(context: JobContext, patient: bytes, proposal: contract.Recov
     with suppress(Refused):
         await client.back_up(patient_session)
     try:
-        await _require_no_guardian(patient_session)
+        await _check_guardians(patient_session)
         await handover.hand_over(patient_session, handover.open_claim(session, encrypted_claim))
     except Refused as refusal:
         if not refusal.code.startswith(FINAL_ERRORS):
@@ -110,10 +119,13 @@ async def _advance(context: JobContext, patient: bytes, proposal: contract.Recov
     await client.cancel(session, patient, key)
 
 
-async def _require_no_guardian(patient_session: Session) -> None:
+async def _check_guardians(patient_session: Session) -> bool:
+    """Return whether the patient has a guardian. Raises Refused `recovery.has_guardian` before protocol version 7."""
     account = await account_of(patient_session, patient_session.identity)
-    if representation.current(account, representation.GUARDIAN, await patient_session.tip_ms()):
+    guardians = representation.current(account, representation.GUARDIAN, await patient_session.tip_ms())
+    if guardians and not await is_strict(patient_session):
         raise HAS_GUARDIAN()
+    return bool(guardians)
 
 
 async def _propose(

@@ -12,10 +12,10 @@ from typing import Annotated
 import msgspec
 
 from consilium.appkit import Context, Request, Response, managed_session
-from consilium.applications.recovery.errors import BAD_REQUEST_FILE, NOT_ENROLLED
-from consilium.applications.recovery.routes.patients import Id, account_of, require_own_patient
+from consilium.applications.recovery.errors import BAD_REQUEST_FILE, NOT_ENROLLED, PAST_MAJORITY
+from consilium.applications.recovery.routes.patients import Id, account_of, require_own_patient, term_limit_ms
 from consilium.client import drafts, wait_until_visible
-from consilium.contracts.api import is_quarter_day, representation
+from consilium.contracts.api import day_of, is_quarter_day, representation
 from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, Refused, codec
 
 OPERATION = "representation.appoint"
@@ -61,6 +61,12 @@ def _file_response(draft: drafts.Draft, *patients: bytes) -> Response:
     return Response(json.loads(drafts.draft_to_json(draft)), patients=patients)
 
 
+async def _require_within_minority(context: Context, body: representation.Appoint) -> None:
+    limit_ms = await term_limit_ms(context, body.patient)
+    if limit_ms is not None and body.not_after > limit_ms:
+        raise PAST_MAJORITY("the term must end by {:04}-{:02}-{:02}".format(*day_of(limit_ms)))
+
+
 async def draft_request(context: Context, request: Request) -> Response:
     """Create the request file for a guardian's appointment, which a second institution must countersign."""
     appointment: Appointment = request.value
@@ -76,6 +82,7 @@ async def draft_request(context: Context, request: Request) -> Response:
     body = representation.Appoint(
         patient, guardian, representation.GUARDIAN, appointment.until_ms, account.changes, None
     )
+    await _require_within_minority(context, body)
     return _file_response(drafts.drafted(context.session, OPERATION, body), patient, guardian)
 
 
@@ -101,6 +108,7 @@ async def countersign(context: Context, request: Request) -> Response:
     draft, body = _read_request_file(context, request)
     if bytes(draft.sender) == context.session.identity:
         raise Refused("attestation.not_independent", "an institution cannot countersign its own request")
+    await _require_within_minority(context, body)
     return _file_response(
         drafts.sign_draft(draft, context.session.wallet, context.session.identity), body.patient
     )
@@ -116,6 +124,7 @@ async def appoint(context: Context, request: Request) -> Response:
         (representative.identity, representative.capacity, representative.not_after) != appointment
         for representative in representatives
     ):
+        await _require_within_minority(context, body)
         transaction = await drafts.submit_draft(session, draft)
         await wait_until_visible(session.rpc, height=transaction.height)
     return Response(patients=[body.patient])

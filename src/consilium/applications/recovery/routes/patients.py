@@ -13,8 +13,9 @@ from consilium.applications.recovery.errors import (
     NO_PATIENT,
     NUMBER_TAKEN,
 )
+from consilium.applications.recovery.routes.majority import latest_term_end_ms
 from consilium.client import CertifiedState, Session, events_of
-from consilium.contracts.api import compartments_of, representation, settings
+from consilium.contracts.api import compartments_of, has_strict_powers, representation, settings
 from consilium.ledger.api import Refused
 
 RECORDING_POLL: Final = Retry(first_s=0.1, max_s=0.5, within_s=45)
@@ -53,7 +54,11 @@ class Guardian(msgspec.Struct, frozen=True):
 
 
 class Patient(msgspec.Struct, frozen=True):
-    """A patient's account details, as reception staff and the patient's new device need them."""
+    """A patient's account details, as reception staff and the patient's new device need them.
+
+    `is_new` says whether reception can enrol the patient without a second party. `has_strict_powers` says whether the
+    network runs protocol version 7. `latest_term_end_ms` limits a guardian's term, and is null for an adult.
+    """
 
     account: str
     name: str
@@ -63,11 +68,27 @@ class Patient(msgspec.Struct, frozen=True):
     compartments: list[str]
     guardians: list[Guardian]
     recovery_wait_ms: int
+    has_strict_powers: bool
+    latest_term_end_ms: int | None
 
 
 async def account_of(session: Session, patient: bytes) -> representation.Account:
     """Return a patient's managing organisation and representatives."""
     return await CertifiedState(session.rpc).judge(lambda state: representation.account_of(state, patient))
+
+
+async def is_strict(session: Session) -> bool:
+    """Return whether the network has activated the rules of protocol version 7 for representatives."""
+    now_ms = await session.tip_ms()
+    return await CertifiedState(session.rpc).judge(lambda state: has_strict_powers(state, now_ms))
+
+
+async def term_limit_ms(context: Context, patient: bytes) -> int | None:
+    """Return the latest end of a guardian's term, or None unless this institution knows the patient as a minor."""
+    if not await is_strict(context.session):
+        return None
+    birth_date = await context.birth_date(patient) or ""
+    return latest_term_end_ms(birth_date, context.settings.age_of_majority, context.session.clock_ms)
 
 
 async def require_own_patient(context: Context, account_hex: str) -> bytes:
@@ -90,7 +111,7 @@ async def _describe(context: Context, patient: bytes) -> Response:
         account=patient.hex(),
         name=names.get(patient, ""),
         is_managed=await managed_session(context, patient) is not None,
-        is_new=await is_new(session, patient),
+        is_new=not guardians and await is_new(session, patient),
         generation=account.generation,
         compartments=[compartment.hex() for compartment in compartments],
         guardians=[
@@ -98,6 +119,8 @@ async def _describe(context: Context, patient: bytes) -> Response:
             for guardian in guardians
         ],
         recovery_wait_ms=wait_ms,
+        has_strict_powers=await is_strict(session),
+        latest_term_end_ms=await term_limit_ms(context, patient),
     )
     return Response(description, patients=list({patient, *names}))
 

@@ -54,10 +54,10 @@ class Hospitals:
         for clerk, gateway, name in zip(self.clerks, self.gateways, CLERKS, strict=True):
             clerk.token = await gateway.log_in(name)
 
-    async def patient(self, given: str) -> tuple[bytes, str]:
+    async def patient(self, given: str, born: str = BORN) -> tuple[bytes, str]:
         """Register a patient at the first hospital, and return the account and the record number."""
         number = secrets.token_hex(4)
-        details = {"given": given, "family": "Lovelace", "number": number, "born": BORN}
+        details = {"given": given, "family": "Lovelace", "number": number, "born": born}
         created = await self.clerks[FIRST].post("/apps/recovery/patients", details)
         assert created.status == 201, created.text
         await self.cluster.wait_level()

@@ -6,6 +6,7 @@ import pytest
 
 from consilium.applications.recovery import client, contract
 from consilium.applications.recovery.tests.client_fixtures import proposed
+from consilium.client.operations.consent import lost_keys
 from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel import settings
@@ -25,6 +26,8 @@ async def test_guardians_give_a_new_key_after_the_waiting_time(monkeypatch: pyte
         assert (open_.key, open_.ready_ms, open_.approved_by) == (key, None, [guardians[0].identity])
         assert fresh.root not in b"".join((offer.key, offer.encryption_key, offer.proof))
         await client.approve(guardians[1], who, key)
+        assert await code_of(client.complete(guardians[0], who, key)) == "recovery.too_few_approvals"
+        await client.approve(care.north, who, key)
         await care.tick()
         (open_,) = await client.proposals(care.north, who)
         assert open_.ready_ms is not None
@@ -34,6 +37,8 @@ async def test_guardians_give_a_new_key_after_the_waiting_time(monkeypatch: pyte
         await care.tick()
         assert (await care.north.identity_of(who)).keys == [key]
         assert await client.proposals(care.north, who) == []
+        suspended_grants = await lost_keys.suspended(care.session(fresh.speaking_for(who)))
+        assert {guardian.identity for guardian in guardians} <= {grant.id for grant in suspended_grants}
 
 
 async def test_a_new_wallet_restores_record_categories_from_the_former_wallet(
@@ -91,6 +96,7 @@ async def test_an_approved_proposal_expires_one_lifetime_after_its_waiting_perio
         guardians, fresh, _ = await proposed(care)
         who, key = care.petra.identity, fresh.signing.public
         await client.approve(guardians[1], who, key)
+        await client.approve(care.north, who, key)
         await care.pass_time(WAIT_MS + 60_000)
         assert [one.key for one in await client.proposals(care.north, who)] == [key]
         await care.pass_time(WAIT_MS)

@@ -40,7 +40,21 @@ async def test_guardians_give_a_patient_a_new_key(tmp_path: Path) -> None:
             if vetoed:
                 await run("recovery", "veto", key, *desk.by("ada"))
                 continue
+            await desk.refused(
+                "recovery.too_few_approvals", "recovery", "complete", key, *desk.by("bob"), *whose
+            )
+            await run("recovery", "approve", key, "--node", node, *whose)
             await run("recovery", "complete", key, *desk.by("bob"), *whose)
         prefer = ("preferences", "set", "--emergency-deny")
         await desk.refused("identity.key_not_authorised", *prefer, *desk.by("ada"))
         assert (await run(*prefer, *desk.by("fresh"), "--as", ada))["emergency_deny"] is True
+
+        # Ada confirms one guardian and ends the other's appointment. Then she loses a device, and removes it herself.
+        as_ada = (*desk.by("fresh"), "--as", ada)
+        assert [grant["id"] for grant in await run("keys", "suspended", *as_ada)] == [bob, eve]
+        await run("keys", "confirm", bob, *as_ada)
+        await run("keys", "discard", eve, *as_ada)
+        await run("keys", "remove-device", *as_ada, "--out", desk.file("third.wallet"))
+        await desk.refused("identity.key_not_authorised", *prefer, *as_ada)
+        (grant,) = await run("keys", "suspended", *desk.by("third"), "--as", ada)
+        assert (grant["id"], grant["kind"]) == (bob, "guardian")

@@ -6,6 +6,7 @@ import asyncio
 import json
 import secrets
 from contextlib import AsyncExitStack
+from datetime import UTC, datetime
 
 import pytest
 import pytest_asyncio
@@ -37,6 +38,7 @@ from consilium.client.rpc.patient_requests import AddPush
 from consilium.client.wallet import Wallet, recovery_words
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
+from consilium.contracts.kernel.calendar import DAY_MS, day_of
 from consilium.contracts.kernel.classes import SUBSTANCE_USE
 from consilium.contracts.people import representation
 from consilium.contracts.people.identity import KEYS
@@ -356,11 +358,11 @@ async def test_a_guardian_needs_the_patients_or_a_second_hospitals_signature(hos
     await desk.turn_to("reception")
     await find(desk, childs_number)
     await desk.page.get_by_text("Cleo O'Hara, until").wait_for()
-    await expect(button(desk, "Enrol in the portal")).to_have_count(0)
+    # Reception can enrol a patient who has a guardian, but never alone.
+    await expect(button(desk, "Enrol in the portal")).to_have_count(1)
     claim = sealed_claim(ward, child, await client.offer(ward, child, Wallet.create("clerk")))
-    assert (
-        await hospitals.clerks[FIRST].post("/apps/recovery/handovers", claim)
-    ).code == "recovery.has_guardian"
+    handover = await hospitals.clerks[FIRST].post("/apps/recovery/handovers", claim)
+    assert handover.json == {"is_complete": False}
 
     phone = await story.device()
     await button(desk, "Find another patient").click()
@@ -380,10 +382,61 @@ async def test_a_guardian_needs_the_patients_or_a_second_hospitals_signature(hos
     await hospitals.cluster.wait_level()
     (guardian,) = (await sdk.representation.account_of(ward, grandfather)).representatives
     assert guardian.capacity == representation.GUARDIAN
+    await remove_a_lost_device(story, phone, grandfather)
+    await end_the_guardianship(story, desk, second_desk, grandfather)
 
     for one in (desk, second_desk, phone):
         await one.page.goto("about:blank")
     await recover_through_the_guardian(story, child, mothers_phone)
+
+
+async def remove_a_lost_device(story, phone, patient):
+    """The patient replaces their keys, ends a link that a finder has made, and confirms their guardian."""
+    cluster = story.hospitals.cluster
+    lost_phone = cluster.session(FIRST, await wallet_on(phone, patient))
+    await sdk.guests.invite(lost_phone, "Finder", not_after_ms=lost_phone.clock_ms + DAY_MS)
+    await phone.turn_to("device")
+    await button(phone, "Remove a lost device").click()
+    await button(phone, "Replace my keys").click()
+    await phone.page.get_by_text("Only this device can open your records now.").wait_for()
+    await cluster.wait_level()
+    own = cluster.session(FIRST, await wallet_on(phone, patient))
+    assert (await own.identity_of(patient)).keys == [own.wallet.signing.public]
+    assert own.wallet.signing.public != lost_phone.wallet.signing.public
+    await category_backup.categories_of(own)
+    assert [link.standing for link in await sdk.guests.links(own)] == ["suspended"]
+    assert [grant.kind for grant in await sdk.lost_keys.suspended(own)] == ["guardian", "link"]
+    await phone.page.get_by_role("link", name="Review what is paused").click()
+    grants = phone.page.locator("[data-grant]")
+    await expect(grants).to_have_count(2)
+    await story.look(phone, "suspended-grants")
+    for text, action, answer in (
+        ("A link", "End", "Yes, end it"),
+        ("guardian", "Confirm", "Yes, confirm it"),
+    ):
+        await grants.filter(has_text=text).get_by_role("button", name=action).click()
+        await button(phone, answer).click()
+        await expect(grants.filter(has_text=text)).to_have_count(0)
+    await expect(phone.page.get_by_text("Some of your sharing is paused")).to_have_count(0)
+    await cluster.wait_level()
+    assert [link.standing for link in await sdk.guests.links(own)] == ["ended"]
+
+
+async def end_the_guardianship(story, desk, second_desk, patient):
+    """The first hospital asks to end the guardianship of the patient whom its desk shows, and the second confirms."""
+    cluster = story.hospitals.cluster
+    await button(desk, "End a guardianship").click()
+    await desk.page.get_by_label("Guardian", exact=True).select_option(index=1)
+    await desk.page.get_by_label("I have seen the evidence").check()
+    await button(desk, "Ask to end it").click()
+    await desk.page.get_by_text("when a second institution confirms").wait_for()
+    await cluster.wait_level()
+    await second_desk.turn_to("reception")
+    await second_desk.turn_to("countersign")
+    await second_desk.page.get_by_label("I have seen the evidence").check()
+    await button(second_desk, "End the guardianship").click()
+    await second_desk.page.get_by_text("The guardianship has ended.").wait_for()
+    assert (await sdk.representation.account_of(cluster.session(SECOND), patient)).representatives == []
 
 
 async def recover_through_the_guardian(story, child, guardians_phone):
@@ -501,6 +554,17 @@ async def test_reception_routes_need_a_second_institution_to_hand_over_an_accoun
     assert await post("cancellations", {"patient": fay.hex()}) == "ok"
     await hospitals.cluster.wait_level()
     assert await client.proposals(ward, fay) == []
+
+    # A parent's term ends at the start of the quarter in which the child turns 18.
+    year = day_of(ward.clock_ms).year
+    born = f"{year - 16}-05-20"
+    child, childs_number = await hospitals.patient("Gus", born)
+    april_ms, july_ms = (int(datetime(year + 2, month, 1, tzinfo=UTC).timestamp()) * 1000 for month in (4, 7))
+    description = await clerk.post("/apps/recovery/search", {"number": childs_number, "born": born})
+    assert description.json["latest_term_end_ms"] == april_ms
+    for until_ms, outcome in ((april_ms, "ok"), (july_ms, "recovery.past_majority")):
+        appointment = {"patient": child.hex(), "guardian": fay.hex(), "until_ms": until_ms}
+        assert await post("guardian-requests", appointment) == outcome
 
     delegate = representation.Appoint(fay, ward.identity, "delegate", 1, 0, None)
     draft = attestation.draft_to_json(attestation.drafted(ward, "representation.appoint", delegate))

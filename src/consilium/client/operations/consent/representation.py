@@ -261,7 +261,8 @@ async def replace_wallet(
     )
     committed = await session.act(operation, body, certified=True)
     new_session = Session(session.rpc, session.genesis, fresh, sender=patient_id)
-    await deliver_begun(new_session, fresh, committed, custodians)
+    if epochs:
+        await deliver_begun(new_session, fresh, committed, custodians)
     return TakenOver(fresh, new_session, committed)
 
 

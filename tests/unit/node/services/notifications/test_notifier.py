@@ -36,6 +36,7 @@ from tests.databases import leaked
 from tests.notification_servers import PORTAL_URL, SENDER, Device, base64url, notification_servers
 from tests.unit.contracts import care
 from tests.unit.contracts.golden_erasure_cases import erasing
+from tests.unit.contracts.golden_lost_key_cases import replacing
 from tests.unit.contracts.golden_writing_cases import contributing
 from tests.unit.contracts.people.representation_fixtures import activate
 from tests.unit.contracts.records.records_fixtures import _SHARED
@@ -193,6 +194,16 @@ async def test_retries_are_durable_and_bounded_and_a_dead_subscription_is_remove
             made.append(len(await institution.run(later_ms)))
         assert made == attempts
     assert institution.configure(PETRA.id, ShowSettings()).devices == []
+
+
+async def test_replacing_lost_keys_removes_the_earlier_push_subscriptions(institution):
+    institution.subscribe(name="lost")
+    institution.record(replacing(institution.world), PETRA)
+    assert await institution.run(0) == []
+    assert institution.configure(PETRA.id, ShowSettings()).devices == []
+    institution.subscribe(name="new")
+    institution.notifier.notify(PETRA.id)
+    assert len(await institution.run(0)) == 1
 
 
 async def test_an_email_address_gets_notifications_only_after_it_is_confirmed(institution):

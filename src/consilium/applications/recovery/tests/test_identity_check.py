@@ -1,0 +1,107 @@
+"""From protocol version 7, a recovery needs an independent institution, and a child's guardianship ends in time."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from consilium.applications.recovery import contract
+from consilium.applications.recovery.contract import version_2
+from consilium.applications.recovery.routes.majority import latest_term_end_ms
+from consilium.applications.recovery.tests import cases
+from consilium.applications.recovery.tests.contract_fixtures import WAIT_MS
+from consilium.contracts.access import consent
+from consilium.contracts.kernel import switches
+from consilium.contracts.people import representation
+from consilium.contracts.people.suspensions import SUSPENSIONS
+from consilium.contracts.registry import SHARED, Registry
+from consilium.ledger import codec
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
+from tests.unit.contracts import care
+
+
+def activate(world, protocol_version, recovery=version_2.CONTRACT):
+    world.registry = Registry((*SHARED[protocol_version], recovery))
+    upgrades = switches.Switches([switches.Switched(switches.SHARED, protocol_version, 0, True)], [])
+    world.state.values[switches.SWITCHES.key()] = codec.encode(upgrades)
+    return world
+
+
+def family(protocol_version, *guardians):
+    return care.with_guardians(activate(ContractHarness().populate(), protocol_version), *guardians)
+
+
+def test_before_the_vote_a_guardian_recovers_alone_and_nothing_is_suspended():
+    world = family(6, PAUL)
+    world.ok(PAUL, cases.proposing(world))
+    world.time_ms += WAIT_MS
+    world.ok(PAUL, cases.completing())
+    assert SUSPENSIONS.get(world.state, PETRA.id) is None
+    assert representation.capacity_of(world.state, PAUL.id, PETRA.id, world.time_ms) == "guardian"
+
+
+def test_after_the_vote_an_institution_must_approve_and_the_waiting_period_starts_again():
+    world = family(6, PAUL)
+    world.ok(PAUL, cases.proposing(world))
+    activate(world, 7).time_ms += WAIT_MS
+    assert world.refused(PAUL, cases.completing()) == "recovery.too_few_approvals"
+    world.ok(NORTH, cases.approving())
+    assert world.refused(PAUL, cases.completing()) == "recovery.not_ready"
+    world.time_ms += WAIT_MS
+    world.ok(PAUL, cases.completing())
+    assert representation.capacity_of(world.state, PAUL.id, PETRA.id, world.time_ms) is None
+
+
+@pytest.mark.parametrize("insider", [SOUTH, DORA], ids=["the hospital", "its employee"])
+def test_an_institution_that_depends_on_a_guardian_cannot_check_the_identity(insider):
+    world = family(7, PAUL, insider)
+    for approver in dict.fromkeys((PAUL, insider, SOUTH)):
+        world.ok(approver, cases.proposing(world))
+    world.time_ms += WAIT_MS
+    assert world.refused(PAUL, cases.completing()) == "recovery.too_few_approvals"
+    world.ok(NORTH, cases.approving())
+    world.time_ms += WAIT_MS
+    world.ok(PAUL, cases.completing())
+
+
+def test_a_blocked_guardian_takes_no_part():
+    world = family(7, PAUL, DAN)
+    block = consent.Provision(0, "deny", [PAUL.id], None, None, 0, care.QUARTER_DAY, False)
+    world.ok(PETRA, consent.GrantConsent(w.some("consent/block"), PETRA.id, [block]))
+    assert world.refused(PAUL, cases.proposing(world)) == "recovery.not_a_guardian"
+    world.ok(NORTH, cases.proposing(world))
+    assert PAUL.id not in world.events[0].subjects
+    assert world.refused(PAUL, cases.approving()) == "recovery.not_a_guardian"
+
+
+def test_version_1_cannot_record_an_identity_check_and_so_completes_nothing():
+    world = activate(family(6, PAUL), 6, contract.CONTRACT)
+    world.ok(PAUL, cases.proposing(world))
+    activate(world, 7, contract.CONTRACT).time_ms += WAIT_MS
+    assert world.refused(PAUL, cases.completing()) == "recovery.too_few_approvals"
+    world.ok(PETRA, cases.vetoing())
+
+
+def time_ms(day):
+    return None if day is None else int(datetime.fromisoformat(day).replace(tzinfo=UTC).timestamp()) * 1000
+
+
+@pytest.mark.parametrize(
+    ("birth_date", "age", "last_day"),
+    [
+        ("2011-05-20", 18, "2029-04-01"),
+        ("2011-04-01", 18, "2029-04-01"),
+        ("2011-03-31", 21, "2032-01-01"),
+        ("2012-02-29", 18, "2030-01-01"),
+        ("2008-08-16", 18, "2026-07-01"),
+        ("2008-08-15", 18, None),
+        ("2011-11", 18, "2029-10-01"),
+        ("2008", 18, "2026-01-01"),
+        ("9999-12-31", 18, "9999-10-01"),
+        ("", 18, None),
+    ],
+)
+def test_a_parents_term_ends_at_the_start_of_the_quarter_in_which_the_child_comes_of_age(
+    birth_date, age, last_day
+):
+    assert latest_term_end_ms(birth_date, age, time_ms("2026-08-15")) == time_ms(last_day)
