@@ -30,6 +30,8 @@ STEPS = sorted(
 PROGRAMS = sorted({step.split()[0] for step in STEPS})
 TOOLS = [
     "bcftools",
+    "cc",
+    "spin",
     "softhsm2-util",
     "chromium-headless-shell",
     "firefox-esr",

@@ -1,0 +1,1 @@
+"""Formal models of consensus, and the tests that check them with Spin."""
