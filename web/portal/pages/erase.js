@@ -1,6 +1,7 @@
 // Have one record erased, or all of them; and who has signed that it destroyed its copies.
 
 import { html, nothing } from "lit";
+import { hasStrictPowers } from "../../client/blocks.ts";
 import { generalOf } from "../../client/consents.js";
 import { erase, erasureCertificate, erasures } from "../../client/erasure.js";
 import { staticContext } from "../chart/context.ts";
@@ -27,12 +28,17 @@ class ErasePage extends Page {
     this.problem = null;
     /** @type {Awaited<ReturnType<typeof erasures>>} */
     this.past = [];
+    /** The requesters who are guardians. Several parties can contest their erasures. @type {Set<string>} */
+    this.guardians = new Set();
     /** The record that the address names. @type {import("../chart/context.ts").PortalEntry | undefined} */
     this.entry = undefined;
   }
 
   async load() {
     this.past = await erasures(this.session, this.patient);
+    const requesters = this.past.filter(({ outcome }) => outcome === "contested").map((erasure) => erasure.requested_by);
+    const identities = await Promise.all(requesters.map((id) => this.session.state("identity", id)));
+    this.guardians = new Set(requesters.filter((_, index) => identities[index]?.kind !== "institution"));
     if (!this.path[0]) return;
     const source = walletSource(this);
     await source.whenLoaded();
@@ -71,10 +77,11 @@ class ErasePage extends Page {
   async #ask(what, scope) {
     // Whoever speaks for others must not take one for another here.
     const whose = this.isOwn ? nothing : html`<p><b>${t("erase.whose", { name: calledHere(this.session, this.patient) })}</b></p>`;
-    const means = ["closed", scope, "holders", "kept", "read", "copy"];
+    const waits = !this.isOwn && (await hasStrictPowers(this.session));
+    const means = [...(waits ? ["waits"] : []), "closed", scope, "holders", "kept", "read", "copy"];
     const linked = scope === "all" ? await linkedAccountsWarning(this.session, this.patient, "erase") : nothing;
     const done = await sign({
-      title: t(`erase.${scope}.ask`), button: t(scope === "all" ? "erase.yes.all" : "erase.yes"), danger: true,
+      title: t(`erase.${scope}.ask`), button: t(waits ? "erase.yes.request" : scope === "all" ? "erase.yes.all" : "erase.yes"), danger: true,
       shows: html`${whose}${what.records ? html`<p><b>${this.entry.title}</b></p>` : nothing}
         ${linked}<p>${t("erase.sure")}</p>
         <ul>${means.map((one) => html`<li>${about(this.isOwn, `erase.means.${one}`)}</li>`)}</ul>
@@ -97,12 +104,15 @@ class ErasePage extends Page {
     const scope = one.records ? t("erase.records", { count: one.records.length }) : t(one.compartment ? "erase.class" : "erase.whole");
     const missing = one.holders.filter((holder) => !one.attested.includes(holder));
     const listed = (key, all) => (all.length ? html`<p>${t(key)} ${all.map((holder, at) => html`${at ? ", " : ""}${this.#name(holder)}`)}</p>` : nothing);
+    const isDue = one.outcome === "pending" && one.requested_by === this.session.identity && one.due_ms <= one.timeMs;
+    const outcome = isDue ? "due" : one.outcome === "contested" && this.guardians.has(one.requested_by) ? "stopped" : one.outcome;
     return html`<h3>${scope}, ${when(one.requested_ms)}</h3>
-      <p>${t(`erase.outcome.${one.outcome}`, { date: day(one.due_ms) })}</p>
+      <p>${t(`erase.outcome.${outcome}`, { date: day(one.due_ms) })}</p>
       ${one.requested_by === this.session.identity ? nothing : html`<p>${t("erase.past.by")} ${this.#name(one.requested_by)}</p>`}
       ${one.kept.map((kept) => html`<p>${this.#name(kept.holder)} ${t("erase.kept", { date: day(kept.not_after) })} ${t(`erase.kept.${kept.basis}`)}</p>`)}
       ${listed("erase.attested", one.attested)}${listed("erase.missing", missing)}
-      ${one.outcome === "pending" ? html`<div class="buttons"><button class="second" @click=${() => this.#contest(one)}>${t("erase.contest")}</button></div>` : nothing}
+      ${one.outcome === "pending" ? html`<div class="buttons"><button class="second" @click=${() => this.#contest(one)}>${t("erase.contest")}</button>
+        ${isDue ? html`<button class="danger" @click=${() => this.#carryOut(one)}>${t("erase.now")}</button>` : nothing}</div>` : nothing}
       ${verified(one.timeMs)}
       <button class="quiet" @click=${() => this.#certificate(one.erasure)}>${t("erase.certificate")}</button>`;
   }
@@ -112,6 +122,15 @@ class ErasePage extends Page {
     const done = await sign({ title: t("erase.contest"), button: t("erase.contest"), shows: html`<p>${t("erase.contest.means")}</p>`,
       act: () => this.session.act("erasure.contest", { erasure }) });
     if (done) this.reload();
+  }
+
+  async #carryOut({ erasure, records }) {
+    const done = await sign({ title: t("erase.now"), button: t("erase.yes"), danger: true, shows: html`<p>${t(records ? "erase.means.closed" : "erase.now.all")}</p>`,
+      act: () => this.session.act("erasure.carry_out", { erasure }) });
+    if (!done) return;
+    removeSummary(this.session.identity, this.patient);
+    walletSource(this).refresh();
+    this.reload();
   }
 
   #name = (id) => html`<cs-name .session=${this.session} .id=${id}></cs-name>`;

@@ -221,6 +221,12 @@ export default {
   "erase.certificate": "Die Bescheinigung speichern",
   "erase.contest": "Widersprechen: behalten",
   "erase.contest.means": "Der Eintrag bleibt, und Sie können ihn weiter lesen.",
+  "erase.means.waits": "30 Tage lang wird nichts gelöscht. Die vertretene Person, eine andere Vertretung oder das Krankenhaus kann widersprechen. Widerspricht niemand, schließen Sie die Löschung hier ab.",
+  "erase.yes.request": "Löschung beantragen",
+  "erase.outcome.due": "Noch nicht gelöscht: Niemand hat widersprochen. Sie können jetzt löschen.",
+  "erase.outcome.stopped": "Nicht gelöscht: Die vertretene Person, eine Vertretung oder das Krankenhaus hat widersprochen.",
+  "erase.now": "Jetzt löschen",
+  "erase.now.all": "Damit werden die allgemeinen Unterlagen für immer gelöscht, auch die, die nach Ihrem Antrag hinzugekommen sind.",
   "erase.look": "Noch einmal nachsehen",
 
   "wallet.nav": "Mein Schlüsselbund",

@@ -221,6 +221,12 @@ export default {
   "erase.certificate": "Save the certificate",
   "erase.contest": "Object: keep it",
   "erase.contest.means": "The entry stays, and you can still read it.",
+  "erase.means.waits": "Nothing is erased for 30 days. The patient, another guardian or the hospital can object. If nobody does, come back here to erase it.",
+  "erase.yes.request": "Request the erasure",
+  "erase.outcome.due": "Not erased yet: nobody has objected, so you can erase it now.",
+  "erase.outcome.stopped": "Not erased: the patient, a guardian or the hospital objected.",
+  "erase.now": "Erase now",
+  "erase.now.all": "This erases the general records for ever, including those that were added after your request.",
   "erase.look": "Check again",
 
   "wallet.nav": "My wallet",

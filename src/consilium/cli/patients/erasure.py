@@ -110,8 +110,9 @@ async def request(
 ) -> Answer:
     """Order the erasure of records, a compartment, or all of a patient's data.
 
-    A patient can order any erasure. An institution can order it for records that it authored, and the patient has
-    30 days to contest that. Data under a legal hold is kept, and the result shows the holder, basis and end date.
+    A patient can order any erasure. An institution can order it for records that it authored, and a guardian for
+    general records. The patient has 30 days to contest either, a guardian's from protocol version 7.
+    Data under a legal hold is kept, and the result shows the holder, basis and end date.
     Linked accounts keep their records, unless you erase everything and give --linked-wallet.
     Exit status 1 means that nothing is erased.
     """
@@ -135,8 +136,33 @@ async def request(
 )
 @signed(by=anybody)
 async def contest(session: Session, erasure: ErasureArgument) -> Answer:
-    """Contest a pending erasure that an institution ordered, so that nothing is erased."""
+    """Contest a pending erasure as the patient, a guardian or the records' author, so that nothing is erased."""
     return _change_answer("is contested", erasure, await erasing.contest(session, erasure))
+
+
+@app.command("pending", epilog=example("consilium erasure pending --node demo/node-0"))
+@signed(by=anybody)
+async def pending(session: Session) -> Answer:
+    """List the pending erasures that you ordered or may contest.
+
+    An institution sees here whether a guardian has asked to erase records that it wrote or holds.
+    """
+    erasures = await erasing.pending(session)
+    json_output = [
+        {
+            "erasure": erasure_id.hex(),
+            "patient": erasure.patient.hex(),
+            "requested_by": erasure.requested_by.hex(),
+            "records": None if erasure.records is None else [record.hex() for record in erasure.records],
+            "due_ms": erasure.due_ms,
+        }
+        for erasure_id, erasure in erasures.items()
+    ]
+    rows = [
+        (erasure_id.hex(), erasure.patient.hex(), erasure.requested_by.hex(), when(erasure.due_ms))
+        for erasure_id, erasure in erasures.items()
+    ]
+    return Answer(json_output, table("pending erasures", ("erasure", "patient", "ordered by", "due"), rows))
 
 
 @app.command("enact", epilog=example("consilium erasure enact 4be0… --node demo/node-0"))

@@ -61,7 +61,11 @@ def overview(transaction: DatabaseTransaction, request: PatientRequest) -> Overv
         {team.id: team.name for team in teams_by_id.values() if team.is_open and can_write},
         [_summary(thread, teams_by_id, request) for thread in readable_threads],
         tips.subscription_of(transaction, request.patient),
-        [replace(tip, recipients=0) for tip in tips.received_by(transaction, request.patient)],
+        [
+            replace(tip, recipients=0)
+            for tip in tips.received_by(transaction, request.patient)
+            if request.death_ms is None or tip.sent_ms < request.death_ms
+        ],
     )
 
 
