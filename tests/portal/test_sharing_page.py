@@ -74,7 +74,6 @@ async def test_a_patient_shares_records_and_sees_who_read_them(
 
     await wait_for_log_entry(visitor, f"node-1 read {count} records for treatment.")
     await page.get_by_text("Checked on this device, complete up to").wait_for()
-    await page.get_by_text("Read by staff of the hospital that wrote it (1)").click()
     await page.get_by_text("Dr. Lee, node-0 read 1 record for treatment.").wait_for()
     await page.get_by_role("button", name="Dr. Lee, node-0").click()
     await page.get_by_text(", as node-0 calls them").wait_for()

@@ -11,6 +11,8 @@ const { PARENT } = await portal("parts/purposes");
 const { basisOf, changesFor } = await portal("pages/sharing-rules");
 const { changeTexts, consentText } = await portal("pages/sharing-words");
 const { accesses, visits } = await portal("pages/access-lines");
+const { openings, recordCount } = await import(new URL("../../web/portal/pages/access-openings.ts", import.meta.url));
+const { noticesOf } = await portal("pages/notices-words");
 
 const acts = {
   parents: () => PARENT,
@@ -21,6 +23,9 @@ const acts = {
   basis: basisOf,
   changes: (before, after, parties, purposes) => changeTexts(changesFor(before, { ...before, ...after }, parties, purposes), before).map((one) => one.text),
   visits,
+  openings: (lines, readings, reads) => openings(accesses(lines), readings, reads).map((opening) =>
+    [opening.kind, recordCount(opening), Object.values(opening.roles), opening.refusedCompartments.length > 0, opening.count]),
+  notices: (...given) => noticesOf(...given).map(({ key, link }) => [key, link.text]),
   accesses: (lines) => accesses(lines).map(({ kind, records, numbers }) => [kind, records, numbers]),
 };
 

@@ -7,8 +7,14 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+import msgspec
 import pytest
 
+from consilium.client.operations.charts import openings
+from consilium.client.operations.charts.disclosures import Accounting, Entry
+from consilium.client.operations.charts.own_records import Reading
+from consilium.client.rpc.disclosure_log import StaffRead
+from consilium.contracts.access.accounting import Decided, Line
 from consilium.contracts.access.consent import Consent, Provision
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import Facts
@@ -260,3 +266,80 @@ def test_the_access_log_groups_consecutive_requests_into_one_visit(ask: Ask) -> 
     lines = [{"timeMs": at * minute, "kind": kind, "who": who} for at, kind, who in times]
     assert ask(("en", "visits", lines, LEE)) == [[90 * minute, 11 * minute]]
     assert ask(("en", "visits", lines, WARD)) == [[]]
+
+
+def test_the_portal_and_the_sdk_merge_the_logs_into_the_same_openings(ask: Ask) -> None:
+    minute, reader, general = 60_000, bytes.fromhex(LEE), bytes.fromhex(GENERAL)
+    denial = Decided(reader, AT_CLINIC, None, False, "HPAYMT", 0, general, [], None, False, "no-basis", None)
+    entry = Entry(1, b"", Line(PATIENT, 1, bytes(32), 0, minute, denial))
+    log = Accounting(b"", PATIENT, (entry,), None, 0, b"", {general: "general"})
+    records = [bytes([number]) * 16 for number in range(56)]
+    own_reads = [
+        (0, records[:1]),
+        (minute, records),
+        (100 * minute, records[:1]),
+        (200 * minute, records[:1]),
+    ]
+    sources = [(0, "name"), (1, "chart"), (50, "messages"), (100, "name"), (200, "name")]
+    reads = [StaffRead(at * minute, LEE, "clerk", "Clerk", "HPAYMT", source) for at, source in sources]
+    expected = [
+        ["lookup", 1, ["Clerk"], False, 2],
+        ["viewed", 0, ["Clerk"], False, 1],
+        ["read", 56, ["Clerk"], True, 1],
+    ]
+
+    readings = [Reading(AT_CLINIC, 1, reader, "HPAYMT", ids, at, None, None) for at, ids in own_reads]
+    assert [
+        [opening.outcome, opening.records, [*opening.roles.values()], bool(opening.refused), opening.count]
+        for opening in openings.merge(log, readings, {AT_CLINIC: reads})
+    ] == [[kind.replace("viewed", "read"), *rest] for kind, *rest in expected]
+
+    line = {
+        "type": "Decided",
+        "number": 1,
+        "timeMs": minute,
+        "reader": LEE,
+        "purpose": "HPAYMT",
+        "allow": False,
+    }
+    lines = [{**line, "compartment": GENERAL, "also": [], "released": {}}, {"number": 2, "digest": "cc"}]
+    shown_readings = [
+        {"reader": LEE, "purpose": "HPAYMT", "readMs": at, "records": [record.hex() for record in ids]}
+        for at, ids in own_reads
+    ]
+    assert ask(("en", "openings", lines, shown_readings, msgspec.to_builtins(reads))) == [expected]
+
+
+def test_a_notice_says_that_a_reader_is_blocked_or_that_their_request_was_answered(ask: Ask) -> None:
+    patient = PATIENT.hex()
+
+    def refusal(basis: str) -> tuple[str, dict[str, Any]]:
+        line = {"allow": False, "basis": basis, "compartment": GENERAL, "records": None}
+        return "access.decided", {"reader": LEE, "institution": CLINIC, "purpose": "TREAT", "lines": [line]}
+
+    def consent(effect: str, actor: str, compartment: str = GENERAL) -> tuple[str, dict[str, Any]]:
+        provision = {
+            "effect": effect,
+            "actors": [actor],
+            "purposes": ["TREAT"],
+            "compartments": [compartment],
+        }
+        return "consent.granted", {"provisions": [provision]}
+
+    request, unanswered = refusal("no-basis"), ["asked", "allow"]
+    cases = [
+        ([refusal("denied")], ["blocked", "sharing"]),
+        ([request, consent("permit", CLINIC)], ["answered.permit", "sharing"]),
+        ([request, consent("deny", LEE)], ["answered.deny", "sharing"]),
+        ([request, consent("permit", WARD), consent("permit", LEE, HIV)], unanswered),
+        ([consent("permit", LEE), request], unanswered),
+    ]
+    histories = [
+        [
+            {"kind": kind, "data": data, "subjects": [patient], "cursor": f"{height}.0", "timeMs": 0}
+            for height, (kind, data) in enumerate(events)
+        ]
+        for events, _ in cases
+    ]
+    answers = ask(*(("en", "notices", history, patient, patient, GENERAL) for history in histories))
+    assert answers == [[notice] for _, notice in cases]

@@ -14,8 +14,8 @@ const LINES_PER_CALL = 1000;
  * `type` says what it is: "Decided" on a request, with what was `released` on it so far; "Consulted", who looked at this
  * log; "Opened", an emergency summary. One that only its patient may see has its `digest` alone.
  * @param {import("./session.js").Session} session
- * @returns {Promise<{lines: any[], count: number, timeMs: number, height: number, rows: any[]}>} complete as of block
- *   `height`, at time `timeMs`. `rows` are the entries as the node encodes them.
+ * @returns {Promise<{lines: any[], count: number, timeMs: number, height: number, rows: any[], consultation: string}>} complete as of block
+ *   `height`, at time `timeMs`. `rows` are the entries as the node encodes them, and `consultation` is the request's transaction.
  */
 export async function accessLog(session, patient = session.identity) {
   const { id, results: [consulted] } = await session.act("disclosure.consult", { patient, credential: null });
@@ -31,7 +31,8 @@ export async function accessLog(session, patient = session.identity) {
     rows.push(...page.rows);
     [after, more] = [page.next, page.more];
   }
-  return { lines: checkedLines(rows.slice(0, head.lines), head, patient), count: head.lines, timeMs, height, rows: rows.slice(0, head.lines) };
+  return { lines: checkedLines(rows.slice(0, head.lines), head, patient), count: head.lines, timeMs, height, rows: rows.slice(0, head.lines),
+    consultation: id };
 }
 
 /**

@@ -8,6 +8,7 @@ import { tagged } from "../../client/hash.js";
 import { nodesOf } from "../../client/institutions.js";
 import { checkSigned, committedAt } from "../../client/own-readings.js";
 import { Refused } from "../../client/refused.js";
+import { pause } from "../../client/rpc.js";
 import type { Session } from "../../client/session.js";
 import { sodium } from "../../client/sodium.js";
 import { Malformed, type Reader, fromHex, packed, toHex, whole } from "../../msgpack.js";
@@ -16,6 +17,7 @@ import type { Draft, Part } from "./draft.ts";
 /** The error of a node that has no institution's wallet, and therefore no log and no database. */
 export const NO_LOG = "readings.not_yours";
 const NO_DIRECTORY = "patients.disabled";
+const CATCH_UP_MS = 1_000;
 const PAGES_MAX = 256;
 const PAGE_BYTES_MAX = 16 * 1024 * 1024;
 const PAGE_ITEMS_MAX = 65_535;
@@ -38,6 +40,18 @@ export interface Lookup {
   institution: string;
 }
 
+/** An institution's report that a staff member read the patient's data, or was refused. */
+export interface StaffRead {
+  time_ms: number;
+  reader: string;
+  role: string;
+  role_title: string;
+  purpose: string;
+  source: string;
+  is_refused: boolean;
+  is_automated: boolean;
+}
+
 interface Member {
   institution: string;
   node: { call<T = { sealed: string; more: boolean }>(method: string, params: object): Promise<T> };
@@ -52,6 +66,20 @@ export const applicationData = (draft: Draft): Promise<string[]> =>
 /** Returns the verified entries of every member's log of disclosures. */
 export const disclosures = (draft: Asker): Promise<Disclosed[]> =>
   collect(draft, "disclosures", async (member) => verifyLog(draft.session, member.institution, await fetchItems(draft.session, member, "disclosures")));
+
+/** Returns the reads of every member's staff. A representative passes the transaction that requested the access log. */
+export const staffReads = (asker: Asker, patient: string, consultation?: string): Promise<StaffRead[]> =>
+  collect(asker, "applications", async (member) => {
+    const fetchReads = () => fetchItems(asker.session, member, "reads", { consultation }, patient);
+    // The member's node may not have the block with the representative's request yet.
+    const items = await fetchReads().catch((error) => (error.code === "accounting.unknown" ? pause(CATCH_UP_MS).then(fetchReads) : Promise.reject(error)));
+    const reads: StaffRead[] = items.map((raw) => JSON.parse(itemOf(raw, member.institution)));
+    if (!reads.every(isStaffRead)) throw new Refused("codec.malformed", "the list of reads is malformed");
+    return reads;
+  });
+
+const isStaffRead = ({ reader, time_ms: timeMs, role, role_title: title, purpose, source }: StaffRead): boolean =>
+  isLookup({ institution: reader, time_ms: timeMs }) && [role, title, purpose, source].every((text) => typeof text === "string");
 
 /** Returns every member's copy of a consent's encrypted conditions. The caller must check their digest. */
 export const sealedConditions = (session: Session, consent: string): Promise<Uint8Array[]> =>
@@ -96,15 +124,15 @@ async function collect<T>(draft: Asker, part: Part, ask: (member: Member) => Pro
   return answers.flat() as T[];
 }
 
-async function fetchItems({ chainId, identity, wallet }: Session, { institution, node, aheadMs }: Member, part: string, more = {}): Promise<Uint8Array[]> {
+async function fetchItems({ chainId, identity, wallet }: Session, { institution, node, aheadMs }: Member, part: string, more = {}, patient = identity): Promise<Uint8Array[]> {
   const pair = sodium.crypto_box_keypair();
   const items: Uint8Array[] = [];
   for (let pages = 0; pages < PAGES_MAX; pages++) {
     const askedMs = Date.now() + aheadMs;
-    const request = packed([...[chainId, institution, identity].map(fromHex), part, BigInt(askedMs), pair.publicKey]);
+    const request = packed([...[chainId, institution, patient].map(fromHex), part, BigInt(askedMs), pair.publicKey]);
     const signature = toHex(wallet.sign(tagged("consilium/patient-data-request/1", request)));
     const page = await node.call("patients.data",
-      { patient: identity, part, after: items.length, key: wallet.signingKey, asked_ms: askedMs, ephemeral: toHex(pair.publicKey), signature, ...more });
+      { patient, part, after: items.length, key: wallet.signingKey, asked_ms: askedMs, ephemeral: toHex(pair.publicKey), signature, ...more });
     const readPage = (reader: Reader) => reader.array(() => items.push(reader.bin(PAGE_BYTES_MAX)), PAGE_ITEMS_MAX);
     whole(openSealed(pair, fromBase64(page.sealed)), PAGE_BYTES_MAX, readPage);
     if (!page.more) return items;

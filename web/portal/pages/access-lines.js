@@ -1,11 +1,10 @@
 // The lines of the access log as people count them: a request is one, however many kinds of records it was about.
 
 /**
- * @typedef {{kind: "read" | "refused" | "unread" | "looked" | "barred" | "opened" | "own" | "hidden", who: string | null,
+ * @typedef {{kind: "read" | "refused" | "unread" | "looked" | "barred" | "opened" | "hidden", who: string | null,
  *   institution: string | null, second: string | null, timeMs: number, purpose: string | null, basis: string | null,
  *   ground: string | null, records: number, compartments: string[], automated: boolean, numbers: number[]}} Access
- *   "looked" at this log, or was "barred" from it; "unread" was allowed and has received nothing so far; "own" are readings of
- *   what the institution wrote itself
+ *   "looked" at this log, or was "barred" from it; "unread" was allowed and has received nothing so far
  */
 
 const EMPTY = { who: null, institution: null, second: null, timeMs: 0, purpose: null, basis: null, ground: null, records: 0,
@@ -45,10 +44,6 @@ function joined(one, other) {
   return { ...one, records, kind: records ? "read" : one.kind, numbers: [...one.numbers, ...other.numbers],
     compartments: [...new Set([...one.compartments, ...other.compartments])] };
 }
-
-/** What an institution's staff read of its own records, as accesses. @param {{institution: string | null, lines: any[]}} of @returns {Access[]} */
-export const ownAccesses = ({ institution, lines }) => lines.map((line) =>
-  ({ ...EMPTY, kind: "own", who: line.reader, institution, timeMs: line.readMs, purpose: line.purpose, records: line.records.length }));
 
 /** Requests that follow each other so closely are one visit: a chart is read in parts. */
 const VISIT_MS = 10 * 60 * 1000;

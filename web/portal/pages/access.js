@@ -4,8 +4,10 @@
 import { html, nothing } from "lit";
 import { accessLog } from "../../client/access-log.js";
 import { ownReadings } from "../../client/own-readings.js";
+import { Refused } from "../../client/refused.js";
+import { NO_LOG, staffReads } from "../export/members.ts";
 import { invited, isApp } from "../parts/guests.js";
-import { about, day, t } from "../parts/language.js";
+import { about, day, has, listed, t } from "../parts/language.js";
 import { long } from "../parts/long.js";
 import { verified, when } from "../parts/marks.js";
 import { nameOf } from "../parts/names.js";
@@ -13,9 +15,13 @@ import { Page } from "../parts/page.js";
 import { purposeText } from "../parts/purposes.js";
 import { name, sentence } from "../parts/sentence.js";
 import { disclosuresView, loadDisclosures } from "./access-disclosures.ts";
-import { accesses, ownAccesses } from "./access-lines.js";
+import { accesses } from "./access-lines.js";
+import { openings, recordCount } from "./access-openings.ts";
 import { classesBy } from "./sharing-facts.js";
 import { whatText } from "./sharing-words.js";
+
+/** Returns the names of the places where data was read, such as "messages and bills". */
+const sourcesText = (sources) => listed(sources.map((source) => (has(`access.source.${source}`) ? t(`access.source.${source}`) : t("access.source.other", { source }))));
 
 class AccessPage extends Page {
   static properties = { withMine: { state: true } };
@@ -23,6 +29,8 @@ class AccessPage extends Page {
   constructor() {
     super();
     this.withMine = false;
+    /** The institutions whose reads are missing from the list. @type {Set<string>} */
+    this.unanswered = new Set();
     /** Emergencies by their ids, with their reviews. @type {Map<string, any>} */
     this.glasses = new Map();
     /** Who read through a link. @type {Set<string>} */
@@ -41,27 +49,30 @@ class AccessPage extends Page {
     this.disclosed = disclosed;
     this.log = log;
     this.facts = { classes, isOwn };
-    this.lines = accesses(log.lines);
-    this.own = own.filter((one) => one.institution);
+    this.unanswered = new Set(own.filter(({ refusal }) => refusal && refusal.code !== NO_LOG).map(({ institution }) => institution));
+    const omit = (_part, institution, error) => {
+      if (!(error instanceof Refused)) throw error;
+      this.unanswered.add(institution);
+    };
+    const reads = await staffReads({ session, omit }, patient, isOwn ? undefined : log.consultation);
+    this.lines = openings(accesses(log.lines), own.flatMap(({ lines }) => lines), reads);
     const readers = [...new Set(this.lines.map((one) => one.who).filter(Boolean))];
     const named = await Promise.all(readers.map((one) => nameOf(session, one, 0)));
     this.guests = new Set(readers.filter((_, i) => named[i].isGuest));
     const invitations = this.guests.size ? await invited(session) : [];
     this.ownGuests = new Set(invitations.map((one) => one.guest));
     this.apps = new Set(invitations.filter(isApp).map((one) => one.guest));
-    const glasses = [...new Set(this.lines.filter((one) => one.basis === "break-glass").map((one) => one.ground))];
+    const glasses = [...new Set(this.lines.flatMap(({ emergency }) => (emergency ? [emergency.ground] : [])))];
     this.glasses = new Map(await Promise.all(glasses.map(async (id) => /** @type {[string, any]} */ ([id, await session.state("glass", id)]))));
   }
 
   view() {
-    const hidden = this.lines.filter((one) => one.kind === "hidden").length;
     const mine = this.lines.filter((one) => one.who === this.session.identity);
-    const lines = this.lines.filter((one) => one.kind !== "hidden" && (this.withMine || one.who !== this.session.identity));
+    const lines = this.lines.filter((one) => this.withMine || one.who !== this.session.identity);
     return html`
-      ${this.own.map((one) => this.#ofOwn(one))}
+      ${[...this.unanswered].map((institution) => html`<p>${sentence("access.own.unknown", { who: name(this.session, institution) })}</p>`)}
       ${this.disclosed ? disclosuresView(this.session, this.disclosed) : nothing}
       ${verified(this.log.timeMs)}
-      ${hidden ? html`<p class="soft">${t("access.hidden", { count: hidden })}</p>` : nothing}
       ${mine.length ? html`<label class="check"><input type="checkbox" .checked=${this.withMine} @change=${() => (this.withMine = !this.withMine)}>
         ${t("access.mine", { count: mine.length })}</label>` : nothing}
       ${lines.length ? long(lines, (some, before) => this.#days(some, before)) : html`<p class="soft">${t("access.none")}</p>`}`;
@@ -74,39 +85,34 @@ class AccessPage extends Page {
       <ul class="rows">${all.map((one) => this.#line(one))}</ul>`);
   }
 
-  // Readings that the ledger does not decide: their institution tells of them, signed by who read.
-  #ofOwn(one) {
-    const lines = ownAccesses(one).reverse();
-    const who = name(this.session, one.institution);
-    if (one.refusal) return html`<p>${sentence("access.own.unknown", { who })}</p><cs-refusal .error=${one.refusal}></cs-refusal>`;
-    if (!lines.length) return nothing;
-    return html`<details><summary>${t("access.own", { count: lines.length })}</summary>
-      <p class="soft">${sentence("access.own.why", { who })}</p>
-      ${long(lines, (some) => html`<ul class="rows">${some.map((each) => this.#line(each))}</ul>`)}</details>`;
-  }
-
-  #line(one) {
-    const { session } = this;
-    const isEmergency = one.basis === "break-glass";
-    const why = this.guests.has(one.who) ? t(this.apps.has(one.who) ? "access.app" : "access.link") : one.purpose ? purposeText(one.purpose) : "";
-    const said = { who: name(session, one.who), why, records: t("access.records", { count: one.records }) };
-    return html`<li class=${isEmergency ? "emergency" : nothing}>
-      ${isEmergency ? html`<strong>${t("access.emergency")}</strong>` : nothing}
-      <p>${sentence(one.kind === "own" ? "access.own.line" : `access.${one.kind}`, said)}</p>
-      ${isEmergency ? this.#emergency(one) : nothing}
-      <small class="soft">${when(one.timeMs)}${this.#details(one).map((each) => html` · ${each}`)}</small>
+  #line(opening) {
+    const { who, kind, purpose, emergency } = opening;
+    const why = this.guests.has(who) ? t(this.apps.has(who) ? "access.app" : "access.link") : purpose ? purposeText(purpose) : "";
+    const values = { who: name(this.session, who), why, records: t("access.records", { count: recordCount(opening) }),
+      what: sourcesText(opening.sources), times: t("access.times", { count: opening.count }) };
+    return html`<li class=${emergency ? "emergency" : nothing}>
+      ${emergency ? html`<strong>${t("access.emergency")}</strong>` : nothing}
+      <p>${sentence(`access.${kind}`, values)}</p>
+      ${emergency ? this.#emergency(emergency) : nothing}
+      <small class="soft">${when(opening.timeMs)}${this.#details(opening).map((each) => html` · ${each}`)}</small>
     </li>`;
   }
 
-  // What was asked for, why it was allowed, and what can be done about whoever asked.
-  #details({ who, kind, basis, compartments, automated }) {
+  // The reader's role, what was read and refused, why it was allowed, and what can be done about the reader.
+  #details({ who, kind, roles, bases, compartments, refusedCompartments, sources, refusedSources, ownRecords, automated }) {
     const isOther = who !== this.session.identity;
-    const isAllowed = ["looked", "read", "unread"].includes(kind) && basis !== "break-glass" && who !== this.patient;
+    const titles = Object.entries(roles).map(([role, title]) => (has(`access.role.${role}`) ? t(`access.role.${role}`) : title));
+    const applications = kind === "read" ? sources.filter((source) => !["chart", "name"].includes(source)) : [];
+    const refused = [refusedCompartments.length ? whatText(this.facts, refusedCompartments) : "", sourcesText(refusedSources)].filter(Boolean);
     return [
+      titles.length ? t("access.role", { role: listed(titles) }) : "",
       compartments.length ? whatText(this.facts, compartments) : "",
-      isAllowed ? about(this.isOwn, `access.because.${basis}`) : "",
+      ownRecords.length && kind === "read" ? t("access.own", { count: ownRecords.length }) : "",
+      applications.length ? t("access.also", { what: sourcesText(applications) }) : "",
+      ...bases.filter((basis) => basis !== "break-glass" && who !== this.patient).map((basis) => about(this.isOwn, `access.because.${basis}`)),
+      refused.length ? t("access.withheld", { what: listed(refused) }) : "",
       automated ? t("access.automated") : "",
-      isOther && !["looked", "own"].includes(kind) ? html`<a href=${this.apps.has(who) ? "#/apps" : this.ownGuests.has(who) ? "#/links" : this.guests.has(who) ? "#/sharing" : `#/sharing/block/${who}`}>${t("access.block")}</a>` : "",
+      isOther && kind !== "looked" ? html`<a href=${this.apps.has(who) ? "#/apps" : this.ownGuests.has(who) ? "#/links" : this.guests.has(who) ? "#/sharing" : `#/sharing/block/${who}`}>${t("access.block")}</a>` : "",
     ].filter(Boolean);
   }
 

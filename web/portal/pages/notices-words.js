@@ -1,5 +1,7 @@
 // Which events a patient is told of, and in which words (`notices.<key>` of the texts).
 
+import { upwards } from "../parts/purposes.js";
+
 /** Of what patients are told here. */
 export const KINDS = ["access.decided", "access.notice", "consent.granted", "death.attested", "death.reversed", "death.vetoed", "disclosure.opened", "emergency.declared", "emergency.reviewed",
   "emergency.review_overdue", "mandate.issued", "records.completed", "recovery.proposed", "representation.appointed",
@@ -11,7 +13,7 @@ const SHARING = { href: "#/sharing", text: "sharing" };
 
 /**
  * @typedef {{cursor: string, timeMs: number, key: string, who: string | null, values: Record<string, any>, isUrgent: boolean,
- *   link: {href: string, text: string} | null, hidden?: {author: string, bundle: string}}} Notice
+ *   link: {href: string, text: string} | null, hidden?: {author: string, bundle: string}, request?: {parties: string[], purpose: string}}} Notice
  */
 
 /** The place of an event on the chain, to compare. @param {string} cursor height and number, "12.3" */
@@ -43,8 +45,21 @@ export function noticesOf(events, patient, self, general) {
     return found ? [{ cursor, timeMs, who, values: {}, isUrgent: false, link: null, ...found }] : [];
   }).reverse();
   // Whoever asks again and again within the hour is told of once.
-  return told.filter((one, at) => !one.key.startsWith("asked") || !told.slice(0, at).some((later) =>
+  const distinct = told.filter((one, at) => !/^(asked|blocked)/.test(one.key) || !told.slice(0, at).some((later) =>
     later.key === one.key && later.who === one.who && later.link.href === one.link.href && later.timeMs - one.timeMs < HOUR_MS));
+  const grants = concerning.filter(({ kind }) => kind === "consent.granted");
+  return distinct.map((notice) => (notice.request ? withAnswer(notice, grants, general) : notice));
+}
+
+// A later consent or denial answers a request if it covers the requester, the purpose and the kind of records.
+function withAnswer(notice, grants, general) {
+  const { parties, purpose } = notice.request;
+  const coversRecords = (compartments) => compartments === null ||
+    compartments.some((compartment) => (compartment === general) === (notice.key === "asked"));
+  const answers = ({ actors, purposes, compartments }) => (actors ?? parties).some((actor) => parties.includes(actor)) &&
+    (purposes ?? [purpose]).some((granted) => upwards(purpose).includes(granted)) && coversRecords(compartments);
+  const answer = grants.filter(({ cursor }) => place(cursor) > place(notice.cursor)).map(({ data }) => data.provisions[0]).findLast(answers);
+  return answer ? { ...notice, key: `answered.${answer.effect}`, link: SHARING } : notice;
 }
 
 // A record without a known reason asks for a decision until there is one. Hiding it can be undone.
@@ -87,10 +102,15 @@ function decided({ reader, institution, purpose, lines }, readers, general, isOw
   const isRefused = lines.every((one) => !one.allow);
   // A request for whole compartments says nothing about which records exist, so a representative may learn of it too.
   const asksForCategories = lines.some((one) => !one.allow && one.records === null && one.compartment !== general);
-  if (asksForCategories || (isOwn && isRefused && lines.every((one) => one.compartment !== general))) {
-    return { key: "asked.sensitive", who: reader, link: { href: `${href}/sensitive`, text: "allow" } };
+  const refusals = lines.filter((line) => !line.allow && (isOwn || line.compartment === general));
+  if (refusals.length && refusals.every((line) => line.basis === "denied")) {
+    return { key: isOwn ? "blocked" : "blocked.theirs", who: reader, link: SHARING };
   }
-  if (isRefused) return { key: "asked", who: reader, link: { href, text: "allow" } };
+  const request = { parties: [reader, from], purpose };
+  if (asksForCategories || (isOwn && isRefused && lines.every((one) => one.compartment !== general))) {
+    return { key: "asked.sensitive", who: reader, request, link: { href: `${href}/sensitive`, text: "allow" } };
+  }
+  if (isRefused) return { key: "asked", who: reader, request, link: { href, text: "allow" } };
   const isFirst = !readers.has(from);
   readers.add(from);
   const isTold = lines.some((one) => one.basis === "break-glass" || one.basis === "legal-mandate");

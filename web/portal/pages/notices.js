@@ -74,7 +74,7 @@ class Notices extends Page {
 
   view() {
     const fresh = this.notices.filter((one) => place(one.cursor) > place(this.seen));
-    if (this.isBrief) return this.#brief(fresh.filter(({ key }) => !["written", "supplied", "hidden"].includes(key)));
+    if (this.isBrief) return this.#brief(fresh.filter(({ key }) => !["written", "supplied", "hidden"].includes(key) && !key.startsWith("answered")));
     const earlier = this.notices.slice(fresh.length);
     return html`
       <h2>${t("notices.new")}</h2>
