@@ -7,11 +7,14 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from typing import Final
 
 from consilium.appkit import plugins
+from consilium.client.rpc.values import BEFORE_ALL
 from consilium.config import gateway_address
 from consilium.config.layout import REFUSE_OUTDATED_FILE
 from consilium.config.loader import Config
+from consilium.contracts.people import credentials
 from consilium.contracts.registry import Registry
 from consilium.ledger.errors import InvariantBroken
 from consilium.node.app.kernel import Kernel
@@ -34,8 +37,13 @@ from consilium.node.rpc.streams import BackupStream, VaultStreams
 from consilium.node.services.relay.service import RelayService
 from consilium.node.services.signaling.relays import RelayServers
 from consilium.node.services.signaling.service import SignalingService
+from consilium.node.services.staff_access.custodian import ReleaseCheck
+from consilium.node.services.staff_access.employer import Employer, Ledger
 from consilium.node.stores.backup import backup
 from consilium.node.witnessing.routes import CheckpointRoutes
+
+ISSUANCES_MAX: Final = 1_000
+"""How many of a practitioner's credentials the node searches for a licence that the ledger has not indexed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +143,25 @@ def _build_service(
         relays=RelayServers(config.rooms, config.folder),
         rooms_max=config.rooms.rooms_max,
     )
-    return Service(
+
+    def ledger() -> Ledger:
+        return Ledger(store.state, store.tip.time_ms)
+
+    async def issuances(practitioner: bytes) -> list[bytes]:
+        events = await service.events(
+            BEFORE_ALL, ISSUANCES_MAX, frozenset({credentials.ISSUED.name}), practitioner
+        )
+        return [event_at.event.data for event_at in events]
+
+    def validating() -> set[bytes]:
+        return {validator.institution for validator in resources.executor.context.validators.validators}
+
+    employer = release_check = None
+    if wallet is not None and institution.database is not None:
+        employer = Employer(wallet.identity, config.gateway, institution.database, ledger, issuances)
+        release_check = ReleaseCheck(employer, ledger, services.calls, validating)
+        kernel.submissions.require_roles = employer.require_transaction
+    service: Service = Service(
         genesis=resources.genesis,
         store=store,
         submissions=kernel.submissions,
@@ -154,4 +180,7 @@ def _build_service(
         patient_requests=institution.patient_requests,
         staff=institution.staff,
         database=institution.database,
+        employer=employer,
+        release_check=release_check,
     )
+    return service

@@ -14,9 +14,11 @@ from typing import Annotated, Any, Final, get_args
 
 import msgspec
 
+from consilium.appkit.policy.operations import OperationClass
 from consilium.client.certified_state import CertifiedState
 from consilium.client.rpc import enrolment_tags, patient_requests
 from consilium.config.sections import RpcSection
+from consilium.contracts.people import identity
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import StateReader
 from consilium.node.metrics.registry import Metrics
@@ -86,11 +88,30 @@ def portal_methods(clock: NodeClock) -> dict[str, Method]:
     }
 
 
+def _staff_reader(
+    rule: Rule, credentials: access.Credentials, params: Any, state: StateReader
+) -> bytes | None:
+    """Return the caller if they are a practitioner and the call may reveal a patient's activity."""
+    key_entry = identity.KEYS.get(state, credentials.key or b"")
+    caller = None if key_entry is None else identity.IDENTITIES.get(state, key_entry.identity)
+    if key_entry is None or caller is None or caller.kind != identity.PRACTITIONER:
+        return None
+    subject = getattr(params, "subject", None)
+    if subject is not None and bytes(subject) == key_entry.identity:
+        return None
+    return None if rule(credentials._replace(key=None), params, state) else key_entry.identity
+
+
 def _guarded(method: Method, rule: Rule, clock: NodeClock) -> Method:
     async def handler(context: Context, params: Any) -> Any:
         credentials = access.verify_token(params.token, context.api.genesis.chain_id, clock)
-        if not await CertifiedState(context.api).judge(partial(rule, credentials, params)):
+        state = CertifiedState(context.api)
+        if not await state.judge(partial(rule, credentials, params)):
             raise Refused("portal.unauthorised", method.name)
+        if credentials.key and (
+            practitioner := await state.judge(partial(_staff_reader, rule, credentials, params))
+        ):
+            (await context.api.staff_access(practitioner, credentials.key)).require(OperationClass.LOOKUP)
         return await method.handler(context, params)
 
     params_types = [

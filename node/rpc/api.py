@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
+from consilium.appkit.policy.access import Access
 from consilium.client.rpc.dependencies import Dependencies
 from consilium.client.rpc.disclosure_log import Disclosure, PageValue, Part
 from consilium.client.rpc.durability import RecordDurability
@@ -152,6 +153,14 @@ class NodeApi(Protocol):
 
     async def gateway_staff(self) -> Sequence[object]:
         """List the gateway's staff logins. Raises Refused `config.missing` or `database.*`."""
+        ...
+
+    async def staff_access(self, practitioner: bytes, key: bytes) -> Access:
+        """Return what roles allow a key. They limit only this institution's staff. Raises Refused `rpc.busy`."""
+        ...
+
+    async def unassigned_staff(self) -> Sequence[object]:
+        """List the staff logins that never had a role or a licence. Raises Refused `database.*`."""
         ...
 
     async def own_readings(

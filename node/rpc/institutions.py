@@ -55,6 +55,7 @@ ALLOWED_METHODS: Final = frozenset(
         "patients.withdraw",
         "readings.lines",
         *(row.name for row in signaling.ROWS),
+        "staff.access",
         "staff.names",
     }
 )

@@ -31,6 +31,7 @@ from consilium.node.rpc import (
     patients,
     private_data,
     signaling,
+    staff,
 )
 from consilium.node.rpc.api import SubmitOutcome
 from consilium.node.rpc.dependencies import DEPENDENCIES
@@ -73,7 +74,6 @@ from consilium.node.rpc.params import (
 )
 from consilium.node.rpc.reasons import REASONS
 from consilium.node.rpc.relay import CARRYING
-from consilium.node.rpc.staff import NAMES
 
 WAIT_SPARE_S: Final = 5.0
 
@@ -391,7 +391,7 @@ _ROWS: Final = (
     ),
     Method("custodian.piece", "Release one large record in chunks.", PieceParams, piece),
     ASK,
-    NAMES,
+    *staff.ROWS,
     EXPOSED,
     *emergency.ROWS,
     *patients.ROWS,

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from consilium.appkit.policy.access import UNLIMITED, Access
 from consilium.client.crypto.obligations import digest_of_sealed
 from consilium.client.rpc.dependencies import Dependencies
 from consilium.client.rpc.disclosure_log import Disclosure, PageValue, Part
@@ -46,6 +47,8 @@ from consilium.node.services.private_data.api import PrivateDataApi
 from consilium.node.services.proxy.api import CallForwarder
 from consilium.node.services.relay.api import RelayApi
 from consilium.node.services.signaling.api import SignalingApi
+from consilium.node.services.staff_access.custodian import ReleaseCheck
+from consilium.node.services.staff_access.employer import Employer
 from consilium.node.services.staff_directory.service import StaffDirectory
 from consilium.node.stores.exposed_patients import exposed_page
 from consilium.node.stores.receipts import ReceiptBuilder
@@ -94,6 +97,8 @@ class Service:
         patient_requests: PatientRequests | None = None,
         staff: StaffDirectory | None = None,
         database: LazyDatabase | None = None,
+        employer: Employer | None = None,
+        release_check: ReleaseCheck | None = None,
     ) -> None:
         self._genesis = genesis
         self._store = store
@@ -123,6 +128,8 @@ class Service:
         self._application_calls = Bulkhead("patient calls", "rpc.busy")
         self._staff = staff
         self._database = database
+        self._employer = employer
+        self._release_check = release_check
         self._registration_calls = Bulkhead("gateway registrations", "rpc.busy")
         self._receipts = ReceiptBuilder(store, genesis)
 
@@ -163,6 +170,10 @@ class Service:
 
     async def open_own(self, request: LocalAccessRequest) -> bytes:
         """See `NodeApi.open_own`."""
+        if self._employer is not None:
+            await self._employer.require_local_read(
+                request.reader, request.reader_key, request.purpose, request.records
+            )
         return await self._vault_calls.run(self._require_own_records().open, request)
 
     async def own_readings(
@@ -218,6 +229,14 @@ class Service:
     async def gateway_staff(self) -> Sequence[object]:
         """See `NodeApi.gateway_staff`."""
         return await self._registration_calls.run(lambda: list_staff(self._open_database()))
+
+    async def staff_access(self, practitioner: bytes, key: bytes) -> Access:
+        """See `NodeApi.staff_access`."""
+        return UNLIMITED if self._employer is None else await self._employer.access(practitioner, key)
+
+    async def unassigned_staff(self) -> Sequence[object]:
+        """See `NodeApi.unassigned_staff`."""
+        return [] if self._employer is None else await self._employer.unassigned()
 
     def _open_database(self) -> Database:
         """Return the institution's database. This blocks."""
@@ -402,7 +421,7 @@ class Service:
     ) -> ReleasedFile:
         """See `Custodian.release_file`."""
         try:
-            custodian = await self._synced_custodian(transaction)
+            custodian = await self._synced_custodian(transaction, operation)
             released_file = await self._vault_calls.run(
                 custodian.release_file, transaction, operation, signature, record
             )
@@ -446,13 +465,15 @@ class Service:
         envelope_bytes_max: int,
         proofs: bool,
     ) -> Released:
-        custodian = await self._synced_custodian(transaction_id)
+        custodian = await self._synced_custodian(transaction_id, operation_index)
         return await self._vault_calls.run(
             custodian.release, transaction_id, operation_index, signature, start, envelope_bytes_max, proofs
         )
 
-    async def _synced_custodian(self, transaction_id: bytes) -> Custodian:
-        """Return the custodian once this node has certified the decision and confirmed that it has every block."""
+    async def _synced_custodian(self, transaction_id: bytes, operation_index: int) -> Custodian:
+        """Return the custodian once this node has certified the decision, checked the reader's roles, and confirmed
+        that it has every block.
+        """
         custodian = self._require_custodian()
         try:
             # The reader's node may be a moment ahead of this one.
@@ -463,6 +484,8 @@ class Service:
             raise Refused(
                 "custodian.no_decision", f"the decision was not certified here within {RELEASE_WAIT_S:g} s"
             ) from None
+        if self._release_check is not None:
+            await self._release_check.require(transaction_id, operation_index)
         await self._custody.confirm()
         return custodian
 

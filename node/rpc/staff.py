@@ -1,4 +1,4 @@
-"""The RPC method for the staff directory."""
+"""The RPC methods for the names and roles of the institution's staff."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ import msgspec
 from consilium.client.rpc.staff import NamesValue, NameValue
 from consilium.client.rpc.staff_names import PATIENTS_MAX, PRACTITIONERS_MAX, StaffNamesRequest
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
+from consilium.contracts.kernel.purposes import Purpose
 from consilium.ledger import codec
-from consilium.node.rpc.dispatch import Context, Method
+from consilium.node.rpc.dispatch import Context, Empty, Method
+from consilium.node.services.staff_access.custodian import METHOD, Readable
 
 
 class NamesParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -22,6 +24,23 @@ class NamesParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     practitioners: Annotated[list[Hex16], msgspec.Meta(min_length=1, max_length=PRACTITIONERS_MAX)]
     asked_ms: Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)]
     signature: Hex64
+
+
+class AccessParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The parameters of `staff.access`."""
+
+    practitioner: Hex16
+    key: Hex32
+    purpose: Purpose
+
+
+async def access(context: Context, params: AccessParams) -> Any:
+    staff_access = await context.api.staff_access(bytes(params.practitioner), bytes(params.key))
+    return Readable.of(staff_access.for_purpose(params.purpose))
+
+
+async def unassigned(context: Context, _: Empty) -> Any:
+    return {"staff": await context.api.unassigned_staff()}
 
 
 async def names(context: Context, params: NamesParams) -> Any:
@@ -48,4 +67,15 @@ NAMES: Final = Method(
     NamesParams,
     names,
 )
-"""A row of `methods.METHODS`."""
+ROWS: Final = (
+    NAMES,
+    Method(METHOD, "Tell a custodian which records a staff member's key may read.", AccessParams, access),
+    Method(
+        "staff.unassigned",
+        "List the staff logins that never had a role or a licence.",
+        Empty,
+        unassigned,
+        privileged=True,
+    ),
+)
+"""Rows of `methods.METHODS`."""

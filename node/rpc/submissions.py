@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import dataclasses
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from consilium.client.rpc.results import Committed, Submission
@@ -57,6 +57,8 @@ class Submissions:
         self._waiters = waiters
         self._count_refused = metrics.refused
         self._latency = Latency(metrics.commit_latency)
+        self.require_roles: Callable[[Transaction], Awaitable[None]] | None = None
+        """Raises Refused if the sender's roles do not allow a transaction. It never judges a peer's batch."""
         self._checking = 0
         """The number of transactions being verified, for which mempool space is reserved."""
         self._admitted: OrderedDict[bytes, int] = OrderedDict()
@@ -75,9 +77,10 @@ class Submissions:
         self._checking += len(accepted_transactions)
         try:
             verifications = await self._checker.transactions(accepted_transactions, self._store.chain_id)
+            role_refusals = [await self._role_refusal(verification) for verification in verifications]
         finally:
             self._checking -= len(accepted_transactions)
-        submissions = [self._admit(verification) for verification in verifications]
+        submissions = list(map(self._admit, verifications, role_refusals))
         if overflow_count := len(transactions) - len(accepted_transactions):
             submissions += [
                 self._reject(
@@ -93,7 +96,18 @@ class Submissions:
             self._driver.work_arrived()
         return submissions
 
-    def _admit(self, verification: Verified[Transaction] | Refused) -> Submission:
+    async def _role_refusal(self, verification: Verified[Transaction] | Refused) -> Refused | None:
+        """Return the refusal if the sender's roles do not allow a transaction."""
+        if self.require_roles is not None and not isinstance(verification, Refused):
+            try:
+                await self.require_roles(verification.value)
+            except Refused as refusal:
+                return refusal
+        return None
+
+    def _admit(
+        self, verification: Verified[Transaction] | Refused, role_refusal: Refused | None = None
+    ) -> Submission:
         transaction_id = None if isinstance(verification, Refused) else verification.id
         try:
             if isinstance(verification, Refused):
@@ -101,6 +115,8 @@ class Submissions:
             if verification.id in self._executor.seen:
                 raise Refused("transaction.duplicate", "the transaction is in the chain already")
             self._executor.refuse_unauthorised(verification)
+            if role_refusal is not None:
+                raise role_refusal
             refuse_blocked_erasure(verification.value, self._store.state, self._store.tip.time_ms)
             self._mempool.admit(verification, self._store.tip.time_ms)
         except Refused as refusal:

@@ -1,4 +1,4 @@
-"""Read the gateway's clients and staff for an operator who has the node's token but not the wallet's passphrase."""
+"""Read the gateway's clients, staff and roles from the institution's database."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from consilium.runtime.clock import wall_ms
 
 if TYPE_CHECKING:
+    from consilium.appkit.policy.access import Assignment
     from consilium.database import Database
 
 
@@ -22,3 +23,19 @@ def list_staff(database: Database) -> list[dict[str, Any]]:
     from consilium.gateway.smart.store import Store
 
     return Store(database, wall_ms).staff_listing()
+
+
+def roles_of(database: Database, practitioner: bytes) -> Assignment:
+    """Return a practitioner's roles. This blocks."""
+    from consilium.gateway.applications.roles import StaffRoles
+
+    return StaffRoles(database).assignment(practitioner)
+
+
+def is_gateway_key(database: Database, practitioner: bytes, key: bytes, time_ms: int) -> bool:
+    """Return whether a session key is one with which the gateway signs for a practitioner. This blocks."""
+    from consilium.gateway.smart.store import Store
+
+    return any(
+        session_key.key == key for session_key in Store(database, lambda: time_ms).shifts(practitioner)
+    )

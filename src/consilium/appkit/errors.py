@@ -11,6 +11,12 @@ AREAS: Final = {
             "Use the pages of your role. The operator can see the reason with `consilium gateway staff explain`, "
             "and assign another role.",
         ),
+        "policy.unassigned": CatalogueEntry(
+            "These staff members never had a role or a licence, so they keep the access that earlier releases gave: "
+            "they can read and write every chart of the institution.",
+            "Record each clinician's licence, or assign roles with `consilium gateway staff roles`. Then set "
+            "`[gateway] deny_unassigned = true`.",
+        ),
     },
     "Commands and configuration": {
         "cli.ambiguous": CatalogueEntry(

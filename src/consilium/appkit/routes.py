@@ -21,6 +21,7 @@ from typing import Any, Final, Literal, TypeAlias
 
 import msgspec
 
+from consilium.appkit.policy.operations import OperationClass
 from consilium.appkit.route_context import Context, JobContext
 from consilium.appkit.task_feed import TaskFeed
 from consilium.ledger.errors import Refused
@@ -249,6 +250,14 @@ class Routes:
 def permissions_of(route: Route | FhirOperation) -> tuple[str, ...]:
     """Return the permissions of which a caller needs one."""
     return (route.permission,) if isinstance(route.permission, str) else route.permission
+
+
+def operation_class_of(route: Route | FhirOperation) -> OperationClass:
+    """Return a route's class of operation, which follows from its declaration."""
+    if route.permission == PUBLIC:
+        return OperationClass.PUBLIC
+    is_read = route.is_read or (isinstance(route, Route) and route.method in ("GET", "OPTIONS"))
+    return OperationClass.APPLICATION_READ if is_read else OperationClass.APPLICATION_WRITE
 
 
 def _require_limits(route: Route | FhirOperation) -> None:

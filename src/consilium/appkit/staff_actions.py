@@ -43,10 +43,14 @@ class Desk:
 
 
 class Act(NamedTuple):
-    """A staff action: its request type and its handler. The handler must check authorisation itself."""
+    """A staff action: its request type and its handler, which must check the user's accreditation itself.
+
+    The gateway admits clinicians, and staff whose role has the `permission` from the application's `Routes`.
+    """
 
     asked: type[msgspec.Struct]
     perform: Callable[[Desk, Any], Awaitable[Any]]
+    permission: str = ""
 
 
 StaffActionsByApplication = Mapping[str, Mapping[str, Act]]

@@ -742,6 +742,13 @@ class GatewaySection(Section, frozen=True):
             "the gateway keeps no such log (docs/guides/operators/audit-log.md).",
         ),
     ] = []
+    deny_unassigned: Annotated[
+        bool,
+        Meta(
+            description="Deny charts to staff who never had a role or a licence. `consilium doctor` lists them. The "
+            "node reads this key too (docs/concepts/authorization.md)."
+        ),
+    ] = False
     audit_log_days: Annotated[
         int, Meta(ge=1, le=36_600, description="The number of days for which the audit log keeps an event.")
     ] = 2_192

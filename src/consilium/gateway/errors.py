@@ -51,11 +51,6 @@ AREAS: Final = {
             "The idempotency key has already been used for a request with another URL or body.",
             "Send a new `Idempotency-Key` with each new request. Reuse a key only to retry the same request.",
         ),
-        "gateway.no_licence": CatalogueEntry(
-            "Staff who have been given a role need a valid clinical licence to read or change a patient's chart.",
-            "Use the pages of your role. If you are a clinician, ask an issuer to record your licence with "
-            "`consilium credentials issue`.",
-        ),
         "gateway.no_permission": CatalogueEntry(
             "The access token lacks the scope for this route, or the staff member lacks the role.",
             "Ask the operator to register the client with the scope that the message names, or to give you the "

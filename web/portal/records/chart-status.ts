@@ -42,7 +42,7 @@ class ChartStatus extends SourceElement {
   #failure() {
     const { failure } = this.source;
     const cause = html`<cs-refusal .error=${failure}></cs-refusal>`;
-    if ((failure as { code?: string }).code === "gateway.no_licence") return cause; // Trying again cannot help.
+    if ((failure as { code?: string }).code === "policy.denied") return cause; // Trying again cannot help.
     // The error catalogue addresses operators, so its texts start collapsed.
     const hasPlainText = has(`refused.${(failure as { code?: string }).code}`);
     return html`<div class="chart-notice strong"><p role="alert">${t("source.failed")}</p>
@@ -56,6 +56,7 @@ class ChartStatus extends SourceElement {
     const released = source.records.filter((record) => source.released.has(record.resource.id) && record.categories.length === 0).length;
     return html`${source.linkedAccounts.map((account) => html`<p class="chart-notice strong">${t("source.linked")}
         <a href="#/chart/${account}">${t("source.linked.open")}</a></p>`)}
+      ${source.rolePurpose ? html`<p class="chart-notice strong">${t(source.rolePurpose === "HPAYMT" ? "source.role.payment" : "source.role")}</p>` : nothing}
       ${count > 0 ? html`<p class="chart-notice">${t("release.waiting", { count })}</p>` : nothing}
       <div role="status">${released > 0 ? html`<p class="chart-notice">${t("release.count", { count: released })}</p>` : nothing}</div>`;
   }

@@ -22,6 +22,7 @@ interface OpenedChart {
   write_basis: boolean;
   incomplete: boolean;
   linked?: string[];
+  role_purpose?: string;
   sensitive: string[];
   releasable: string[];
   large: { record: string; author: string; recorded_ms: number; confirmed: boolean }[];
@@ -62,6 +63,8 @@ export class ClinicianSource extends ChartSource {
   hasWriteBasis = true;
   /** The patient's other accounts, whose records are not in this chart. */
   linkedAccounts: string[] = [];
+  /** If the reader's roles hide part of the chart, the purpose for which they read the rest. */
+  rolePurpose = "";
   /** The FHIR IDs of the documents that were released from this page. A document keeps its ID across versions. */
   readonly released = new Set<unknown>();
 
@@ -95,6 +98,7 @@ export class ClinicianSource extends ChartSource {
       signal.throwIfAborted();
       this.#hasOpened = true;
       this.linkedAccounts = status.linked ?? [];
+      this.rolePurpose = status.role_purpose ?? "";
       this.#applyStatus(status);
       if (status.mark !== this.#mark) await this.#fetchRecords(status, signal);
       this.#mark = status.mark;

@@ -186,7 +186,7 @@ export abstract class ChartSource {
     }
     if (signal.aborted) return;
     this.loading = false;
-    if (!this.failure || (this.failure as { code?: string }).code === "gateway.no_licence") this.#retries = 0;
+    if (!this.failure || (this.failure as { code?: string }).code === "policy.denied") this.#retries = 0;
     else if (this.#retries < RETRY_DELAYS_MS.length) this.#retryTimer = setTimeout(() => void this.refresh(), RETRY_DELAYS_MS[this.#retries++]);
     this.notify();
   }

@@ -4,25 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
-from enum import StrEnum
 from typing import Final
 
+from consilium.appkit.policy.licences import Licence
 from consilium.appkit.policy.operations import ACTIONS, OperationClass
-from consilium.appkit.policy.roles import ANY, CLINICIAN, UNASSIGNED, RoleDefinition, Rule, shipped_roles
+from consilium.appkit.policy.roles import (
+    ANY,
+    CLINICIAN,
+    PRIVACY_OFFICER,
+    REVIEWER,
+    UNASSIGNED,
+    RoleDefinition,
+    Rule,
+    shipped_roles,
+)
 from consilium.contracts.kernel import classes
 from consilium.ledger.errors import Refused
 
 DENIED: Final = "policy.denied"
 
 _EVERYTHING: Final = Rule((ANY,), (ANY,), (ANY,))
-
-
-class Licence(StrEnum):
-    """The state of a person's professional licences."""
-
-    NEVER = "never"
-    VALID = "valid"
-    ENDED = "ended"
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +45,9 @@ class Assignment:
         """Return a role's definition. A role that has none, such as one of a third party's application, allows
         nothing outside that application.
         """
-        return shipped_roles().get(role) or self.definitions.get(role) or RoleDefinition(role, ("TREAT",))
+        if definition := shipped_roles().get(role) or self.definitions.get(role):
+            return definition
+        return RoleDefinition(role, ("TREAT",), application_categories=(ANY,) if "." in role else ())
 
     @property
     def with_included(self) -> tuple[str, ...]:
@@ -98,9 +101,16 @@ class Access:
         return _EVERYTHING in self.rules
 
     @property
-    def purposes(self) -> tuple[str, ...]:
-        """The purposes that the roles serve, starting with the default."""
-        return tuple(dict.fromkeys(purpose for _, role in self.roles for purpose in role.purposes))
+    def may_read_everything(self) -> bool:
+        """Whether the roles allow reading every resource type in every category."""
+        return self.allows(OperationClass.READ, ANY, classes.CLASSES)
+
+    @property
+    def reads_sensitive_records(self) -> bool:
+        """Whether the roles allow reading some record outside the general category."""
+        return self.is_unlimited or any(
+            self.allows(OperationClass.READ, None, [category]) for category in classes.SENSITIVE
+        )
 
     def for_purpose(self, purpose: str) -> Access:
         """Return the same roles for another purpose of use."""
@@ -120,10 +130,15 @@ class Access:
         )
 
     def may_read(self, resource_type: str, categories: Collection[int] | None) -> bool:
-        """Return whether the roles allow reading data of a type. `categories` is None for unclassified data, which
-        could be in any category.
+        """Return whether an application may show its own data of a type, such as a bill. `categories` is None for
+        unclassified data, which could be in any category.
         """
-        return self.allows(OperationClass.READ, resource_type, categories or classes.CLASSES)
+        shown_names = {name for _, definition in self._serving for name in definition.application_categories}
+        return ANY in shown_names or all(
+            classes.NAMES.get(category) in shown_names
+            or self.allows(OperationClass.READ, resource_type, [category])
+            for category in categories or classes.CLASSES
+        )
 
     def require(
         self, action: str, resource_type: str | None = None, categories: Collection[int] = ()
@@ -158,6 +173,15 @@ UNLIMITED: Final = Access((("", RoleDefinition("", (ANY,), (_EVERYTHING,))),))
 """The access of a requester whom no role limits: a backend service, a patient's application or a development token."""
 
 
+def configured_roles(reviewers: Collection[str], privacy_officers: Collection[str]) -> dict[bytes, list[str]]:
+    """Return the roles of the practitioners whose hexadecimal ids the configuration lists."""
+    roles: dict[bytes, list[str]] = {}
+    for role, practitioners in ((REVIEWER, reviewers), (PRIVACY_OFFICER, privacy_officers)):
+        for practitioner in practitioners:
+            roles.setdefault(bytes.fromhex(practitioner), []).append(role)
+    return roles
+
+
 def access_of(
     assignment: Assignment, licence: Licence, *, denies_unassigned: bool, listed_roles: Collection[str] = ()
 ) -> Access:
@@ -165,7 +189,7 @@ def access_of(
 
     Args:
         denies_unassigned: Whether a person who never had a role or a licence is denied.
-        listed_roles: The roles that the configuration gives the person, as a reviewer or a privacy officer.
+        listed_roles: The person's entry in `configured_roles`.
     """
     roles = {role: assignment.definition(role) for role in (*assignment.with_included, *listed_roles)}
     clinician = shipped_roles()[CLINICIAN]

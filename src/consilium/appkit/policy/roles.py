@@ -52,6 +52,8 @@ class RoleDefinition(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     Attributes:
         purposes: The purposes of use for which the rules apply, each with its descendants. The first is the default.
         profession: Whether the role says what its holder's licence is for, so that the licence makes no clinician.
+        application_categories: The sensitivity categories of applications' own data, such as bills or messages, that
+            the role's pages show. They open nothing in the chart.
         includes: Applications' roles, such as `claims.billing-clerk`, that the holder also has.
     """
 
@@ -59,6 +61,7 @@ class RoleDefinition(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     purposes: Names
     allow: tuple[Rule, ...] = ()
     profession: bool = False
+    application_categories: tuple[str, ...] = (classes.NAMES[classes.GENERAL],)
     includes: tuple[str, ...] = ()
 
     def serves(self, purpose: str) -> bool:
@@ -99,10 +102,11 @@ def require_known_names(definition: RoleDefinition, application_roles: Collectio
     """Check that a definition names only what exists. Raises ValueError."""
     _require_known(definition.purposes, (ANY, *PURPOSES), "an HL7 PurposeOfUse code, such as TREAT or HPAYMT")
     _require_known(definition.includes, application_roles, f"one of {', '.join(application_roles)}")
+    categories = classes.NAMES.values()
+    _require_known(definition.application_categories, (ANY, *categories), f"one of {', '.join(categories)}")
     for rule in definition.allow:
         _require_known(rule.actions, (ANY, *ACTIONS), f"one of {', '.join(ACTIONS)}")
         _require_known(rule.types, (ANY, *resource_types()), "a FHIR R4 resource type")
-        categories = classes.NAMES.values()
         _require_known(rule.categories, (ANY, *categories), f"one of {', '.join(categories)}")
 
 

@@ -11,6 +11,7 @@ from consilium.cli.doctor import (
     network,
     own_files,
     records,
+    staff,
 )
 from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.doctor.finding import CHECKS as CHECKS, CheckFunction, Finding
@@ -18,7 +19,17 @@ from consilium.cli.doctor.remedies import finding_from_error
 from consilium.ledger.errors import Refused
 from consilium.runtime import disk_errors
 
-MODULES = (own_files, host_checks, database_checks, certificates, network, continuity, hospital, records)
+MODULES = (
+    own_files,
+    host_checks,
+    database_checks,
+    certificates,
+    network,
+    continuity,
+    hospital,
+    records,
+    staff,
+)
 """The modules that define the checks."""
 NOT_A_NODE_CODES = ("cli.bad_value", "config.missing")
 """The error codes which mean that the folder is not a node's."""

@@ -15,7 +15,7 @@ from consilium.cli.context import known_peers
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.institutions import institution_targets
 from consilium.cli.context.nodes import target, wallet_of
-from consilium.cli.gateway import clients, connector, folder, staff
+from consilium.cli.gateway import clients, connector, folder, roles, staff
 from consilium.cli.gateway.database import database_of
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.ledger.errors import Refused
@@ -24,6 +24,7 @@ from consilium.runtime.garbage_collection import tune_garbage_collector
 
 app = group()
 app.add_typer(clients.app, name="clients", help="Add, list and remove client applications.")
+app.add_typer(roles.app, name="roles", help="List and define staff roles.")
 app.add_typer(staff.app, name="staff", help="Map logins to practitioners.")
 app.command("init", epilog=folder.EPILOG)(folder.init)
 app.command("follow", epilog=connector.EPILOG)(connector.follow)

@@ -44,16 +44,19 @@ def listing_of(
         if refusal.code != "cli.no_passphrase":
             raise
         try:
-            return asyncio.run(_ask_node(folder, listing_name))
+            return ask_node(folder, f"gateway.{listing_name}", listing_name)
         except Refused as failure:
             raise Refused(refusal.code, f"{refusal.detail}, or start the node ({failure.code})") from None
 
 
-async def _ask_node(folder: Path, listing_name: str) -> list[dict[str, Any]]:
-    async with target(str(folder)).client() as rpc:
-        return (
-            await rpc.ask(f"gateway.{listing_name}", {}, dict[str, list[dict[str, Any]]], privileged=True)
-        )[listing_name]
+def ask_node(folder: Path, method: str, listing_name: str) -> list[dict[str, Any]]:
+    """Return a listing from a privileged RPC method of a folder's running node. Raises Refused `rpc.*`."""
+
+    async def ask() -> dict[str, list[dict[str, Any]]]:
+        async with target(str(folder)).client() as rpc:
+            return await rpc.ask(method, {}, dict[str, list[dict[str, Any]]], privileged=True)
+
+    return asyncio.run(ask())[listing_name]
 
 
 def require_in_backup(database: Database) -> None:

@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
-from consilium.appkit import plugins
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
@@ -17,8 +16,10 @@ from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.appkit.cli.signing import institution, signed
+from consilium.appkit.policy.roles import shipped_roles
 from consilium.cli.context.nodes import config_of
 from consilium.cli.gateway.database import database_of, listing_of, require_in_backup
+from consilium.cli.gateway.roles import SubjectArgument, application_roles, explain
 from consilium.cli.identity.staff import note_name
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -35,8 +36,6 @@ RENEWAL_BATCH_SIZE: Final = 16
 
 app = group()
 
-SubjectArgument = Annotated[str, argument("SUBJECT", "The user's subject id in the hospital's login system.")]
-
 
 @contextmanager
 def _open_logins(node: Path, wallet: Wallet | None = None) -> Iterator[Store]:
@@ -52,16 +51,20 @@ def _roles(store: Store) -> StaffRoles:
     return StaffRoles(store.database)
 
 
-def _require_declared(roles: Sequence[str]) -> None:
+def _require_defined(store: Store, roles: Sequence[str]) -> None:
     if not roles:
         return
-    from consilium.gateway.applications.roles import declared_roles
-    from consilium.gateway.oversight.routes import with_built_in
-
-    valid_roles = declared_roles(with_built_in(plugins.routes()))
+    general_roles = (name for name in shipped_roles() if "." not in name)
+    valid_roles = [*general_roles, *application_roles(), *_roles(store).definitions()]
     for name in roles:
         if name not in valid_roles:
             raise Refused("cli.bad_value", f"{name} is not a role; the roles are {', '.join(valid_roles)}")
+
+
+app.command(
+    "explain",
+    epilog=example("consilium gateway staff explain grace read Condition --category hiv --node demo/node-1"),
+)(explain)
 
 
 @app.command("add", epilog=example("consilium gateway staff add grace 9f3e… --node demo/node-1"))
@@ -79,7 +82,6 @@ async def add(
     ] = None,
 ) -> Answer:
     """Map a login at the FHIR gateway to a practitioner, replacing any earlier mapping."""
-    _require_declared(role or ())
     practitioner_identity = await session.identity_of(practitioner)
     if (
         practitioner_identity.kind != identity.PRACTITIONER
@@ -97,6 +99,7 @@ async def add(
         from consilium.gateway.smart.store import Person
 
         with _open_logins(folder, session.wallet) as store:
+            _require_defined(store, role or ())
             store.put_person(Person(subject, practitioner, name))
             if role:
                 _roles(store).assign(practitioner, role)
@@ -119,11 +122,11 @@ def set_roles(
     roles: Annotated[list[str] | None, argument("ROLE...", "The new roles. If omitted, they stay.")] = None,
     none: Annotated[bool, option("--none", "Remove all roles.")] = False,
 ) -> Answer:
-    """Show or replace the roles that give a staff member the applications' work pages and routes."""
+    """Show or replace the roles that decide what a staff member may do."""
     if roles and none:
         raise Refused("cli.bad_value", "give either roles or --none")
-    _require_declared(roles or ())
     with _open_logins(node) as store:
+        _require_defined(store, roles or ())
         if (person := store.person(subject)) is None:
             raise Refused("smart.unknown_person", f"the gateway has no login named {subject}")
         if roles or none:

@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol
 import structlog
 from aiohttp import web
 
+from consilium.appkit.policy.access import Assignment, configured_roles
 from consilium.appkit.routes import Routes
 from consilium.appkit.staff_actions import StaffActionsByApplication
 from consilium.client.rpc import RpcClient
@@ -44,6 +45,7 @@ from consilium.gateway.core.settings import Settings
 from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
+from consilium.gateway.gate.role_limits import RolePolicy
 from consilium.gateway.ihe import cross_reference
 from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
@@ -189,10 +191,15 @@ async def serve(
     limits = LedgerLimits(session)
     roles = await asyncio.to_thread(StaffRoles, database)
 
-    async def has_had_role(practitioner: bytes) -> bool:
-        return await database.query_grouped(roles.has_had_role, practitioner)
+    async def assignment_of(practitioner: bytes) -> Assignment:
+        return await database.query_grouped(roles.assignment, practitioner)
 
-    gate = Gate(limits, settings.reads_per_minute, charts.close_of, charts.is_permitted_abroad, has_had_role)
+    policy = RolePolicy(
+        assignment_of,
+        settings.deny_unassigned,
+        configured_roles(settings.reviewers, settings.privacy_officers),
+    )
+    gate = Gate(limits, settings.reads_per_minute, charts.close_of, charts.is_permitted_abroad, policy)
     stores = await asyncio.to_thread(
         EndpointStores, hospital, session, context.ingestion_queue, charts, accountings, gate, clock_ms
     )
@@ -281,7 +288,11 @@ async def serve(
             deciding.routes(token_resolver, stores.proposals, accountings, stores.shared_accountings)
         ),
         StaffWorkspace(smart.at_portal, session, database, smart.staff.everybody).routes() if smart else (),
-        desks.routes(smart.at_portal, session, context.folder, context.desks, database) if smart else (),
+        desks.routes(
+            smart.at_portal, session, context.folder, context.desks, database, applications.permissions_of
+        )
+        if smart
+        else (),
         review.routes() if review else (),
         chart_status.routes(smart.at_portal, charts, stores.shared_charts) if smart else (),
         deaths.routes(smart.at_portal, session) if smart else (),

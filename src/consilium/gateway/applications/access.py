@@ -6,6 +6,7 @@ from collections.abc import Collection
 
 from consilium.appkit.routes import FhirOperation, Route, Routes, permissions_of
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.role_limits import token_scopes
 from consilium.gateway.smart.clients import PORTAL
 from consilium.gateway.smart.scopes import PERMISSION, ScopeSet
 from consilium.ledger.errors import Refused
@@ -22,7 +23,8 @@ def permissions(
     """Return the requester's permissions: those of the token's scopes that a staff member's roles also include."""
     permission_names = set(application_routes.permissions)
     if requester.client != PORTAL and not requester.is_development_token:
-        scope_permissions = requester.scopes.permissions if isinstance(requester.scopes, ScopeSet) else ()
+        scopes = token_scopes(requester)
+        scope_permissions = scopes.permissions if isinstance(scopes, ScopeSet) else ()
         permission_names = {
             name for name in permission_names if f"{PERMISSION}{application}.{name}" in scope_permissions
         }

@@ -249,9 +249,7 @@ class RouteContext(ApplicationContext):
 
     async def _released(self, requester: FhirRequester, entries: list[Entry]) -> list[Entry]:
         disclosures = {entry: Disclosure(entry.type, entry.patient, entry.record, entry) for entry in entries}
-        withheld_disclosures = await self.services.gate.withheld(
-            requester, disclosures.values(), is_admitted=True
-        )
+        withheld_disclosures = await self.services.gate.withheld(requester, disclosures.values())
         return [entry for entry in entries if disclosures[entry] not in withheld_disclosures]
 
 

@@ -1,13 +1,30 @@
-"""The roles that the operator has given to staff members, such as `claims.billing-clerk`."""
+"""The roles that the operator has defined, and those that the operator has given to staff members."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Final
 
-from consilium.appkit.routes import Role, Routes
-from consilium.database import Database
+import msgspec
+
+from consilium.appkit.policy.access import Assignment
+from consilium.appkit.policy.roles import RoleDefinition, shipped_roles
+from consilium.database import Database, DatabaseTransaction
 from consilium.gateway.applications.schema import ROLES, SCHEMA
 from consilium.gateway.shared import rows
+
+if TYPE_CHECKING:
+    from consilium.appkit.routes import Role, Routes
+
+_FORMER_PROFESSION: Final = "former profession"
+"""Stays among a person's role names after they have lost a profession. No role can have this name."""
+
+
+class _Definitions(msgspec.Struct, frozen=True):
+    """The operator's roles. `withdrawn_professions` are no longer defined, but staff may still hold them."""
+
+    roles: dict[str, RoleDefinition] = {}
+    withdrawn_professions: list[str] = []
 
 
 class StaffRoles:
@@ -19,28 +36,70 @@ class StaffRoles:
 
     def of(self, practitioner: bytes) -> list[str]:
         """Return a practitioner's roles, sorted."""
-        with self.database.read() as transaction:
-            row = rows.first(transaction, ROLES, ROLES.c.practitioner == self._key(practitioner))
-            return [] if row is None else transaction.unpack(row.value, list[str])
+        return list(self.assignment(practitioner).roles)
 
-    def has_had_role(self, practitioner: bytes) -> bool:
-        """Return whether a practitioner has a role, or had one before."""
+    def assignment(self, practitioner: bytes) -> Assignment:
+        """Return a practitioner's roles, with what the policy needs to know about their former ones."""
         with self.database.read() as transaction:
-            return rows.first(transaction, ROLES, ROLES.c.practitioner == self._key(practitioner)) is not None
+            return self._assignment(transaction, practitioner)
 
     def assign(self, practitioner: bytes, roles: Iterable[str]) -> None:
         """Replace a practitioner's roles. The change applies to their next request.
 
-        The row stays after the last role is removed. Otherwise the practitioner would regain the access of a person who
-        never had a role.
+        Losing a role never widens access. The row therefore stays after the last role is removed, and it records that
+        the practitioner had a profession.
         """
-        key, role_names = self._key(practitioner), sorted(set(roles))
+        role_names = set(roles)
         with self.database.write() as transaction:
-            if role_names or rows.first(transaction, ROLES, ROLES.c.practitioner == key) is not None:
-                transaction.upsert(ROLES, {"practitioner": key, "value": transaction.pack(None, role_names)})
+            previous = self._assignment(transaction, practitioner)
+            if previous.has_profession:
+                role_names.add(_FORMER_PROFESSION)
+            if role_names or previous.has_had_role:
+                self._put(transaction, self._key(practitioner), sorted(role_names))
+
+    def definitions(self) -> dict[str, RoleDefinition]:
+        """Return the roles that the operator has defined."""
+        with self.database.read() as transaction:
+            return self._definitions(transaction).roles
+
+    def define(self, roles: Mapping[str, RoleDefinition]) -> None:
+        """Replace the operator's roles. A role that is no longer defined allows nothing to those who hold it."""
+        with self.database.write() as transaction:
+            previous = self._definitions(transaction)
+            professions = {
+                name
+                for name in previous.roles
+                if Assignment((name,), definitions=previous.roles).has_profession
+            }
+            withdrawn_professions = sorted({*previous.withdrawn_professions, *professions} - roles.keys())
+            self._put(transaction, self._definitions_key, _Definitions(dict(roles), withdrawn_professions))
+
+    def _assignment(self, transaction: DatabaseTransaction, practitioner: bytes) -> Assignment:
+        row = rows.first(transaction, ROLES, ROLES.c.practitioner == self._key(practitioner))
+        if row is None:
+            return Assignment()
+        names = transaction.unpack(row.value, list[str])
+        roles = tuple(name for name in names if name != _FORMER_PROFESSION)
+        definitions = (
+            _Definitions() if shipped_roles().keys() >= set(roles) else self._definitions(transaction)
+        )
+        had_profession = not {_FORMER_PROFESSION, *definitions.withdrawn_professions}.isdisjoint(names)
+        return Assignment(roles, True, had_profession, definitions.roles)
+
+    def _definitions(self, transaction: DatabaseTransaction) -> _Definitions:
+        row = rows.first(transaction, ROLES, ROLES.c.practitioner == self._definitions_key)
+        return _Definitions() if row is None else transaction.unpack(row.value, _Definitions)
+
+    def _put(self, transaction: DatabaseTransaction, key: bytes, value: object) -> None:
+        transaction.upsert(ROLES, {"practitioner": key, "value": transaction.pack(None, value)})
 
     def _key(self, practitioner: bytes) -> bytes:
         return self.database.lookup("routes.practitioner", practitioner)
+
+    @property
+    def _definitions_key(self) -> bytes:
+        """The key of the row that holds the definitions, so that a restore treats them like the assignments."""
+        return self.database.lookup("routes.definitions", b"")
 
 
 def declared_roles(applications: Mapping[str, Routes]) -> dict[str, Role]:

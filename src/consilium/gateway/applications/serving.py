@@ -10,9 +10,19 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 import msgspec
-from aiohttp import hdrs, web
+from aiohttp import web
 
-from consilium.appkit.routes import PUBLIC, FhirOperation, Problem, Request, Route, RouteError, Routes
+from consilium.appkit.policy.operations import OperationClass
+from consilium.appkit.routes import (
+    PUBLIC,
+    FhirOperation,
+    Problem,
+    Request,
+    Route,
+    RouteError,
+    Routes,
+    operation_class_of,
+)
 from consilium.gateway.applications import access, bodies
 from consilium.gateway.applications.context import RouteContext, Services
 from consilium.gateway.applications.idempotency import Attempt, IdempotentRequests, Reply
@@ -63,14 +73,15 @@ class Shared:
         """Return a staff member's roles. Other requesters have none."""
         if not access.needs_role(requester):
             return []
-        return await self.roles.database.query_grouped(self.roles.of, requester.session.identity)
+        assignment = await self.roles.database.query_grouped(
+            self.roles.assignment, requester.session.identity
+        )
+        return list(assignment.with_included)
 
 
 def is_write(route: Route | FhirOperation) -> bool:
     """Return whether a route may change anything."""
-    return not route.is_read and (
-        isinstance(route, FhirOperation) or route.method not in (hdrs.METH_GET, hdrs.METH_OPTIONS)
-    )
+    return operation_class_of(route) == OperationClass.APPLICATION_WRITE
 
 
 class RouteHandler:

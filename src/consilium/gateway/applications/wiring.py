@@ -14,7 +14,7 @@ from typing import Final
 import structlog
 from aiohttp import hdrs, web
 
-from consilium.appkit.routes import PUBLIC, FhirOperation, Job, Routes
+from consilium.appkit.routes import PUBLIC, FhirOperation, Job, Routes, operation_class_of
 from consilium.client.certified_state import CertifiedState
 from consilium.contracts.network import rules
 from consilium.gateway.applications import access, openapi
@@ -108,6 +108,8 @@ class ApplicationRoutes:
 
     async def permissions_of(self, requester: FhirRequester, application: str) -> frozenset[str]:
         """Return a requester's permissions in an application."""
+        if application not in self._applications:
+            return frozenset()
         roles = await self._shared.roles_of(requester)
         return access.permissions(requester, roles, application, self._applications[application])
 
@@ -157,7 +159,8 @@ class ApplicationRoutes:
                 timeout_s=route.timeout_s + TIMEOUT_MARGIN_S,
                 allows_any_origin=route.permission == PUBLIC,
                 allows_patient_apps=isinstance(route, FhirOperation) and route.patient_tokens,
-                is_application=True,
+                application=application,
+                operation_class=operation_class_of(route),
             )
             if isinstance(route, FhirOperation):
                 path = f"{ROOT}/{route.path.replace('{id}', ID)}"

@@ -16,6 +16,7 @@ from typing import Any, Final
 import structlog
 from aiohttp import web
 
+from consilium.appkit.policy.access import DENIED
 from consilium.formats.decision_support import Card, Chart, checks
 from consilium.formats.fhir import values
 from consilium.gateway.applications.context import Services
@@ -38,10 +39,9 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import declare
-from consilium.gateway.gate.ledger_limits import NO_LICENCE
 from consilium.gateway.gate.token_limits import require_all_patients, require_any_read_scope, require_scope
 from consilium.gateway.rest import addresses
-from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.authentication import TokenResolver, apply_roles, authenticate_request
 from consilium.gateway.rest.enforcement import ADMITTED
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.smart.cds_clients import CdsClients
@@ -130,7 +130,7 @@ class DecisionSupport:
         try:
             requester = await self._as_user(request, caller, hook_request.context.user_id)
         except Refused as refusal:
-            if refusal.code != NO_LICENCE:
+            if refusal.code != DENIED:
                 raise
             return _respond(
                 checks.not_checked(refusal.entry.cause)
@@ -241,7 +241,7 @@ class DecisionSupport:
         requester = await self._clients.for_user(caller, user_id) if self._clients else caller
         if requester is not None and requester is not caller:
             await self._services.gate.admit(requester, is_read=False)
-            request_facts.report(requester=requester)
+            requester = await apply_roles(request, requester)
             request[ADMITTED] = requester
         return requester
 

@@ -93,6 +93,7 @@ class ChartRecord:
     """The ids of the bundles (batches of records anchored together) that hold this version and the earlier ones, newest
     first. URN references are resolved within these bundles.
     """
+    categories: frozenset[int] | None = None
 
 
 @dataclass(slots=True)
@@ -334,6 +335,7 @@ def _entry(part: _Part, chain_id: bytes, patient: bytes, reference_map: _Referen
         is_patient_supplied=record.is_patient_supplied,
         deleted=DELETED in _reserved_items(author_meta, "tag", "system", DELETED["system"]),
         patient=patient,
+        categories=record.categories,
     )
 
 

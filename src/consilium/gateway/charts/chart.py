@@ -30,6 +30,7 @@ class Entry:
         deleted: Whether this version records the resource's deletion. It is only found among the older versions.
         patient: The ledger id of the chart's patient.
         is_patient_supplied: Whether the patient or a representative added the record.
+        categories: The record's sensitivity categories, or None if they are unknown, as for a queued write.
     """
 
     type: str
@@ -46,6 +47,7 @@ class Entry:
     deleted: bool = False
     patient: bytes = b""
     is_patient_supplied: bool = False
+    categories: frozenset[int] | None = None
 
 
 @dataclass(slots=True, eq=False)

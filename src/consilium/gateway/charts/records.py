@@ -18,6 +18,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.charts import access as reading, charts, own_records
 from consilium.client.operations.charts.access import Opened
 from consilium.client.operations.charts.scope import Scope, scope_of
@@ -26,12 +27,14 @@ from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.contracts.access.access import RELEASE_WINDOW_MS, Verdict
+from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.records.records import BUNDLES
 from consilium.contracts.writing.contributions import is_patient_supplied
 from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.whole_compartments import read_whole_compartments
 from consilium.gateway.core.requester import FhirRequester
+from consilium.ingest.classification.table import network_table
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
 
@@ -159,10 +162,14 @@ class ChartReader:
             if record_line.visible and (record_line.written is None or not record_line.written.is_hidden)
         ]
         shown_lines = [record_line for record_line in shown_lines if not record_line.is_placeholder]
+        reads_sensitive = requester.access.reads_sensitive_records
+        if not reads_sensitive:  # What the roles hide is neither requested nor decrypted.
+            scope = replace(scope, permitted=scope.permitted.intersection(scope.general))
         visible_ids = {
             record_line.record
             for record_line in shown_lines
             if not (record_line.author == institution and scope.denies(record_line))
+            and (reads_sensitive or record_line.compartment in scope.general)
         }
         reused_reads = [
             record_read
@@ -212,7 +219,7 @@ class ChartReader:
 
         def assemble() -> tuple[AssembledChart, set[bytes]]:
             current_ids = {record_line.record for record_line in newest_lines(record_lines, shown_lines)}
-            chart_records = _chart_records(record_lines, current_ids, reads)
+            chart_records = _chart_records(record_lines, current_ids, reads, scope.general)
             return assemble_chart(
                 session.chain_id, served_as or patient, institution, chart_records
             ), current_ids
@@ -480,8 +487,10 @@ def _chart_records(
     record_lines: Sequence[RecordLine],
     current_ids: Collection[bytes],
     reads: Iterable[Read],
+    general_compartments: Collection[bytes] = (),
 ) -> list[ChartRecord]:
-    """Combine decrypted records with their ledger metadata, in recording order.
+    """Combine decrypted records with their ledger metadata, in recording order. Their categories stay unknown unless
+    the patient's `general_compartments` are given.
 
     Only readable versions are numbered, and a record is omitted if its current version is hidden. Otherwise version
     numbers and ids would reveal records that the requester may not see.
@@ -527,9 +536,22 @@ def _chart_records(
                 notice=opened_record.notice,
                 is_patient_supplied=is_patient_supplied(record_line.written),
                 bundles=tuple(bundles[version] for version in versions),
+                categories=_categories(record_line, header, general_compartments),
             )
         )
     return chart_records
+
+
+def _categories(
+    record_line: RecordLine, header: HeaderFields, general_compartments: Collection[bytes]
+) -> frozenset[int] | None:
+    """Return a record's sensitivity categories, or None if its labels do not name one for each of its compartments."""
+    if not general_compartments:
+        return None
+    if record_line.compartment in general_compartments:
+        return frozenset({GENERAL})
+    categories = frozenset[int]().union(*map(network_table().classes_of_label, header.labels)) - {GENERAL}
+    return categories if len(categories) == 1 + len(record_line.also) and not header.is_cut else None
 
 
 def _is_hidden_by(

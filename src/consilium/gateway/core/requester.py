@@ -10,6 +10,8 @@ from consilium.appkit.policy.access import UNLIMITED, Access
 from consilium.client.session import Session
 
 TREATMENT: Final = "TREAT"
+PORTAL: Final = "consilium-portal"
+"""The client id of the node's portal, which is registered automatically."""
 NETWORK_BYTES: Final = 16
 """The length of the prefix that names the network of a foreign patient (`gateway.charts.foreign`)."""
 
@@ -127,5 +129,8 @@ class FhirRequester:
 
     @property
     def cache_key(self) -> tuple[bytes, str, bytes | None]:
-        """The cache key for open charts: practitioner, purpose and application."""
-        return (self.session.identity, self.purpose, self.application)
+        """The cache key for open charts: practitioner, purpose and application. A chart that was opened without its
+        sensitive records has a key of its own.
+        """
+        purpose = self.purpose if self.access.reads_sensitive_records else f"{self.purpose} general"
+        return (self.session.identity, purpose, self.application)

@@ -40,6 +40,10 @@ class Settings(Protocol):
         """The ids of the practitioners who may search the audit log."""
 
     @property
+    def deny_unassigned(self) -> bool:
+        """Whether staff who never had a role or a licence are denied."""
+
+    @property
     def audit_log_days(self) -> int:
         """The number of days for which the audit log keeps an event."""
 

@@ -7,9 +7,12 @@ import math
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final
 
+from consilium.appkit.policy.access import UNLIMITED, access_of
+from consilium.appkit.policy.licences import Licence
 from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.disclosures import Disclosure
-from consilium.gateway.gate.ledger_limits import NO_LICENCE, NO_LIMIT, LedgerLimits, Limit
+from consilium.gateway.gate.ledger_limits import NO_LIMIT, LedgerLimits, Limit
+from consilium.gateway.gate.role_limits import RolePolicy, is_staff, limited_to
 from consilium.gateway.gate.token_limits import covers_patient, may_read
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
@@ -26,7 +29,7 @@ class Gate:
         reads_per_minute: The rate limit for each practitioner, or 0 for none.
         evict: Closes a patient's cached charts, after the gate has found a record in them that it must withhold.
         is_permitted_abroad: Asks another network whether a requester may still read its patient's chart.
-        has_had_role: Returns whether a practitioner has, or ever had, a staff role.
+        policy: The institution's roles. Without them, roles limit nobody.
     """
 
     def __init__(
@@ -35,21 +38,16 @@ class Gate:
         reads_per_minute: int = 0,
         evict: Callable[[bytes], None] = lambda patient: None,
         is_permitted_abroad: Callable[[FhirRequester, bytes], Awaitable[bool]] | None = None,
-        has_had_role: Callable[[bytes], Awaitable[bool]] | None = None,
+        policy: RolePolicy | None = None,
     ) -> None:
-        self._has_had_role = has_had_role
+        self._policy = policy
         self._is_permitted_abroad = is_permitted_abroad
         self._ledger = ledger
         self._read_limiter = RateLimiter(reads_per_minute) if reads_per_minute else None
         self._evict = evict
 
-    async def admit(self, requester: FhirRequester, *, is_read: bool, uses_chart: bool = True) -> None:
-        """Admit a request. `uses_chart` is false for a route that staff may use without a licence.
-
-        Raises:
-            Refused: `gateway.too_often`, `identity.suspended`, `credential.lapsed`, `gateway.no_licence`, or as
-                `lacks_licence`.
-        """
+    async def admit(self, requester: FhirRequester, *, is_read: bool) -> None:
+        """Admit a request. Raises Refused `gateway.too_often`, `identity.suspended` or `credential.lapsed`."""
         if (
             is_read
             and self._read_limiter
@@ -61,21 +59,41 @@ class Gate:
             )
         if error_code := await self._requester_problem(requester):
             raise Refused(error_code, requester.session.identity.hex())
-        if uses_chart and await self.lacks_licence(requester):
-            raise Refused(NO_LICENCE)
 
-    async def lacks_licence(self, requester: FhirRequester) -> bool:
-        """Return whether the requester gets no chart, because they were given a role and have no valid licence.
+    async def with_roles(
+        self,
+        requester: FhirRequester,
+        *,
+        purposes: Collection[str] = (),
+        application: str = "",
+        needs_licence: bool = True,
+    ) -> FhirRequester:
+        """Return the requester, limited to what their roles and their licence allow now.
+
+        Args:
+            purposes: As in `limited_to`.
+            application: As in `limited_to`.
+            needs_licence: False for an operation that is open to a person without a licence. It then proceeds even if
+                the licence cannot be checked.
 
         Raises:
             Refused: `gateway.unreachable` or `database.*`.
         """
-        if self._ledger is None or self._has_had_role is None:
-            return False
-        if requester.is_service or requester.is_patient_app or requester.is_development_token:
-            return False
-        has_had_role = await self._has_had_role(requester.session.identity)
-        return has_had_role and not await self._ledger.is_licensed(requester)
+        if self._ledger is None or self._policy is None or not is_staff(requester):
+            return requester
+        practitioner, denies_unassigned = requester.session.identity, self._policy.denies_unassigned
+        assignment = await self._policy.assignment_of(practitioner)
+        needs_licence = needs_licence and (assignment.has_had_role or denies_unassigned)
+        licence = await self._ledger.licence_of(requester, is_decisive=needs_licence)
+        if licence is None and needs_licence:
+            raise Refused("gateway.unreachable", "your licence cannot be checked at present")
+        access = access_of(
+            assignment,
+            licence or Licence.NEVER,
+            denies_unassigned=denies_unassigned,
+            listed_roles=self._policy.listed_roles.get(practitioner, ()),
+        )
+        return limited_to(requester, access, purposes, application)
 
     async def withheld(
         self,
@@ -84,7 +102,6 @@ class Gate:
         *,
         is_search: bool = False,
         is_write: bool = False,
-        is_admitted: bool = False,
     ) -> set[Disclosure]:
         """Return the disclosures that must not leave the gateway.
 
@@ -93,15 +110,14 @@ class Gate:
             disclosures: The resources of a response or a notification.
             is_search: Whether the search scope is enough.
             is_write: Whether they answer a write, which must succeed while the node is unreachable.
-            is_admitted: Whether they answer a request, for which `admit` has already decided about the licence.
 
         Raises:
             Refused: `gateway.unreachable`.
         """
         if not disclosures or await self._requester_problem(requester):
             return set(disclosures)
-        if not is_admitted and await self.lacks_licence(requester):
-            return set(disclosures)
+        if requester.access is UNLIMITED:  # The caller may not have applied the roles.
+            requester = await self.with_roles(requester)
         readable_types = {
             resource_type
             for resource_type in {disclosure.type for disclosure in disclosures}

@@ -14,10 +14,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from consilium.appkit.policy.access import DENIED
+from consilium.appkit.policy.licences import Licence, licence_of
 from consilium.client.certified_state import CertifiedState
 from consilium.client.events import wait_until_visible
 from consilium.client.linking.document import VerifiedLink
-from consilium.client.operations.network import credentials
 from consilium.client.session import Session
 from consilium.contracts.access.consent import GRANTS
 from consilium.contracts.access.personal_denials import NO_CHART, denied_compartments
@@ -37,12 +38,12 @@ EVENT_RETENTION_S: Final = 10.0
 CERTIFIED_WAIT_S: Final = 3.0
 LOOKUP_TIMEOUT_S: Final = 15.0
 SUSPENDED: Final = "identity.suspended"
-NO_LICENCE: Final = "gateway.no_licence"
 _REQUESTER: Final = b""
 """The placeholder for the patient id in the cache key of a restriction that applies to the requester for all patients.
 """
 _LICENCE: Final = b"licence"
-"""A stand-in for the patient in the cache key of the requester's licence check."""
+_DECISIVE_LICENCE: Final = b"decisive licence"
+"""The placeholders for the patient id in the cache keys of the requester's licence."""
 
 
 class Limit(NamedTuple):
@@ -52,11 +53,13 @@ class Limit(NamedTuple):
         code: The error for a requester who has no access at all, or for an erased patient.
         denied: The patient's compartments that are denied to the requester by name.
         is_general_denied: Whether they include the general one, which has the patient's name.
+        licence: The result of a lookup of the requester's licence.
     """
 
     code: str = ""
     denied: frozenset[bytes] = frozenset()
     is_general_denied: bool = False
+    licence: Licence | None = None
 
     @property
     def hides_patient(self) -> bool:
@@ -114,21 +117,23 @@ class LedgerLimits:
                 del self._running_lookups[requester_key]
                 own_lookup_done.set()
 
-    async def is_licensed(self, requester: FhirRequester) -> bool:
-        """Return whether the practitioner has a valid licence.
+    async def licence_of(self, requester: FhirRequester, *, is_decisive: bool) -> Licence | None:
+        """Return the state of the practitioner's licences, or None if the node is unreachable and was never asked.
 
-        Raises:
-            Refused: `gateway.unreachable`, if the node is unreachable and was never asked.
+        If a licence `is_decisive` for the request, its absence is looked up every time, like any other limit.
         """
+        subject = _DECISIVE_LICENCE if is_decisive else _LICENCE
 
         async def look_up(_: Sequence[bytes]) -> list[Limit]:
-            is_valid = await credentials.is_licensed(self._institution, requester.session.identity)
-            return [NO_LIMIT if is_valid else Limit(NO_LICENCE)]
+            licence = await licence_of(self._institution, requester.session.identity)
+            is_limit = licence == Licence.ENDED or (is_decisive and licence == Licence.NEVER)
+            return [Limit(DENIED if is_limit else "", licence=licence)]
 
-        limits = await self._limits(requester, [_LICENCE], look_up)
-        if _LICENCE not in limits:
-            raise Refused("gateway.unreachable", "your licence cannot be checked at present")
-        return limits[_LICENCE] == NO_LIMIT
+        # Either kind of earlier result stands in while the node is unreachable.
+        limit = (await self._limits(requester, [subject], look_up)).get(subject)
+        if limit is None and (result := self._results.get((requester.cache_key, _LICENCE))) is not None:
+            limit = result.limit
+        return None if limit is None else limit.licence
 
     async def of_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> dict[bytes, Limit]:
         """Return the requester's access restriction for each patient. A patient is omitted if the node is unreachable
@@ -218,7 +223,7 @@ class LedgerLimits:
 
     def _is_fresh(self, cached_result: _Result, now_ms: int, involved_ids: Sequence[bytes]) -> bool:
         return (
-            cached_result.limit == NO_LIMIT
+            cached_result.limit._replace(licence=None) == NO_LIMIT
             and 0 <= now_ms - cached_result.checked_ms < FRESH_MS
             and all(
                 self._last_event_s[ledger_id] < cached_result.began_s

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 
 from consilium.formats.fhir.definitions import resource_types
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.role_limits import RoleScopes
 from consilium.ledger.errors import Refused
 
 
@@ -30,7 +31,13 @@ def require_unrestricted(requester: FhirRequester, interaction: str, resource_ty
 
 
 def require_scope(requester: FhirRequester, interaction: str, resource_type: str) -> None:
-    """Check that the scopes allow a SMART interaction, such as `r` or `s`. Raises Refused `gateway.out_of_scope`."""
+    """Check that the roles and the scopes allow a SMART interaction, such as `r` or `s`.
+
+    Raises:
+        Refused: `policy.denied` or `gateway.out_of_scope`.
+    """
+    if isinstance(requester.scopes, RoleScopes):
+        requester.scopes.require_role(interaction, resource_type)
     if not requester.scopes.may(interaction, resource_type):
         raise Refused("gateway.out_of_scope", f"{resource_type}.{interaction}")
 

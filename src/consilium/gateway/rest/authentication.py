@@ -9,14 +9,17 @@ from typing import Any, Final, Protocol
 
 from aiohttp import hdrs, web
 
+from consilium.appkit.policy.access import DENIED
+from consilium.appkit.policy.operations import ACTIONS
+from consilium.appkit.policy.roles import ANY
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.purpose import PURPOSE_HEADER, for_purpose
-from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.core.requester import PORTAL, FhirRequester
 from consilium.gateway.rest.addresses import ROOT
-from consilium.gateway.rest.chart_routes import uses_chart
 from consilium.gateway.rest.enforcement import ADMITTED, GATE, is_read
 from consilium.gateway.rest.patient_app_routes import require_patient_app_route
 from consilium.gateway.rest.responses import OUTCOME_AS_TAG
+from consilium.gateway.rest.route_classes import application_of, request_class
 from consilium.gateway.rest.senders import SENDER, SENDERS
 from consilium.ledger.errors import Refused
 
@@ -32,20 +35,21 @@ class TokenResolver(Protocol):
 
 
 async def authenticate_request(request: web.Request, token_resolver: TokenResolver) -> FhirRequester:
-    """Authenticate a request, apply its purpose header, and return the requester.
+    """Authenticate a request, apply its purpose header and the user's roles, and return the requester.
 
     If the URL of a read contains an id that the sending system assigned, replace it with the chart's id.
 
-    Raises Refused `gateway.unauthorised`, or any error of `for_purpose`, `require_patient_app_route` and `Gate.admit`.
+    Raises Refused `gateway.unauthorised`, `policy.denied`, or any error of `for_purpose`, `require_patient_app_route`
+    and `Gate.admit`.
     """
-    requester = for_purpose(await token_resolver.asker(bearer(request)), request.headers.get(PURPOSE_HEADER))
+    token_requester = await token_resolver.asker(bearer(request))
+    requester = for_purpose(token_requester, request.headers.get(PURPOSE_HEADER))
     request_facts.report(requester=requester)
     if requester.is_patient_app:
         require_patient_app_route(request)
     if ADMITTED not in request:
-        await request.app[GATE].admit(
-            requester, is_read=is_read(request), uses_chart=uses_chart(request, requester)
-        )
+        await request.app[GATE].admit(requester, is_read=is_read(request))
+    requester = await apply_roles(request, requester, keeps_purpose=requester is not token_requester)
     request[ADMITTED] = requester
     request[OUTCOME_AS_TAG] = requester.outcome_as_tag
     senders = request.app.get(SENDERS)
@@ -61,6 +65,30 @@ async def authenticate_request(request: web.Request, token_resolver: TokenResolv
                 request.match_info[name] = await senders.chart_id(
                     requester, resource_type, request.match_info[name]
                 )
+    return requester
+
+
+async def apply_roles(
+    request: web.Request, requester: FhirRequester, *, keeps_purpose: bool = False
+) -> FhirRequester:
+    """Return the requester with their roles applied, and check that these allow the request's class of operation.
+
+    Raises Refused `policy.denied`, or as `Gate.with_roles`.
+    """
+    operation_class, application = request_class(request, requester), application_of(request)
+    # An outside application can use only the purposes for which it is registered.
+    purposes = (ANY,) if application or requester.client == PORTAL else requester.purposes
+    requester = await request.app[GATE].with_roles(
+        requester,
+        purposes=() if keeps_purpose else purposes,
+        application=application,
+        needs_licence=operation_class is None or operation_class in ACTIONS,
+    )
+    request_facts.report(requester=requester)
+    if operation_class is None and not requester.access.is_unlimited:
+        raise Refused(DENIED, "this route has no class of operation, so no role allows it")
+    if operation_class is not None and not application:  # An application's permissions decide instead.
+        requester.access.require(operation_class)
     return requester
 
 

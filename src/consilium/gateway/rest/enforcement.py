@@ -87,7 +87,7 @@ async def gate_middleware(
     is_read_request = is_read(request)
     is_search = is_read_request and "id" not in request.match_info
     if not await request.app[GATE].withheld(
-        requester, declared_resources, is_search=is_search, is_write=not is_read_request, is_admitted=True
+        requester, declared_resources, is_search=is_search, is_write=not is_read_request
     ):
         return response
     if is_read_request:

@@ -47,7 +47,7 @@ STATUSES_BY_CODE: Final[Mapping[str, ErrorStatus]] = {
     "gateway.ended": ErrorStatus(403, "expired"),
     "gateway.in_progress": ErrorStatus(409, "conflict"),
     "gateway.key_reused": ErrorStatus(422, "conflict"),
-    "gateway.no_licence": ErrorStatus(403, "forbidden"),
+    "policy.denied": ErrorStatus(403, "forbidden"),
     "gateway.no_permission": ErrorStatus(403, "forbidden"),
     "gateway.response_gone": ErrorStatus(410, "deleted"),
     "gateway.too_large": ErrorStatus(413, "too-long"),

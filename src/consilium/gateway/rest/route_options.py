@@ -7,17 +7,20 @@ from typing import Final, NamedTuple
 
 from aiohttp import web
 
+from consilium.appkit.policy.operations import OperationClass
+
 
 class RouteOptions(NamedTuple):
     """A route's own timeout (0 for the default), and whether any web origin or a patient's application may call it.
 
-    `is_application` marks an application's route, which checks the caller's roles and needs no licence.
+    `application` names the application that declares the route.
     """
 
     timeout_s: float = 0.0
     allows_any_origin: bool = False
     allows_patient_apps: bool = False
-    is_application: bool = False
+    application: str = ""
+    operation_class: OperationClass | None = None
 
 
 ROUTE_OPTIONS: Final = web.AppKey[Mapping[object, RouteOptions]]("route options")

@@ -18,7 +18,7 @@ from msgspec import Meta
 
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.purposes import require_purpose
-from consilium.gateway.core.requester import TREATMENT
+from consilium.gateway.core.requester import PORTAL as PORTAL, TREATMENT
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.urls import is_safe
@@ -38,8 +38,6 @@ PATIENT_APP_SCOPE: Final = "launch/patient openid fhirUser online_access offline
 PATIENT_REQUEST: Final = "PATRQT"
 """The purpose of use of every application for patients."""
 
-PORTAL: Final = "consilium-portal"
-"""The client id of the node's portal, which is registered automatically."""
 PORTAL_PURPOSES: Final = (TREATMENT, "HPAYMT", "HRESCH")
 
 KEY_METHOD: Final = "private_key_jwt"

@@ -5,16 +5,19 @@ POST   /staff/desk/APPLICATION/ACT       run the action and return its result
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from aiohttp import web
 
+from consilium.appkit.policy.operations import OperationClass
 from consilium.appkit.staff_actions import Act, Desk, StaffActionsByApplication
 from consilium.client.session import Session
 from consilium.database import Database
 from consilium.gateway.core import request_facts
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.routes import ROOT, person
@@ -28,12 +31,19 @@ def routes(
     folder: Path,
     staff_actions: StaffActionsByApplication,
     database: Database,
+    permissions_of: Callable[[FhirRequester, str], Awaitable[Collection[str]]] | None = None,
 ) -> list[web.RouteDef]:
-    """Return a route for each staff action. `folder` is the gateway's folder."""
+    """Return a route for each staff action. `folder` is the gateway's folder, and `permissions_of` returns a
+    requester's permissions in an application.
+    """
 
     async def handle(application: str, action: Act, request: web.Request) -> web.Response:
         request_facts.report_access(source=application)
         requester = await person(request, token_resolver)
+        if not requester.access.allows(OperationClass.STAFF_ACTION) and (
+            permissions_of is None or action.permission not in await permissions_of(requester, application)
+        ):
+            requester.access.require(OperationClass.STAFF_ACTION)
         body = await read_value(request, action.asked)
         desk = Desk(institution, requester.session.identity, folder, database, request_facts.report_read)
         return private_json_response(await action.perform(desk, body))

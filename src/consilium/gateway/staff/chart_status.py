@@ -26,7 +26,9 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.links import readable_links
 from consilium.gateway.charts.records import ReadChart
+from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.charts.shared import SharedCharts, opened_anywhere
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.releasable import releasable_documents
@@ -94,17 +96,21 @@ def routes(
             if chart_read
             else await scope_of(session, requester.purpose, patient, wait=False)
         )
+        is_limited = not requester.access.may_read_everything
+        if chart_read is not None and is_limited:
+            chart_read = await _within_roles(chart_read, requester)
         linked_accounts = await readable_links(requester, chart_read.chart) if chart_read else []
         return private_json_response(
             {
                 **await asyncio.to_thread(_contents, chart_read, institution),
                 "scope": {
-                    "general": _coverage(scope, scope.general),
-                    "sensitive": _coverage(scope, scope.sensitive),
+                    "general": _coverage(scope, scope.general, is_limited),
+                    "sensitive": _coverage(scope, scope.sensitive, is_limited),
                 },
                 "incomplete": is_unreachable
                 or (chart_read is not None and (chart_read.is_behind or bool(chart_read.failed))),
                 "linked": [account.hex() for account in linked_accounts],
+                **({"role_purpose": requester.purpose} if is_limited else {}),
                 "write_basis": await _has_write_basis(session, institution, patient),
             }
         )
@@ -156,10 +162,18 @@ def _contents(chart_read: ReadChart | None, institution: bytes) -> dict[str, Any
     }
 
 
-def _coverage(scope: Scope, compartments: Sequence[bytes]) -> str:
+async def _within_roles(chart_read: ReadChart, requester: FhirRequester) -> ReadChart:
+    """Leave out the records that the roles hide. A large record's type is unknown, so it is left out too."""
+    chart = await scoped(chart_read.chart, requester.scopes)
+    sensitive_ids = chart_read.sensitive.intersection(entry.record for entry in chart)
+    return replace(chart_read, chart=chart, sensitive=sensitive_ids, large=())
+
+
+def _coverage(scope: Scope, compartments: Sequence[bytes], is_limited_by_roles: bool) -> str:
     if scope.permitted.isdisjoint(compartments):
         return "none"
-    return "all" if (scope.permitted - scope.conditional).issuperset(compartments) else "some"
+    is_complete = not is_limited_by_roles and (scope.permitted - scope.conditional).issuperset(compartments)
+    return "all" if is_complete else "some"
 
 
 async def _has_write_basis(session: Session, institution: bytes, patient: bytes) -> bool:

@@ -20,6 +20,7 @@ from consilium.client.operations.network import credentials
 from consilium.client.session import Session
 from consilium.gateway.core import request_facts
 from consilium.gateway.rest.authentication import TokenResolver
+from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.staff.routes import ROOT, person
 from consilium.ledger.errors import Refused
@@ -42,6 +43,8 @@ def routes(token_resolver: TokenResolver, institution: Session) -> list[web.Rout
             bytes.fromhex(request.match_info["patient"]),
         )
         request_facts.report(requester=requester, patients=[patient])
+        if await request.app[GATE].hidden_patients(requester, [patient]):
+            raise Refused("gateway.denied")
         await _require_licence(institution, requester.session.identity)
         try:
             await submit(institution, patient)

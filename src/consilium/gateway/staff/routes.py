@@ -24,6 +24,7 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta
 
+from consilium.appkit.policy.operations import OperationClass
 from consilium.client.session import Session
 from consilium.database import Database
 from consilium.gateway.core import request_facts
@@ -236,7 +237,7 @@ async def _redact_handovers(
     """
     patient_ids = {bytes.fromhex(note.patient) for handover in stored_handovers for note in handover.lines}
     gate = request.app[GATE]
-    is_barred = patient_ids and await gate.lacks_licence(requester)
+    is_barred = not requester.access.allows(OperationClass.HANDOVER)
     hidden_ids = {
         patient_id.hex()
         for patient_id in (patient_ids if is_barred else await gate.hidden_patients(requester, patient_ids))

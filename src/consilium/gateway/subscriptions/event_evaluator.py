@@ -6,10 +6,12 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from consilium.appkit.policy.operations import OperationClass
 from consilium.formats.fhir import xml
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.charts.polling import REQUEST_KEY
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.core.subscribers import automated_requester
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.rest.responses import JSON, XML_TYPES, encode
@@ -42,6 +44,10 @@ class EventEvaluator:
         self._clock_ms = clock_ms
         self._check_slots = asyncio.Semaphore(CONCURRENT_CHECKS_MAX)
 
+    async def requester_for(self, subscription: Subscription, requester: FhirRequester) -> FhirRequester:
+        """Return a reauthorised subscriber with the subscription's purpose and patient, and their present roles."""
+        return await self._gate.with_roles(automated_requester(requester, subscription.who))
+
     async def process(
         self, subscription: Subscription, requester: FhirRequester, queued_event: QueuedEvent
     ) -> None:
@@ -50,7 +56,7 @@ class EventEvaluator:
         A change to a resource that the subscriber was already notified of is reported even if it no longer matches the
         filters. If access cannot be determined, this raises Refused and the event stays queued.
         """
-        if await self._gate.lacks_licence(requester):  # Opening the chart would log a read.
+        if not requester.access.allows(OperationClass.SUBSCRIBE):  # Opening the chart would log a read.
             await self._store.database.run(self._store.number_event, subscription.id, queued_event, [])
             return
         source = self._sources[subscription.asked.topic]
@@ -137,6 +143,8 @@ class EventEvaluator:
         self, subscription: Subscription, requester: FhirRequester, events: Sequence[NumberedEvent]
     ) -> list[NumberedEvent]:
         """Return the events that the subscriber may still see. Raises the same errors as `process`."""
+        if not requester.access.allows(OperationClass.SUBSCRIBE):
+            return []
         source, allowed_events = self._sources[subscription.asked.topic], []
         disclosures = [_disclosure(event.patient, event.focus, event.ledger_id) for event in events]
         withheld_disclosures = await self._gate.withheld(requester, disclosures)

@@ -20,7 +20,7 @@ import structlog
 from consilium.database.leases import Lease
 from consilium.gateway.audit.events import EXPORT, Activity
 from consilium.gateway.audit.trail import AuditTrail
-from consilium.gateway.core.subscribers import Subscribers, automated_requester
+from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.shared import schema as shared_schema
 from consilium.gateway.subscriptions import notifications
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
@@ -255,7 +255,7 @@ class NotificationSender:
         if requester is None:
             await self._set_status(subscription, OFF, ACCESS_ENDED_MESSAGE)
             return
-        requester = automated_requester(requester, subscription.who)
+        requester = await self._evaluator.requester_for(subscription, requester)
         if queued_event is not None:
             await self._evaluator.process(subscription, requester, queued_event)
             events = await self._database.query(self._store.unsent, subscription.id, limit)
@@ -332,7 +332,7 @@ class NotificationSender:
                 if requester is None:
                     break
                 await self._evaluator.drop_if_irrelevant(
-                    subscription, automated_requester(requester, subscription.who), queued_event
+                    subscription, await self._evaluator.requester_for(subscription, requester), queued_event
                 )
                 state.checked_position = queued_event.position
         await _wait_for(signals.changed, end_s - monotonic_s())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from aiohttp import web
@@ -13,9 +14,11 @@ from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.gate import Gate
+from consilium.gateway.gate.role_limits import token_scopes
 from consilium.gateway.gate.token_limits import require_scope
 from consilium.gateway.rest.addresses import ROOT
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.enforcement import ADMITTED
 from consilium.gateway.rest.responses import fhir_response
 from consilium.gateway.subscriptions.sources import News
 from consilium.ledger.errors import Refused
@@ -77,13 +80,15 @@ class Tasks:
 
         async def read(request: web.Request) -> web.StreamResponse:
             requester = await authenticate_request(request, token_resolver)
+            # The application's permission decides about its tasks, which are not in the chart.
+            requester = request[ADMITTED] = replace(requester, scopes=token_scopes(requester))
             require_scope(requester, "r", TYPE)
             application, _, task_id = request.match_info["id"].rpartition("-")
             task = await self.feeds[application].find(self._database, bytes.fromhex(task_id))
             if (
                 task is None
                 or application not in await self._permitted_applications(requester, task.patient)
-                or await self._gate.withheld(requester, [Disclosure(TYPE, task.patient)], is_admitted=True)
+                or await self._gate.withheld(requester, [Disclosure(TYPE, task.patient)])
             ):
                 raise Refused("gateway.not_found", "no such task is visible to you")
             return await fhir_response(request, _entry(application, task).resource)

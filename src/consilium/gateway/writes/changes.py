@@ -17,6 +17,7 @@ from weakref import WeakValueDictionary
 from consilium.client.session import new_id
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.role_limits import RoleScopes
 from consilium.gateway.gate.token_limits import may_read
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import encode
@@ -26,6 +27,7 @@ from consilium.gateway.writes.pending_writes import CurrentVersion
 from consilium.gateway.writes.planning import WritePlanner
 from consilium.gateway.writes.requests import WriteRequest, WriteResult
 from consilium.gateway.writes.resolution import served_form
+from consilium.gateway.writes.role_checks import require_categories
 from consilium.gateway.writes.sender_ids import SenderIds, identifier_names
 from consilium.gateway.writes.steps import Step, located_at, size_of
 from consilium.gateway.writes.store import (
@@ -120,6 +122,8 @@ class ResourceWriter:
     async def _commit(
         self, requester: FhirRequester, steps: Sequence[Step], validated_resource: ValidatedResource | None
     ) -> list[WriteResult]:
+        if isinstance(requester.scopes, RoleScopes):
+            await asyncio.to_thread(require_categories, requester.access, steps)
         has_subject = any(planned_step.record and not planned_step.is_shared for planned_step in steps)
         changes = [
             (step, change)

@@ -12,6 +12,7 @@ from consilium.client.operations.records import records
 from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.enforcement import OPEN_ROUTES
+from consilium.gateway.rest.route_classes import route_class
 from consilium.gateway.rest.route_options import ROUTE_OPTIONS
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.clients import PORTAL
@@ -92,7 +93,7 @@ async def test_every_route_passes_the_gate(database, tmp_path):
         assert bypasses == []
 
 
-async def test_staff_with_a_role_but_no_licence_cannot_use_any_chart_route(database, tmp_path):
+async def test_every_route_has_a_class_and_a_receptionist_can_use_no_chart_route(database, tmp_path):
     tokens = {}
     async with complete_gateway(database, tmp_path, tokens) as (app, http, care):
         clerk = wallet_of("lee")
@@ -105,14 +106,15 @@ async def test_staff_with_a_role_but_no_licence_cannot_use_any_chart_route(datab
 
         async def is_refused(method, path):
             async with http.request(method, path, headers={"Authorization": "Bearer clerk"}) as response:
-                return response.status == 403 and "gateway.no_licence" in await response.text()
+                return response.status == 403 and "policy.denied" in await response.text()
 
+        assert [route for route in app.router.routes() if route_class(app, route) is None] == []
         allowed = set()
         for route in app.router.routes():
             template = route.resource.canonical.removesuffix("{slash}")
             if template in OPEN_ROUTES or route.method == "HEAD":
                 continue
-            is_application = route.handler in app[ROUTE_OPTIONS] or template.startswith("/staff/desk/")
+            is_application = route.handler in app[ROUTE_OPTIONS]
             if await is_refused(route.method, await path_to(app, route)):
                 assert not is_application, template
             elif not is_application:
@@ -120,22 +122,18 @@ async def test_staff_with_a_role_but_no_licence_cannot_use_any_chart_route(datab
         assert allowed == {
             "GET /apps/permissions",
             "GET /fhir/$lists",
-            "GET /fhir/AuditEvent/$proof",
-            "GET /fhir/AuditEvent/{id}",
-            "GET /fhir/AuditEvent/{id}/$receipt",
+            "GET /fhir/Patient/$ihe-pix",
             "GET /fhir/Task/{id}",
-            "GET /fhir/{type}",  # The search for AuditEvents has a route of its own.
             "GET /smart/shift",
             "GET /staff/handovers",
             "GET /staff/patients",
             "GET /staff/people",
-            "GET /staff/review",
             "GET /staff/review/access",
-            "GET /staff/review/{number}",
             "GET /staff/unfinished",
+            "POST /fhir/Patient/$ihe-pix",
+            "POST /fhir/Patient/$match",
             "POST /smart/shift",
             "POST /staff/patients",
-            "POST /staff/review/{number}",
         }
         assert not await is_refused("GET", "/fhir/Patient?name:contains=ada&_count=5")
         assert not await is_refused("GET", f"/fhir/Practitioner/{clerk.identity.hex()}")

@@ -18,6 +18,7 @@ from consilium.gateway.gate.disclosures import Disclosure, declare
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import FRESH_MS, LedgerLimits
 from consilium.gateway.rest.app import application
+from consilium.gateway.gate.role_limits import RolePolicy
 from consilium.gateway.rest.authentication import authenticate_request
 from consilium.gateway.smart import scopes
 from consilium.ledger.errors import Refused
@@ -162,45 +163,49 @@ async def test_the_gate_uses_cached_restrictions_and_allows_writes_while_the_nod
         await gate.withheld(lee, unknown)
 
 
-def gate_with_roles(care, database):
+def gate_with_roles(care, database, denies_unassigned=False):
     roles, limits = StaffRoles(database), LedgerLimits(care.north)
     lee = FhirRequester(care.session(wallet_of("lee")), client="portal")
-    return Gate(limits, has_had_role=partial(database.query_grouped, roles.has_had_role)), roles, limits, lee
+    policy = RolePolicy(partial(database.query_grouped, roles.assignment), denies_unassigned)
+    return Gate(limits, policy=policy), roles, limits, lee
 
 
-async def test_assigning_a_role_ends_chart_access_for_a_person_without_a_licence(care, database):
+async def acting_role(gate, requester):
+    return (await gate.with_roles(requester, purposes=["*"])).access.role
+
+
+async def test_a_role_ends_the_access_of_a_person_without_a_licence(care, database):
     gate, roles, _, lee = gate_with_roles(care, database)
     notification = [Disclosure("Observation", care.petra.identity)]
     await care.tick()
     roles.assign(lee.session.identity, [])
-    await gate.admit(lee, is_read=True)
-    for held in (["claims.billing-clerk"], []):
+    assert await acting_role(gate, lee) == "unassigned"
+    assert await acting_role(gate_with_roles(care, database, denies_unassigned=True)[0], lee) == ""
+    for held, role in ((["claims.billing-clerk"], "claims.billing-clerk"), ([], "")):
         roles.assign(lee.session.identity, held)
-        with pytest.raises(Refused, match=r"gateway\.no_licence"):
-            await gate.admit(lee, is_read=False)
+        assert await acting_role(gate, lee) == role
         assert await gate.withheld(replace(lee, automated=True), notification) == set(notification)
-        await gate.admit(lee, is_read=True, uses_chart=False)
-        await gate.admit(replace(lee, is_service=True), is_read=True)
+        assert await gate.withheld(replace(lee, is_service=True), notification) == set()
 
 
-@pytest.mark.parametrize("ending", ["expired", "revoked"])
-async def test_staff_with_a_role_need_a_valid_licence_to_use_charts(care, database, ending):
+@pytest.mark.parametrize(("ending", "held"), [("expired", ["prescription.prescriber"]), ("revoked", [])])
+async def test_only_a_valid_licence_makes_a_clinician(care, database, ending, held):
     gate, roles, limits, lee = gate_with_roles(care, database)
-    roles.assign(lee.session.identity, ["prescription.prescriber"])
+    roles.assign(lee.session.identity, held)
     until_ms = care.node.clock.now_ms() + 60_000
     licence, _ = await credentials.issue(care.west, lee.session.identity, "licence", until_ms)
     await care.tick()
-    await gate.admit(lee, is_read=True)
+    assert await acting_role(gate, lee) == "clinician"
     if ending == "revoked":
         await credentials.revoke(care.west, licence)
     else:
         care.node.clock.wall_ms += 120_000
     await care.tick()
     limits.close_of(lee.session.identity)
-    assert await gate.lacks_licence(lee)
+    assert not (await gate.with_roles(lee)).access.allows("read")
 
 
-async def test_an_unchecked_licence_grants_no_access_while_the_node_is_down(care, database, monkeypatch):
+async def test_a_licence_that_was_never_checked_opens_nothing_without_the_node(care, database, monkeypatch):
     gate, roles, _, lee = gate_with_roles(care, database)
     roles.assign(lee.session.identity, ["prescription.prescriber"])
 
@@ -209,5 +214,6 @@ async def test_an_unchecked_licence_grants_no_access_while_the_node_is_down(care
 
     for method in ("state", "states"):
         monkeypatch.setattr(care.north.rpc, method, unreachable)
+    assert not (await gate.with_roles(lee, needs_licence=False)).access.allows("read")
     with pytest.raises(Refused, match=r"gateway\.unreachable"):
-        await gate.admit(lee, is_read=True)
+        await gate.with_roles(lee)

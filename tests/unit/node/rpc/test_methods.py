@@ -16,6 +16,7 @@ from consilium.node.rpc.dispatch import (
     Dispatcher,
     usage,
 )
+from consilium.node.rpc.method_classes import METHOD_CLASSES
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.params import SUBMIT_TRANSACTIONS_MAX
 from tests.conftest import PROJECT
@@ -276,6 +277,7 @@ async def test_discover_lists_every_method_with_a_schema(rpc: Rpc) -> None:
         "vault.get",
         "readings.list",
         "readings.open",
+        "staff.unassigned",
         "summary.open",
     }
     assert all(one["params"] and one["summary"] for one in listed)
@@ -300,6 +302,10 @@ def test_each_method_is_documented(name: str) -> None:
     from consilium.client.rpc.values import from_json_value
 
     from_json_value(shown.get("params", {}), METHODS[name].params)
+
+
+def test_every_method_has_a_class_of_operation() -> None:
+    assert METHOD_CLASSES.keys() == METHODS.keys()
 
 
 def test_the_documentation_has_no_section_for_a_nonexistent_method() -> None:

@@ -191,13 +191,13 @@ async def held(desk: Desk, request: Nothing) -> list[Waiting]:
 
 
 ACTS: Final[Mapping[str, Act]] = {
-    "look": Act(Look, look),
-    "fill": Act(Filling, fill),
-    "pack": Act(ScannedPack, pack),
-    "reverse": Act(On, reverse),
-    "release": Act(Look, release),
-    "order": Act(Order, order),
-    "held": Act(Nothing, held),
+    "look": Act(Look, look, "dispense"),
+    "fill": Act(Filling, fill, "dispense"),
+    "pack": Act(ScannedPack, pack, "dispense"),
+    "reverse": Act(On, reverse, "dispense"),
+    "release": Act(Look, release, "dispense"),
+    "order": Act(Order, order, "dispense"),
+    "held": Act(Nothing, held, "dispense"),
     **prescribing.ACTS,
 }
 

@@ -172,4 +172,7 @@ async def issue_signed(
         return await client.show(dispensing_point.session, slip)
 
 
-ACTS: Final[Mapping[str, Act]] = {"draft": Act(Ordered, draft), "issue": Act(Signed, issue)}
+ACTS: Final[Mapping[str, Act]] = {
+    "draft": Act(Ordered, draft, "prescribe"),
+    "issue": Act(Signed, issue, "prescribe"),
+}

@@ -121,11 +121,11 @@ async def booking_details(desk: Desk, request: OfVisits) -> list[Comes]:
 
 
 ACTS: Final[Mapping[str, staff_actions.Act]] = {
-    "offer": staff_actions.Act(Offering, offer),
-    "withdraw": staff_actions.Act(OfOffer, withdraw),
-    "comes": staff_actions.Act(OfVisits, booking_details),
-    "end": staff_actions.Act(Ending, end),
-    "cancel": staff_actions.Act(OfVisit, cancel),
+    "offer": staff_actions.Act(Offering, offer, "conduct"),
+    "withdraw": staff_actions.Act(OfOffer, withdraw, "conduct"),
+    "comes": staff_actions.Act(OfVisits, booking_details, "conduct"),
+    "end": staff_actions.Act(Ending, end, "conduct"),
+    "cancel": staff_actions.Act(OfVisit, cancel, "conduct"),
 }
 
 

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from consilium.appkit.policy.operations import OperationClass
 from consilium.client.rpc.disclosure_log import NAME_LOOKUP
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.routes.patient_lists import LIST_ID
@@ -27,8 +28,10 @@ from consilium.gateway.gate.disclosures import declare
 from consilium.gateway.gate.token_limits import (
     may_read,
     require_all_patients,
+    require_scope,
 )
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
+from consilium.gateway.rest.authentication import authenticate_request
 from consilium.gateway.rest.bundles import declare_entry, searchset
 from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.responses import fhir_response
@@ -48,11 +51,14 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
     """Return the `$lists` and `$members` routes. Register them before the generic read routes."""
 
     async def all_lists(request: web.Request) -> web.StreamResponse:
-        requester = await dependencies.authenticate(request, "r", KINDS[0])
+        requester = await authenticate_request(request, dependencies.tokens)
+        if not requester.access.allows(
+            OperationClass.READ, KINDS[0]
+        ):  # Everybody's start page asks for the lists.
+            return await fhir_response(request, searchset([], self_of(request), 0))
+        require_scope(requester, "r", KINDS[0])
         require_all_patients(requester, KINDS[0])
-        patient_lists = (
-            [] if await request.app[GATE].lacks_licence(requester) else await lists.database.query(lists.all)
-        )
+        patient_lists = await lists.database.query(lists.all)
         base = base_of(request)
         entries = [
             {

@@ -1,0 +1,137 @@
+"""Before a custodian releases records to a practitioner, ask their employer what their roles allow.
+
+Roles are not on the ledger, and a practitioner can submit a request at any node. The employer's node is the only one
+that knows them (docs/adr/0177-one-role-policy.md).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Callable, Collection
+from typing import Final
+
+import msgspec
+
+from consilium.appkit.policy.access import DENIED, Access
+from consilium.appkit.policy.operations import OperationClass
+from consilium.appkit.policy.roles import ANY
+from consilium.client.rpc.encrypted_calls import open_answer, seal_call
+from consilium.client.rpc.transport import decode_answer, request, result_of
+from consilium.contracts.access import access
+from consilium.contracts.kernel import classes
+from consilium.contracts.people import identity
+from consilium.ledger.errors import Refused
+from consilium.node.services.proxy.api import CallForwarder
+from consilium.node.services.staff_access.employer import (
+    REMEMBERED_MAX,
+    Employer,
+    Ledger,
+    categories_of,
+    may_read_without_roles,
+)
+from consilium.runtime.clock import monotonic_s
+
+METHOD: Final = "staff.access"
+FRESH_S: Final = 2.0
+"""How long a custodian reuses an employer's permission."""
+NEEDED_ANSWER_S: Final = 10.0
+OPTIONAL_ANSWER_S: Final = 2.0
+"""The timeout if the custodian can also decide without the employer's answer."""
+
+
+class Readable(msgspec.Struct, frozen=True):
+    """The result of `staff.access`: which records a key may read."""
+
+    general: bool
+    sensitive: bool
+
+    @classmethod
+    def of(cls, staff_access: Access) -> Readable:
+        """Return what an access allows a key that no gateway holds."""
+        return cls(
+            staff_access.allows(OperationClass.READ, ANY, (classes.GENERAL,)),
+            staff_access.may_read_everything,
+        )
+
+
+EVERYTHING: Final = Readable(True, True)
+
+
+class ReleaseCheck:
+    """Checks a reader's roles for a custodian. `validating` returns the institutions that run a validator, because
+    calls reach only those. Use it from one event loop.
+    """
+
+    def __init__(
+        self,
+        employer: Employer,
+        ledger: Callable[[], Ledger],
+        calls: CallForwarder,
+        validating: Callable[[], Collection[bytes]],
+    ) -> None:
+        self._employer = employer
+        self._ledger = ledger
+        self._calls = calls
+        self._validating = validating
+        self._answers: OrderedDict[tuple[bytes, str], tuple[Readable, float]] = OrderedDict()
+        """The last answer for each key and purpose, with its time."""
+
+    async def require(self, transaction_id: bytes, operation_index: int) -> None:
+        """Check that the reader's roles allow a decision's records. Raises Refused `policy.denied` or `rpc.busy`."""
+        state = self._ledger().state
+        decision = access.DECISIONS.get(state, transaction_id, access.operation_bytes(operation_index))
+        if decision is None or decision.institution is None:
+            return
+        compartment_ids = [
+            verdict.compartment for verdict in decision.verdicts if verdict.allow and verdict.compartment
+        ]
+        if not compartment_ids:
+            return
+        is_sensitive = len(categories_of(state, compartment_ids)) > 1
+        readable = await self._readable(decision, decision.institution)
+        if not (readable.sensitive if is_sensitive else readable.general):
+            raise Refused(
+                DENIED, "your roles at your institution do not allow reading these records directly"
+            )
+
+    async def _readable(self, decision: access.Decision, institution: bytes) -> Readable:
+        if institution == self._employer.institution:
+            staff_access = await self._employer.access(decision.reader, decision.key)
+            return Readable.of(staff_access.for_purpose(decision.purpose))
+        if institution not in self._validating():
+            return EVERYTHING
+        question = (decision.key, decision.purpose)
+        last_answer, answered_s = self._answers.get(question, (None, 0.0))
+        if last_answer == EVERYTHING and monotonic_s() - answered_s < FRESH_S:
+            return EVERYTHING
+        fallback = last_answer
+        if fallback is None and may_read_without_roles(self._ledger(), decision.reader, decision.key):
+            fallback = EVERYTHING
+        try:
+            async with asyncio.timeout(NEEDED_ANSWER_S if fallback is None else OPTIONAL_ANSWER_S):
+                answer = await self._ask(decision, institution)
+        except (Refused, TimeoutError):
+            if fallback is None:
+                raise Refused("rpc.busy", "your institution's node did not confirm your roles") from None
+            answer = fallback
+        self._answers[question] = (answer, monotonic_s())
+        self._answers.move_to_end(question)
+        if len(self._answers) > REMEMBERED_MAX:
+            self._answers.popitem(last=False)
+        return answer
+
+    async def _ask(self, decision: access.Decision, institution: bytes) -> Readable:
+        encryption_key = identity.require(self._ledger().state, institution).encryption_key
+        request_id, body = request(
+            METHOD,
+            {"practitioner": decision.reader.hex(), "key": decision.key.hex(), "purpose": decision.purpose},
+        )
+        call, source = seal_call(encryption_key, body), f"institution {institution.hex()}"
+        response = open_answer(call.reply, encryption_key, await self._calls.ask(institution, call.sealed))
+        try:
+            return result_of(decode_answer(response, source), request_id, Readable, source)
+        except Refused as refusal:
+            if refusal.code != "rpc.unknown_method":
+                raise
+            return EVERYTHING  # An earlier release has no role policy.

@@ -1,0 +1,26 @@
+"""Check that a role or a licence decides what each of the gateway's users may do."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from consilium.cli.doctor.examined import ExaminedNode
+from consilium.cli.doctor.finding import Finding, check
+from consilium.cli.doctor.network import responsiveness
+from consilium.database.layout import was_created
+from consilium.ledger.errors import Refused
+
+
+@check(after=(responsiveness,))
+def unassigned_staff(node: ExaminedNode) -> Iterator[Finding]:
+    """No login at the gateway opens every chart only because its user never had a role or a licence."""
+    if node.config.gateway.deny_unassigned or not was_created(node.config) or node.status is None:
+        return
+    from consilium.cli.gateway.database import ask_node
+
+    try:
+        logins = ask_node(node.folder, "staff.unassigned", "staff")
+    except Refused:
+        return  # The checks of the database and of the node report their faults.
+    if logins:
+        yield Finding("policy.unassigned", ", ".join(login["subject"] for login in logins))

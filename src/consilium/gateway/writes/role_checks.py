@@ -1,0 +1,43 @@
+"""Check a planned write against the sensitivity categories that the writer's roles allow."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from consilium.appkit.policy.access import Access
+from consilium.appkit.policy.operations import OperationClass
+from consilium.contracts.kernel.classes import CLASSES, GENERAL
+from consilium.gateway.writes.steps import Step
+from consilium.ingest.classification.classifier import SourcedResource, classify
+from consilium.ingest.classification.table import network_table
+
+
+def require_categories(access: Access, steps: Sequence[Step]) -> None:
+    """Check both the new and the replaced version of each resource. This is CPU-heavy.
+
+    Moving a resource out of a sensitive category also needs the action `release`.
+
+    Raises:
+        Refused: `policy.denied`.
+    """
+    for step in steps:
+        previous = None if step.before is None or not step.before.entry.record else step.before.entry
+        old_categories: frozenset[int] = frozenset()
+        if previous is not None:
+            is_queued = step.before is not None and step.before.accepted is not None
+            old_categories = previous.categories or (
+                _categories_of(previous.resource) if is_queued else frozenset(CLASSES)
+            )
+        if step.deletes:
+            access.require(OperationClass.DELETE, step.kind, old_categories)
+        elif step.record:
+            new_categories = _categories_of(step.value)
+            access.require(OperationClass.WRITE, step.kind, old_categories | new_categories)
+            if new_categories == {GENERAL} and old_categories - {GENERAL}:
+                access.require(OperationClass.RELEASE, step.kind, old_categories)
+
+
+def _categories_of(resource: Mapping[str, Any]) -> frozenset[int]:
+    (classification,) = classify([SourcedResource(None, resource)], network_table())
+    return frozenset(classification.classes)
