@@ -129,7 +129,7 @@ class Gateway:
     async def person(self, who: str | Wallet, *roles: str, licensed: bool = False) -> Caller:
         """Enrol a practitioner if necessary, give them roles, and log them in as the portal does.
 
-        A person with a role needs `licensed` to use charts.
+        A person with a role needs `licensed` to be a clinician.
         """
         wallet = await self._enrolled(who)
         if licensed:

@@ -100,10 +100,10 @@ async def check_start_page(tab: Visitor, role: str) -> None:
 
 
 async def check_chart_is_refused(tab: Visitor) -> None:
-    """Check that staff without a licence are told why they get no chart, and close the tab."""
+    """Check that staff whose role allows no chart are told why, and close the tab."""
     assert tab.complaints == []
     await tab.page.evaluate(f"location.hash = '#/chart/{'a' * 32}'")
-    await expect(tab.page.locator("cs-chart-status")).to_contain_text("no valid clinical licence")
+    await expect(tab.page.locator("cs-chart-status")).to_contain_text("Your role does not allow this")
     await tab.page.close()
     assert all("status of 403" in complaint for complaint in tab.complaints)
     tab.complaints.clear()

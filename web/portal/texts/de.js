@@ -593,7 +593,7 @@ export default {
   "refused.portal.no_endpoint": "Die Anmeldung der Einrichtung antwortet nicht. Versuchen Sie es in einer Minute wieder.",
   "refused.accounting.broken": "Der Computer des Krankenhauses hat eine Zeile dieser Liste weggelassen oder verändert. Deshalb steht hier nichts davon: Fragen Sie ein anderes Krankenhaus des Netzwerks, und sagen Sie es dort.",
   "refused.accounting.denied": "Diese Liste dürfen Sie nicht sehen: Vielleicht sprechen Sie nicht mehr für diese Person.",
-  "refused.gateway.no_licence": "Sie können keine Akten öffnen oder ändern, weil für Sie keine gültige Zulassung eingetragen ist. Die Seiten Ihrer Rolle funktionieren weiter. Wenn Sie Patienten behandeln, bitten Sie Ihre Einrichtung, Ihre Zulassung eintragen zu lassen.",
+  "refused.policy.denied": "Ihre Rolle erlaubt das nicht. Die Seiten Ihrer Rolle funktionieren weiter. Wenn Sie Patienten behandeln, bitten Sie Ihre Einrichtung, Ihre Zulassung einzutragen oder Ihre Rolle zu ändern.",
   "refused.consent.not_the_patient": "Das können Sie für diese Person nicht entscheiden: Vielleicht sprechen Sie nicht mehr für sie. Es hat sich nichts geändert.",
   "refused.consent.too_many": "Dazu haben Sie schon 16 Entscheidungen getroffen. Nehmen Sie eine zurück, die Sie nicht mehr brauchen, und versuchen Sie es noch einmal.",
   "refused.rpc.behind": "Der Computer des Krankenhauses zeigt einen älteren Stand, als Sie schon gesehen haben. Deshalb steht hier nichts davon: Versuchen Sie es in einer Minute noch einmal.",

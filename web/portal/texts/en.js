@@ -593,7 +593,7 @@ export default {
   "refused.portal.no_endpoint": "The institution's login does not answer. Try again in a minute.",
   "refused.accounting.broken": "The hospital's system left out or changed an entry in this list, so the list is not shown. Report this to another hospital in the network, and ask it for the list.",
   "refused.accounting.denied": "You may not see this list. Perhaps you no longer act for this person.",
-  "refused.gateway.no_licence": "You cannot open or change charts, because no valid clinical licence is recorded for you. The pages of your role still work. If you are a clinician, ask your institution to have your licence recorded.",
+  "refused.policy.denied": "Your role does not allow this. The pages of your role still work. If you are a clinician, ask your institution to record your licence or to change your role.",
   "refused.consent.not_the_patient": "You cannot make this decision for this person. Perhaps you no longer act for them. Nothing was changed.",
   "refused.consent.too_many": "You already have 16 decisions about this reader. Take back one that you no longer need, then try again.",
   "refused.rpc.behind": "The hospital's system sent out-of-date information, so it is not shown. Try again in a minute.",
