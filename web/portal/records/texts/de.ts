@@ -11,6 +11,8 @@ export default {
   "availability.ended.some": "Ihr Zugriff ist beendet. Sie sehen nur noch die Einträge Ihrer Einrichtung.",
 
   "source.loading": { one: "Ein Eintrag wird geöffnet …", other: "{count} Einträge werden geöffnet …" },
+  "source.role": "Ihre Rolle zeigt nur einen Teil dieser Akte. Was hier fehlt, kann trotzdem vorhanden sein.",
+  "source.role.payment": "Ihre Rolle zeigt nur, was die Abrechnung braucht. Im Protokoll steht, dass Sie es zur Abrechnung gelesen haben.",
   "source.failed": "Einige Einträge konnten nicht geladen werden. Diese Akte ist möglicherweise unvollständig oder veraltet.",
   "source.failed.details": "Technische Details",
   "source.denied.clinician": "Sie haben keine Einwilligung für diese Akte. Sie sehen nur, was Ihre Einrichtung dokumentiert hat. Eine leere Liste bedeutet daher nicht, dass es nichts gibt.",

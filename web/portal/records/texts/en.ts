@@ -11,6 +11,8 @@ export default {
   "availability.ended.some": "Your access has ended. Only your institution's own entries remain.",
 
   "source.loading": { one: "Opening one record …", other: "Opening {count} records …" },
+  "source.role": "Your role shows only part of this chart. What is not listed here may still exist.",
+  "source.role.payment": "Your role shows only what billing needs. The patient's log says that you read it for payment.",
   "source.failed": "Some records could not be loaded. This chart may be incomplete or out of date.",
   "source.failed.details": "Technical details",
   "source.denied.clinician": "You have no consent to read this chart. You see only what your own institution recorded, so an empty list does not mean that there is nothing.",
