@@ -17,6 +17,7 @@ from typing import Final
 from aiohttp import hdrs, web
 
 from consilium.contracts.records.records import RECORDS
+from consilium.formats import strict
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.links import link_warnings
@@ -284,7 +285,7 @@ def _filter_entries(chart: OpenChart, parameters: OperationParameters) -> Iterat
         if (types and entry.type not in types) or (since and entry.recorded_ms < (since.start_ms or 0)):
             continue
         if start or end:
-            care_period = data_period(entry.resource) if entry.type != "Patient" else None
+            care_period = data_period(entry.resource, strict.date_zone()) if entry.type != "Patient" else None
             is_before = (
                 start
                 and care_period
