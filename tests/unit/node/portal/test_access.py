@@ -15,6 +15,7 @@ from consilium.runtime.clock import NodeClock
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import APP, DORA, NOBODY, PAUL, PETRA, SOUTH, WEST, ContractHarness
 from tests.unit.contracts import care
+from tests.unit.contracts.golden_lost_key_cases import replacing
 
 CHAIN, NOW_MS = bytes(32), 10**12
 ABOUT_PETRA = (records.PATIENTS.key(PETRA.id), consent.GRANTS.key(PETRA.id, SOUTH.id), b"a" + PETRA.id)
@@ -57,6 +58,13 @@ def test_a_representative_and_a_guest_see_activity_until_their_access_expires(wo
     assert sees_petra(world, care.GUEST)
     assert not access.may_read_events(credentials(world, care.GUEST), PAUL.id, None, world.state)
     world.time_ms += 400 * w.DAY_MS
+    assert not sees_petra(world, PAUL)
+    assert not sees_petra(world, care.GUEST)
+
+
+def test_a_representative_and_a_guest_of_lost_keys_see_nothing(world):
+    world.ok(PETRA, care.appointing(PAUL), care.inviting(world))
+    world.ok(PETRA, replacing(world))
     assert not sees_petra(world, PAUL)
     assert not sees_petra(world, care.GUEST)
 
