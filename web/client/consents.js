@@ -8,6 +8,7 @@ import { nodesElsewhere } from "./institutions.js";
 import { require } from "./refused.js";
 import { pause } from "./rpc.js";
 import { newId } from "./session.js";
+import { isSuspended as awaitsConfirmation } from "./suspension.ts";
 
 export { FOREVER };
 
@@ -60,7 +61,7 @@ export async function generalOf(session, patient) {
 
 /**
  * The patient's consents, oldest first, each as the ledger proves it: `standing` is "active", "pending", "expired",
- * "revoked", or "suspended" for a permit after the patient's death. None that still matters is missing for the network's founders, and for whoever any of the nodes names; that
+ * "revoked", "unconfirmed" for a permit of lost keys, or "suspended" for a permit after the patient's death. None that still matters is missing for the network's founders, and for whoever any of the nodes names; that
  * nobody else has one is the nodes' word.
  * @param {import("./session.js").Session} session
  */
@@ -117,6 +118,7 @@ const untilOf = ({ provisions }) => provisions.map((one) => one.not_after).reduc
 async function standingOf(session, consent, timeMs) {
   if (!(await stands(session, consent))) return "revoked";
   if (timeMs >= untilOf(consent) || (await endedWithGuardianship(session, consent))) return "expired";
+  if (consent.provisions[0].effect === "permit" && (await awaitsConfirmation(session, consent))) return "unconfirmed";
   return timeMs < consent.provisions[0].not_before ? "pending" : "active";
 }
 

@@ -21,6 +21,7 @@ import { Refused, require } from "./refused.js";
 import { UNAUTHORISED } from "./rpc.js";
 import { newId } from "./session.js";
 import { loadSodium, sodium } from "./sodium.js";
+import { isSuspended } from "./suspension.ts";
 import { Wallet } from "./wallet.js";
 
 /** Of a text in a letter. */
@@ -30,7 +31,7 @@ const PURPOSES = ["PATRQT"];
 
 /**
  * @typedef {{guest: string, patient: string, label: string, token: string, passcode: string, compartments: string[], madeMs: number,
- *   until: number, standing: "active" | "over" | "ended"}} Invitation `ended` where it opens nothing any more before its day
+ *   until: number, standing: "active" | "over" | "ended" | "suspended"}} Invitation `ended` where it opens nothing any more before its day
  *   a year after the end nodes drop the letter: then `label`, `token` and `passcode` are empty
  */
 
@@ -99,7 +100,8 @@ async function invitationAt(session, patient, { guest, door: place, not_after: e
     consentsOf(session, patient, guest, ids)]);
   if (value?.patient !== session.identity || value.guest !== guest) return null;
   const until = Math.min(await endOf(session, { ...value, patient }), await shutAt(session, given, taken, timeMs));
-  const standing = timeMs < until ? "active" : until < end ? "ended" : "over";
+  const isWaiting = (await Promise.all(given.map((consent) => isSuspended(session, consent)))).includes(true);
+  const standing = timeMs < until ? (isWaiting ? "suspended" : "active") : until < end ? "ended" : "over";
   const own = await ownAt(session, place, value.sealed);
   return { guest, patient, standing, until, madeMs: known.since_ms, compartments: given[0]?.provisions[0].compartments ?? [], label: own?.label ?? "",
     token: own ? tokenOf(own.secret) : "", passcode: own?.passcode ?? "" };

@@ -6,6 +6,7 @@ export { FOREVER, stateKey } from "./codec.js";
 export { EVERYTHING, consents, deny, grant, revoke } from "./consents.js";
 export { CLASSES, classesOf, deliverShares, enrolment, openCompartments } from "./enrolment.js";
 export { erase, erasureCertificate, erasures } from "./erasure.js";
+export { removeDevice, reviewGrant, suspendedGrants } from "./lost-keys.ts";
 export { notices } from "./notices.js";
 export { verifyPack } from "./packs.js";
 export { ownReadings } from "./own-readings.js";

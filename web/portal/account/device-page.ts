@@ -1,15 +1,18 @@
-// Adds another device, which gets a copy of the wallet by scanning a code.
+// Adds another device, which gets a copy of the wallet by scanning a code, and removes a lost device.
 
-import { html } from "lit";
+import { html, nothing } from "lit";
 import type { Channel } from "../../client/pairing.ts";
 import { Page } from "../parts/page.js";
+import { sign } from "../parts/sign.js";
 import { pairingHost } from "./host.ts";
+import { replaceKeys } from "./new-keys.ts";
 import { deviceOffer } from "./offers.ts";
+import { GRANTS_CHANGED } from "./recoveries.ts";
 import { t } from "./texts.ts";
 
 class DevicePage extends Page {
   static override properties = { step: { state: true } };
-  declare step: "pairing" | "added" | undefined;
+  declare step: "pairing" | "added" | "removed" | undefined;
 
   async #exchange(channel: Channel): Promise<void> {
     await channel.send(await deviceOffer(this.home));
@@ -17,15 +20,25 @@ class DevicePage extends Page {
     this.step = "added";
   }
 
+  async #removeLostDevice(): Promise<void> {
+    const shows = html`<ul>${["keys", "devices", "sharing"].map((effect) => html`<li>${t(`device.remove.${effect}`)}</li>`)}</ul>`;
+    if (!(await sign({ title: t("device.remove"), button: t("device.remove.yes"), danger: true, shows, act: () => replaceKeys(this.session, this.home) }))) return;
+    this.step = "removed";
+    document.dispatchEvent(new Event(GRANTS_CHANGED));
+  }
+
   override view(): unknown {
     if (this.step === "pairing") {
       return pairingHost("device", { session: this.session, route: "join", instruction: t("device.scan"), numberHint: t("device.numberHint"),
         waiting: t("device.waiting"), exchange: (channel) => this.#exchange(channel) });
     }
-    return html`<div role="status">${this.step === "added" ? html`<p class="success-banner">${t("device.added")}</p>` : ""}</div>
+    return html`<div role="status">${this.step ? html`<p class="success-banner">${t(`device.${this.step}`)}</p>` : ""}</div>
       <p>${t("device.why")}</p>
       <p>${t("device.warning")}</p>
-      <div class="buttons"><button @click=${() => (this.step = "pairing")}>${t("device.add")}</button></div>`;
+      <div class="buttons"><button @click=${() => (this.step = "pairing")}>${t("device.add")}</button></div>
+      ${this.home.isKept ? html`<h2>${t("device.lost")}</h2>
+        <p>${t("device.lost.why")}</p>
+        <div class="buttons"><button class="second" @click=${() => this.#removeLostDevice()}>${t("device.remove")}</button></div>` : nothing}`;
   }
 }
 customElements.define("cs-add-device", DevicePage);

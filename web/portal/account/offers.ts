@@ -2,14 +2,15 @@
 
 import { fromBase64, toBase64 } from "../../client/base64.js";
 import { sealTo } from "../../client/boxes.js";
-import { tagged } from "../../client/hash.js";
+import { newKeyProof } from "../../client/lost-keys.ts";
 import { require } from "../../client/refused.js";
 import type { Session } from "../../client/session.js";
 import { commitmentsOf, makeSecret, sealParcels } from "../../client/sharing.js";
 import { sodium } from "../../client/sodium.js";
 import { Wallet } from "../../client/wallet.js";
-import { fromHex, packed, toHex } from "../../msgpack.js";
+import { fromHex, toHex } from "../../msgpack.js";
 import { CHEAP, type Home } from "../home.js";
+import { NEXT_WALLET } from "./new-keys.ts";
 
 const LABEL_CHARS_MAX = 64;
 
@@ -51,7 +52,7 @@ export interface Acceptance {
 export async function deviceOffer(home: Home): Promise<DeviceOffer> {
   const secret = toHex(sodium.randombytes_buf(32));
   // The draft of an upload stays on this device, because it can hold a large file.
-  const things = Object.fromEntries(Object.keys(home.kept.things ?? {}).filter((name) => name !== "uploads").map((name) => [name, home.things(name)]));
+  const things = Object.fromEntries(Object.keys(home.kept.things ?? {}).filter((name) => name !== "uploads" && name !== NEXT_WALLET).map((name) => [name, home.things(name)]));
   return { kind: "device", file: toBase64(await home.wallet.sealed(secret, CHEAP)), secret, things, backup: home.kept.backup };
 }
 
@@ -60,8 +61,7 @@ export async function acceptOffer(session: Session, offer: AccountOffer | Device
   require(offer.kind === "claim" || offer.kind === "recovery", "portal.pairing_invalid");
   const label = Array.from(offer.name).slice(0, LABEL_CHARS_MAX).join("");
   const wallet = (await Wallet.create(label, "patient")).speakingFor(offer.account);
-  const signed = [...[session.chainId, offer.account, wallet.signingKey, wallet.encryptionKey].map(fromHex), BigInt(offer.generation)];
-  const proof = toHex(wallet.sign(tagged("consilium/take-over/1", packed(signed))));
+  const proof = newKeyProof(session.chainId, wallet, offer.generation);
   const keys = { patient: offer.account, key: wallet.signingKey, encryption_key: wallet.encryptionKey, proof };
   return offer.kind === "claim" ? claim(session, offer, wallet, keys) : { wallet, answer: keys };
 }

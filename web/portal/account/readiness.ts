@@ -12,7 +12,8 @@ export type Readiness = "unknown" | "revoked" | "unopened" | "uncategorised" | "
 export async function readinessOf(session: Session, home: Home): Promise<Readiness> {
   const key = await session.state("key", session.wallet.signingKey);
   if (!key) return "unknown";
-  if (key.revoked_ms !== null) return "revoked";
+  // This device may have replaced the keys itself, and was closed before it could switch to the new ones.
+  if (key.revoked_ms !== null && !(await (await import("./new-keys.ts")).resumeReplacement(session, home))) return "revoked";
   if (!(await session.state("patient", session.identity))) return "unopened";
   // A wallet with compartment secrets has made the commitments itself, unless a recovery completed in place of its claim.
   if ((session.wallet.compartments.length && !home.kept.owes) || !home.isKept) return "ready";

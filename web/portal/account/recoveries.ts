@@ -1,4 +1,5 @@
 // A patient's open recoveries, and the alert with which a device that still has the key can stop them.
+// The alert also says if sharing is suspended after a loss of keys.
 
 import { html, nothing, type TemplateResult } from "lit";
 import type { Session } from "../../client/session.js";
@@ -12,6 +13,8 @@ import { t } from "./texts.ts";
 /** The same as in applications/recovery/contract/__init__.py and routes/recoveries.py. */
 export const PROPOSAL_LIFETIME_MS = 30 * 24 * 60 * 60 * 1000;
 const NUMBER_DIGITS = 12;
+/** The document event that tells the alert to count the suspended grants again. */
+export const GRANTS_CHANGED = "suspended-grants-changed";
 
 export interface Recovery {
   key: string;
@@ -34,22 +37,36 @@ export const describeRecovery = (session: Session, one: Recovery): TemplateResul
     ${one.ready_ms === null ? t("recovery.unapproved") : t("recovery.due", { when: moment(one.ready_ms) })}</p>`;
 
 class RecoveryAlert extends Part {
-  static override properties = { session: { attribute: false }, initial: { attribute: false }, current: { state: true }, isStopped: { state: true } };
+  static override properties = { session: { attribute: false }, initial: { attribute: false }, current: { state: true }, isStopped: { state: true }, hasSuspended: { state: true } };
   declare session: Session;
   /** The recoveries that were open at login. */
   declare initial: Recovery[];
   declare current: Recovery[] | undefined;
   declare isStopped: boolean | undefined;
+  declare hasSuspended: boolean | undefined;
 
   override connectedCallback(): void {
     super.connectedCallback();
     document.addEventListener("visibilitychange", this.#refresh);
+    document.addEventListener(GRANTS_CHANGED, this.#checkSuspended);
+    void this.#checkSuspended();
   }
 
   override disconnectedCallback(): void {
     super.disconnectedCallback();
     document.removeEventListener("visibilitychange", this.#refresh);
+    document.removeEventListener(GRANTS_CHANGED, this.#checkSuspended);
   }
+
+  readonly #checkSuspended = async (): Promise<void> => {
+    try {
+      if (!(await this.session.state("suspension", this.session.identity))) return;
+      const { suspendedGrants } = await import("../../client/lost-keys.ts");
+      this.hasSuspended = (await suspendedGrants(this.session)).length > 0;
+    } catch {
+      // The reminder keeps its last state. The recovery page shows the error.
+    }
+  };
 
   /** A patient who follows a notification may return to a tab that is still logged in. */
   readonly #refresh = async (): Promise<void> => {
@@ -69,6 +86,7 @@ class RecoveryAlert extends Part {
         <p>${t("recovery.alert.advice")}</p>
         <button class="danger" @click=${() => this.#veto(one)}>${t("recovery.stop")}</button>
       </div>`)}
+      ${this.hasSuspended ? html`<p class="told" role="status">${t("suspended.alert")} <a href="#/recovery">${t("suspended.review")}</a></p>` : nothing}
       ${this.isStopped ? html`<p class="told" role="status">${t("recovery.stopped")}</p>` : nothing}`;
   }
 }

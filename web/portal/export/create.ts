@@ -95,7 +95,7 @@ async function addConsents(draft: Draft): Promise<object[]> {
     const { obligations } = await session.state("consent", consent);
     const isConditional = obligations !== null;
     const conditions = isConditional ? await fetchConditions(draft, consent, obligations, parent).catch((error) => draft.omit("consent", consent, error)) : undefined;
-    found.push({ status: one!.standing, consent, patient: draft.patient, grantee, purposes, effect, compartments, not_before_ms: one!.from,
+    found.push({ status: one!.standing === "unconfirmed" ? "suspended" : one!.standing, consent, patient: draft.patient, grantee, purposes, effect, compartments, not_before_ms: one!.from,
       not_after_ms: one!.until, granted_ms: one!.grantedMs, revoked_ms: one!.revokedMs, provisions, is_conditional: isConditional, parent, conditions });
   }
   // JSON.stringify cannot write a BigInt as a number.
