@@ -142,7 +142,7 @@ def signed(south, path=SIGN, key=None, **claims):
         "iss": ISSUER,
         "aud": gateway.url + path,
         "iat": now_s,
-        "exp": now_s + 300,
+        "exp": now_s + 900,
         "jti": secrets.token_hex(),
         **claims,
     }

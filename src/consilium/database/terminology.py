@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Final
+import threading
+from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
 from consilium.database.schema import StoreSchema
 from consilium.database.transaction import DatabaseTransaction
 from consilium.formats.terminology.tables import Table, Tables
+
+if TYPE_CHECKING:
+    from consilium.database import Database
 
 SCHEMA: Final = StoreSchema("terminology")
 TABLES: Final = SCHEMA.table(
@@ -41,3 +45,24 @@ def load(transaction: DatabaseTransaction) -> Tables:
     """Return all tables, in the order in which they were loaded."""
     rows = transaction.execute(sa.select(TABLES.c.value).order_by(TABLES.c.number)).scalars()
     return Tables(transaction.unpack(packed_table, Table) for packed_table in rows)  # type: ignore[arg-type]
+
+
+class TableCache:
+    """Keeps the tables in memory, and loads them again after the operator has changed one. The constructor blocks."""
+
+    def __init__(self, database: Database) -> None:
+        database.prepare(SCHEMA)
+        self._database = database
+        self._lock = threading.Lock()
+        self._version: tuple[int, ...] = ()
+        self._tables = Tables()
+
+    async def current(self) -> Tables:
+        """Return the tables. The result is the same object until they change. Raises Refused `database.*`."""
+        return await self._database.query(self._refresh)
+
+    def _refresh(self) -> Tables:
+        with self._lock, self._database.read() as transaction:
+            if (stored_version := version(transaction)) != self._version:
+                self._version, self._tables = stored_version, load(transaction)
+            return self._tables

@@ -25,7 +25,8 @@ CARDS_MAX: Final = 100
 LISTED_MAX: Final = 10
 NOTICE: Final = (
     "Only coded records that you may read were checked. Others may exist, such as sensitive medications and "
-    "genetic results. Doses were not checked. This is not a certified medical device, and the decision is yours."
+    "genetic results. Doses and excipients were not checked. This is not a certified medical device, and the "
+    "decision is yours."
 )
 """The disclaimer about what decision support did not check. It is the same for every patient, so that it does not
 reveal whether a record is withheld.
@@ -92,7 +93,9 @@ def check_orders(
     )
     limits += _limits(chart, selected_drafts)
     order_names = _format_names(draft.drug.name for draft in selected_drafts)
-    checked = f"Checked for allergies and duplicate therapy, including classes and prodrugs: {order_names}."
+    checked = (
+        f"Checked for drug allergies and duplicate therapy, including classes and prodrugs: {order_names}."
+    )
     return _finalise_cards(cards, [*gaps, *identification_gaps], limits, sources, [checked])
 
 

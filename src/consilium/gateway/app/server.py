@@ -294,7 +294,9 @@ async def serve(
         if smart
         else (),
         review.routes() if review else (),
-        chart_status.routes(smart.at_portal, charts, stores.shared_charts) if smart else (),
+        chart_status.routes(smart.at_portal, charts, stores.shared_charts, stores.bulk.tables)
+        if smart
+        else (),
         deaths.routes(smart.at_portal, session) if smart else (),
         exchange.routes(token_resolver),
         stores.bulk.routes(token_resolver, stores.charts, exchange.directory.describe),

@@ -10,6 +10,7 @@ from aiohttp import web
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.database import Database
+from consilium.database.terminology import TableCache
 from consilium.gateway.bulk.export.jobs import Exports
 from consilium.gateway.bulk.match.network_match import Members, no_institutions
 from consilium.gateway.bulk.routes import (
@@ -59,6 +60,7 @@ class BulkOperations:
     ) -> None:
         self.exports = Exports(hospital.database, charts, clock_ms, institution, hospital.names)
         self.lists = PatientListStore(hospital.database, hospital.known_patients, hospital.systems)
+        self.tables = TableCache(hospital.database)
         self._hospital = hospital
         self._clock_ms = clock_ms
 
@@ -74,6 +76,7 @@ class BulkOperations:
             names=lambda: hospital.names,
             known_patients=hospital.known_patients,
             systems=hospital.systems,
+            tables=self.tables,
         )
         return [
             *patient_documents.routes(dependencies),

@@ -16,6 +16,7 @@ from consilium.database import terminology
 from consilium.formats import dates
 from consilium.formats.decision_support import RESOURCE_TYPES, Card, Chart, ChartRecord, Rules, checks
 from consilium.formats.fhir import values
+from consilium.formats.terminology import Tables
 from consilium.gateway.applications.context import Services
 from consilium.gateway.charts.assembly import ORIGIN
 from consilium.gateway.charts.cache import OpenCharts
@@ -68,10 +69,10 @@ class ChartSource:
     """Finds patients, and opens their charts with the institution's current rules. The constructor blocks."""
 
     def __init__(self, services: Services, cache: OpenCharts) -> None:
-        services.database.prepare(terminology.SCHEMA)
+        self._tables = terminology.TableCache(services.database)
         self._services = services
         self._cache = cache
-        self._rules: tuple[tuple[int, ...], Rules] | None = None
+        self._rules: Rules | None = None
         self._rules_lock = asyncio.Lock()
 
     async def find(
@@ -200,16 +201,11 @@ class ChartSource:
     async def rules(self) -> Rules:
         """Return the rules, and build them again if the operator has changed a table."""
         async with self._rules_lock:
-            self._rules = await self._services.database.query(self._current_rules)
-            return self._rules[1]
+            return await asyncio.to_thread(self._rules_of, await self._tables.current())
 
-    def _current_rules(self) -> tuple[tuple[int, ...], Rules]:
-        with self._services.database.read() as transaction:
-            version = terminology.version(transaction)
-            if self._rules is not None and self._rules[0] == version:
-                return self._rules
-            tables = terminology.load(transaction)
-        self._rules = (version, Rules(tables))  # It is kept even if the request has timed out meanwhile.
+    def _rules_of(self, tables: Tables) -> Rules:
+        if self._rules is None or self._rules.tables is not tables:
+            self._rules = Rules(tables)  # It is kept even if the request has timed out meanwhile.
         return self._rules
 
     def _record(self, entry: Entry) -> ChartRecord:

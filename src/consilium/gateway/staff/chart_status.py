@@ -22,8 +22,11 @@ from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.session import Session
 from consilium.contracts.writing import reasons
+from consilium.database.terminology import TableCache
+from consilium.formats.terminology import Tables
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.charts.ingredients import ingredients_by_entry
 from consilium.gateway.charts.links import readable_links
 from consilium.gateway.charts.records import ReadChart
 from consilium.gateway.charts.scoped_views import scoped
@@ -45,9 +48,14 @@ class OpenRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def routes(
-    token_resolver: TokenResolver, charts: OpenCharts, shared_charts: SharedCharts | None = None
+    token_resolver: TokenResolver,
+    charts: OpenCharts,
+    shared_charts: SharedCharts | None = None,
+    tables: TableCache | None = None,
 ) -> list[web.RouteDef]:
-    """Return the chart status routes. `shared_charts` wraps `charts`, if several gateways serve the institution."""
+    """Return the chart status routes. `shared_charts` wraps `charts`, if several gateways serve the institution.
+    `tables` has the drug tables that give the medications' ingredients.
+    """
 
     async def status(request: web.Request) -> web.Response:
         requester, patient = (
@@ -100,9 +108,10 @@ def routes(
         if chart_read is not None and is_limited:
             chart_read = await _within_roles(chart_read, requester)
         linked_accounts = await readable_links(requester, chart_read.chart) if chart_read else []
+        drug_tables = await tables.current() if tables else None
         return private_json_response(
             {
-                **await asyncio.to_thread(_contents, chart_read, institution),
+                **await asyncio.to_thread(_contents, chart_read, institution, drug_tables),
                 "scope": {
                     "general": _coverage(scope, scope.general, is_limited),
                     "sensitive": _coverage(scope, scope.sensitive, is_limited),
@@ -132,14 +141,14 @@ def chart_fingerprint(chart: OpenChart) -> str:
     return digest.hexdigest()
 
 
-def _contents(chart_read: ReadChart | None, institution: bytes) -> dict[str, Any]:
-    """Return the chart's fingerprint and three lists of records that the clinician may read.
+def _contents(chart_read: ReadChart | None, institution: bytes, tables: Tables | None) -> dict[str, Any]:
+    """Return the chart's fingerprint, its medications' ingredients, and three lists of readable records.
 
     The lists hold the sensitive records, the documents that the institution could relabel as normal, and the records
     that are too large to load into a chart.
     """
     if chart_read is None:
-        return {"mark": "", "sensitive": [], "releasable": [], "large": []}
+        return {"mark": "", "sensitive": [], "releasable": [], "large": [], "ingredients": {}}
     large_records = [
         {
             "record": large_record.record.hex(),
@@ -159,6 +168,10 @@ def _contents(chart_read: ReadChart | None, institution: bytes) -> dict[str, Any
         "sensitive": sensitive_ids,
         "releasable": releasable_ids,
         "large": large_records,
+        "ingredients": {
+            entry.record.hex(): names
+            for entry, names in ingredients_by_entry(chart_read.chart, tables).items()
+        },
     }
 
 

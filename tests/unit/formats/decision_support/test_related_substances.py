@@ -97,7 +97,7 @@ def test_the_card_names_the_unknown_ingredient_whichever_code_comes_first():
 
 def test_only_a_checked_order_gets_the_answer_no_alerts():
     (card,) = check([allergy()], ["Metformin"])
-    assert card.paragraphs[0].startswith("Checked for allergies and duplicate therapy")
+    assert card.paragraphs[0].startswith("Checked for drug allergies and duplicate therapy")
     assert kinds(check([allergy()], [{"resourceType": "ServiceRequest"}])) == ["info not-checked"]
 
 

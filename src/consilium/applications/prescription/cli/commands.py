@@ -611,7 +611,9 @@ async def list_(
     interaction_check = (
         None
         if interactions_file is None
-        else medication_list.check_interactions(medications, interactions_file)
+        else medication_list.check_interactions(
+            medications, interactions_file, await terminology_of(chosen, session)
+        )
     )
     return medication_list.answer(medications, interaction_check)
 

@@ -9,6 +9,7 @@ from functools import cached_property
 from aiohttp import web
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
+from consilium.database.terminology import TableCache
 from consilium.gateway.bulk.match.lookup_limit import LookupLimit
 from consilium.gateway.bulk.wards.members import KnownPatients, NoKnownPatients
 from consilium.gateway.charts.chart import Charts
@@ -24,7 +25,7 @@ class RouteDependencies:
     """Shared route dependencies.
 
     `clock_ms` is wall time, `names` returns institution names, `known_patients` looks up imported patients, and
-    `systems` are the medical record number systems from `[intake]`.
+    `systems` are the medical record number systems from `[intake]`. `tables` has the drug tables.
     """
 
     tokens: TokenResolver
@@ -33,6 +34,7 @@ class RouteDependencies:
     names: Callable[[], Names] = lambda: NO_NAMES
     known_patients: KnownPatients = field(default_factory=NoKnownPatients)
     systems: Sequence[str] = ()
+    tables: TableCache | None = None
 
     @cached_property
     def lookups(self) -> LookupLimit:
