@@ -2,6 +2,7 @@
 // except that a node could omit a person from `relations`. The rules are those of `contracts/access/death.py` and `relatives.py`.
 
 import { fromHex, toHex } from "../msgpack.js";
+import { isBlocked, isRestricted } from "./blocks.ts";
 import { readCode, writeCode } from "./codes.js";
 import { pastEvents } from "./events.js";
 import { require } from "./refused.js";
@@ -163,7 +164,7 @@ async function executorPermits(session: Session, patient: string, { effectiveMs,
 
 async function appointments(session: Session, patient: string): Promise<Permit[]> {
   const own = (await representativesOf(session, patient)).find(({ identity }) => identity === session.identity);
-  if (!own) return [];
+  if (!own || (await isBlocked(session, session.identity, patient))) return [];
   const all: string[] = own.capacity === "guardian" ? (await session.state("patient", patient))?.compartments ?? [] : [];
   const entries = await Promise.all(all.map((compartment) => session.state("compartment", compartment)));
   return [{ role: own.capacity, compartments: all.filter((_, at) => entries[at].general), untilMs: Number(own.not_after) }];
@@ -189,10 +190,8 @@ async function indexedConsents(session: Session, patient: string, party: string)
 /** A permit for a relative or a link lasts only while its grantor is the patient, or a guardian who is not blocked. */
 export async function grantorRemains(session: Session, { patient, granted_by: grantor }: Pick<Consent, "patient" | "granted_by">): Promise<boolean> {
   if (grantor === patient) return true;
-  const [representatives, consents, { timeMs }] = await Promise.all([representativesOf(session, patient),
-    indexedConsents(session, patient, grantor), session.stateAt("identity", patient)]);
-  const isBlocked = consents.some(({ provisions }) => provisions.some((one) => one.effect === "deny" && one.actors?.includes(grantor) && timeMs < one.not_after));
-  return !isBlocked && representatives.some(({ identity, capacity }) => identity === grantor && capacity === "guardian");
+  const [representatives, isDenied] = await Promise.all([representativesOf(session, patient), isRestricted(session, grantor, patient)]);
+  return !isDenied && representatives.some(({ identity, capacity }) => identity === grantor && capacity === "guardian");
 }
 
 /** Returns the code that identifies an account to a relative. It has check characters, and is not a secret. */

@@ -32,7 +32,7 @@ from consilium.contracts.access.consent import CONSENTS
 from consilium.contracts.access.disclosures import CONSULTATIONS, Consultation, consultation_problem
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.purposes import require_purpose
-from consilium.contracts.people.representation import require_patient
+from consilium.contracts.people.representation import require_patient, require_writable
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger import codec
@@ -219,7 +219,7 @@ class PatientDataService:
         """Durably store or delete the text of the patient who signed the request, and return whether one is stored.
 
         Raises Refused `readings.*`, `identity.*`, `records.not_a_patient`, `database.*`, `sealing.*`, `codec.*`,
-        `letters.full`, `erasure.erased`.
+        `letters.full`, `erasure.erased`, `death.in_effect`.
         """
         from consilium.node.services.patient_data import deposits
 
@@ -227,6 +227,7 @@ class PatientDataService:
         digest = deposit_request_digest(self._chain_id, self._reads.institution, deposit, signed.asked_ms)
         self._reads.require_signed(deposit.patient, signed.key, signed.asked_ms, digest, signed.signature)
         require_patient(self._state(), deposit.patient)
+        require_writable(self._state(), deposit.patient, deposit.patient, self._clock())
         database = self._database()
         database.prepare(deposits.SCHEMA)
         with database.write() as transaction:

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from consilium.client.operations.charts.research import RESEARCH, chart_for, kept_out
     from consilium.client.operations.charts.sensitive import read_sensitive
     from consilium.client.operations.consent import consent, handover
+    from consilium.client.operations.consent.death import reported_deaths
     from consilium.client.operations.consent.representation import new_key_proof
     from consilium.client.operations.identity import attestation as drafts, carried, enrolment_tags, patients
     from consilium.client.operations.identity.carried import Carried
@@ -205,6 +206,7 @@ __all__ = [
     "refused_by",
     "registry",
     "rehearse",
+    "reported_deaths",
     "require_at_most",
     "require_linkable",
     "require_not_erased",

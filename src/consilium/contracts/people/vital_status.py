@@ -38,6 +38,12 @@ class VitalStatus(codec.Wire, frozen=True):
         """Return whether the death is in effect at a block time."""
         return self.effective_ms is not None and self.effective_ms <= time_ms
 
+    def stage(self, time_ms: int) -> Stage:
+        """Return `living`, `attested` after one attestation, `pending` during the delay, or `deceased` after it."""
+        if self.effective_ms is None:
+            return "attested" if self.attesters else "living"
+        return "deceased" if self.is_in_effect(time_ms) else "pending"
+
 
 LIVING: Final = VitalStatus([], None, None, False)
 STATUSES: Final = Slot(keys.DEATH, (ID_BYTES,), VitalStatus, 128)
@@ -51,14 +57,6 @@ def status_of(state: StateReader, patient: bytes) -> VitalStatus:
 def has_died(state: StateReader, patient: bytes, time_ms: int) -> bool:
     """Return whether a patient's death is in effect at a block time."""
     return status_of(state, patient).is_in_effect(time_ms)
-
-
-def death_stage(state: StateReader, patient: bytes, time_ms: int) -> Stage:
-    """Return `living`, `attested` after one attestation, `pending` during the delay, or `deceased` after it."""
-    status = status_of(state, patient)
-    if status.effective_ms is None:
-        return "attested" if status.attesters else "living"
-    return "deceased" if status.is_in_effect(time_ms) else "pending"
 
 
 def require_living(context: OperationContext, patient: bytes) -> None:

@@ -89,15 +89,17 @@ class Sent(msgspec.Struct, frozen=True):
     thread: str
 
 
-class Row(msgspec.Struct, frozen=True):
+class Row(msgspec.Struct, frozen=True, omit_defaults=True):
     """A thread, with the names of its patient and team.
 
-    `name` is empty if the institution does not know the patient's name.
+    `name` is empty if the institution does not know the patient's name. `death` is `attested`, `pending` or
+    `deceased` if the patient's death has been attested.
     """
 
     thread: Thread
     name: str
     team: str
+    death: str | None = None
 
 
 class Inbox(msgspec.Struct, frozen=True):

@@ -28,6 +28,7 @@ from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
     portal_dispensing_point,
 )
+from consilium.client import reported_deaths
 from consilium.formats import encode_document, strict
 from consilium.ledger.api import Refused
 
@@ -191,6 +192,8 @@ async def _respond(dispensing_point: DispensingPoint, status: SlipStatus) -> Res
     if status.text is None:
         return Response(messages.bundle([messages.bare_task(status, time_ms)]))
     account = account_of(status.text.prescription.patient)
+    if account is not None and await reported_deaths(dispensing_point.session, [account]):
+        strict.note("This patient has been reported as having died. Ask the prescriber before you dispense.")
     return Response(messages.whole_prescription(status, time_ms), patients=[account] if account else [])
 
 

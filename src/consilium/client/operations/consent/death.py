@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -53,13 +53,31 @@ async def status(session: Session, patient: bytes) -> DeathStatus:
     def read(state: StateReader) -> DeathStatus:
         representation.require_patient(state, patient)
         death_status = vital_status.status_of(state, patient)
-        stage = vital_status.death_stage(state, patient, time_ms)
+        stage = death_status.stage(time_ms)
         executor = death.executor_of(state, patient)
         return DeathStatus(
             stage, tuple(death_status.attesters), death_status.effective_ms, death_status.objector, executor
         )
 
     return await CertifiedState(session.rpc).judge(read)
+
+
+async def reported_deaths(session: Session, patients: Iterable[bytes]) -> dict[bytes, Stage]:
+    """Find the patients whose death is attested, so that staff can see it beside their requests.
+
+    Args:
+        patients: The patients' ids.
+
+    Returns:
+        The stage of each patient who is not `living`.
+    """
+    patient_ids = list(dict.fromkeys(patients))
+    statuses = await session.states(vital_status.STATUSES, patient_ids) if patient_ids else []
+    return {
+        patient: death_status.stage(session.clock_ms)
+        for patient, death_status in zip(patient_ids, statuses, strict=True)
+        if death_status is not None and death_status.attesters
+    }
 
 
 async def attest(session: Session, patient: bytes) -> Committed:

@@ -10,7 +10,7 @@ import { composer, textField } from "../composer.ts";
 import type { Draft } from "../drafts.ts";
 import { type Attachment, LINE_CHARS_MAX, TITLE_CHARS_MAX, type Writer } from "../model.ts";
 import { representativeName, subjectOf, threadView } from "../thread-view.ts";
-import { type Detail, handlerName, type Inbox, type PatientInbox, patientName, type Row, statusTag, type Thread, threadTable } from "./rows.ts";
+import { deathText, type Detail, handlerName, type Inbox, type PatientInbox, patientName, type Row, statusTag, type Thread, threadTable } from "./rows.ts";
 import { StaffPage } from "./staff-page.ts";
 
 const CATEGORIES = ["general", "psychiatry", "substance-use", "hiv", "reproductive", "genetics", "violence", "adolescent-confidential", "restricted"];
@@ -91,6 +91,7 @@ class InboxPage extends StaffPage {
     const readers = [t("inbox.thePatient"), ...(thread.representative ? [representativeName(thread.representative)] : []), ...(thread.is_shared ? [t("inbox.guardians")] : [])];
     const isRead = Object.values(thread.read).some((last) => last >= thread.last_reply);
     return html`<h2 class="thread-title" dir="auto">${subjectOf(thread)}</h2>
+      ${row.death ? html`<p class="chart-notice strong">${patientName(row)}: ${deathText(row)}</p>` : nothing}
       ${summaryList([[t("inbox.patient"), patientName(row)], [t("inbox.team"), row.team], [t("inbox.handler"), handlerName(thread)],
         [t("inbox.status"), statusTag(thread)], [t("inbox.readers"), listed(readers)],
         [t("inbox.lastReply"), thread.last_reply ? t(isRead ? "inbox.read" : "inbox.unread") : ""]])}

@@ -16,6 +16,7 @@ export interface Row {
   thread: Thread;
   name: string;
   team: string;
+  death?: "attested" | "pending" | "deceased";
 }
 
 export interface Inbox {
@@ -43,12 +44,13 @@ const TONES: Record<string, Tone> = { waiting: "warning", answered: "good", done
 const statusOf = ({ is_done, last_reply, count }: Thread): string => (is_done ? "done" : last_reply === count ? "answered" : "waiting");
 export const statusTag = (thread: Thread): unknown => tag(t(`inbox.status.${statusOf(thread)}`), TONES[statusOf(thread)]);
 export const patientName = ({ name, thread }: Row): string => name || t("inbox.nameless", { id: short(thread.patient) });
+export const deathText = ({ death }: Row): string => (death ? t(death === "deceased" ? "inbox.deceased" : "inbox.deathReported") : "");
 export const handlerName = ({ handler }: Thread): string => (handler ? handler.name || short(handler.id) : t("inbox.nobody"));
 
 export const threadTable = (rows: Row[], empty: string, isTruncated = false): unknown => worklist<Row>({
   name: "inbox", caption: t("inbox.title"), empty, rows, isTruncated, key: ({ thread }) => thread.id, href: ({ thread }) => `#/inbox/${thread.id}`,
   columns: [
-    { label: t("inbox.patient"), value: patientName },
+    { label: t("inbox.patient"), value: (row) => (row.death ? `${patientName(row)} (${deathText(row)})` : patientName(row)) },
     { label: t("messages.subject"), value: ({ thread }) => subjectOf(thread) },
     { label: t("inbox.team"), filter: true, value: ({ team }) => team },
     { label: t("inbox.handler"), filter: true, value: ({ thread }) => handlerName(thread) },

@@ -24,6 +24,8 @@ export default {
   "inbox.status": "Status",
   "inbox.status.waiting": "Antwort nötig",
   "inbox.status.answered": "Beantwortet",
+  "inbox.deceased": "als verstorben eingetragen",
+  "inbox.deathReported": "als verstorben gemeldet",
   "inbox.status.done": "Erledigt",
   "inbox.readers": "Antworten gehen an",
   "inbox.thePatient": "Patient",

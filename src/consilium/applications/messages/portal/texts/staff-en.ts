@@ -24,6 +24,8 @@ export default {
   "inbox.status": "Status",
   "inbox.status.waiting": "Needs a reply",
   "inbox.status.answered": "Answered",
+  "inbox.deceased": "recorded as deceased",
+  "inbox.deathReported": "reported as having died",
   "inbox.status.done": "Done",
   "inbox.readers": "Replies go to",
   "inbox.thePatient": "The patient",
