@@ -11,6 +11,7 @@ from typing import Final
 from consilium.contracts.access import consent, relatives
 from consilium.contracts.access.consent import DENY, PERMIT, Consent, GrantConsent, Provision, RevokeConsent
 from consilium.contracts.kernel.operation import amended
+from consilium.contracts.kernel.switches import has_strict_powers
 from consilium.contracts.people import blocks, foreign, identity, representation
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
@@ -19,7 +20,7 @@ from consilium.ledger.state import StateReader
 
 def _grant(body: GrantConsent, context: OperationContext) -> None:
     relatives.grant(body, context)
-    if context.sender == body.patient:
+    if context.sender == body.patient or not has_strict_powers(context.state, context.time_ms):
         return
     capacity = representation.speaks_as(context, body.patient)
     is_manager = capacity == representation.MANAGER
@@ -59,15 +60,16 @@ def _is_institution(state: StateReader, actor: bytes) -> bool:
 
 def _revoke(body: RevokeConsent, context: OperationContext) -> None:
     stored_consent = consent.CONSENTS.get(context.state, body.consent)
-    if stored_consent is not None and not _may_revoke(stored_consent, context):
-        raise Refused("consent.not_the_patient", body.consent.hex())
+    may_revoke = stored_consent is None or _may_revoke(stored_consent, context)
     relatives.revoke(body, context)
+    if not may_revoke:
+        raise Refused("consent.not_the_patient", body.consent.hex())
 
 
 def _may_revoke(stored_consent: Consent, context: OperationContext) -> bool:
     """Return whether the sender passes the checks that this version adds to those of `consent.revoke`."""
     state, sender, patient = context.state, context.sender, stored_consent.patient
-    if sender == patient:
+    if sender == patient or not has_strict_powers(state, context.time_ms):
         return True
     if sender == stored_consent.granted_by:
         # A blocked or former representative has no say even in the consents that they granted.
