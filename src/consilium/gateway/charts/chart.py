@@ -30,7 +30,8 @@ class Entry:
         deleted: Whether this version records the resource's deletion. It is only found among the older versions.
         patient: The ledger id of the chart's patient.
         is_patient_supplied: Whether the patient or a representative added the record.
-        categories: The record's sensitivity categories, or None if they are unknown, as for a queued write.
+        categories: The record's sensitivity categories, or None if they are unknown. They are known only for
+            a reader whom roles limit, and not for a queued write.
     """
 
     type: str

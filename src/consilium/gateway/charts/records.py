@@ -16,9 +16,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final
+from typing import Any, Final
 
-from consilium.client.crypto.envelope import HeaderFields
+import msgspec
+
 from consilium.client.operations.charts import access as reading, charts, own_records
 from consilium.client.operations.charts.access import Opened
 from consilium.client.operations.charts.scope import Scope, scope_of
@@ -34,6 +35,7 @@ from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assem
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.whole_compartments import read_whole_compartments
 from consilium.gateway.core.requester import FhirRequester
+from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.table import network_table
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
@@ -219,7 +221,9 @@ class ChartReader:
 
         def assemble() -> tuple[AssembledChart, set[bytes]]:
             current_ids = {record_line.record for record_line in newest_lines(record_lines, shown_lines)}
-            chart_records = _chart_records(record_lines, current_ids, reads, scope.general)
+            # Only a role that hides something needs the records' categories.
+            general_compartments = () if requester.access.is_unlimited else scope.general
+            chart_records = _chart_records(record_lines, current_ids, reads, general_compartments)
             return assemble_chart(
                 session.chain_id, served_as or patient, institution, chart_records
             ), current_ids
@@ -536,22 +540,30 @@ def _chart_records(
                 notice=opened_record.notice,
                 is_patient_supplied=is_patient_supplied(record_line.written),
                 bundles=tuple(bundles[version] for version in versions),
-                categories=_categories(record_line, header, general_compartments),
+                categories=_categories(record_line, opened_record.payload, general_compartments)
+                if general_compartments
+                else None,
             )
         )
     return chart_records
 
 
 def _categories(
-    record_line: RecordLine, header: HeaderFields, general_compartments: Collection[bytes]
+    record_line: RecordLine, payload: bytes, general_compartments: Collection[bytes]
 ) -> frozenset[int] | None:
-    """Return a record's sensitivity categories, or None if its labels do not name one for each of its compartments."""
-    if not general_compartments:
-        return None
+    """Return a record's sensitivity categories, or None if its content does not explain each of its compartments.
+
+    The ledger does not say which category a sensitive compartment has, so the record is classified again.
+    """
     if record_line.compartment in general_compartments:
         return frozenset({GENERAL})
-    categories = frozenset[int]().union(*map(network_table().classes_of_label, header.labels)) - {GENERAL}
-    return categories if len(categories) == 1 + len(record_line.also) and not header.is_cut else None
+    try:
+        resource = msgspec.json.decode(payload, type=dict[str, Any])
+        (classification,) = classify([SourcedResource(None, resource)], network_table())
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return None
+    categories = frozenset(classification.classes) - {GENERAL}
+    return categories if len(categories) == 1 + len(record_line.also) else None
 
 
 def _is_hidden_by(

@@ -129,8 +129,10 @@ class FhirRequester:
 
     @property
     def cache_key(self) -> tuple[bytes, str, bytes | None]:
-        """The cache key for open charts: practitioner, purpose and application. A chart that was opened without its
-        sensitive records has a key of its own.
+        """The cache key for open charts: practitioner, purpose and application. Roles change how a chart is read, so a
+        requester whom they limit has another key.
         """
-        purpose = self.purpose if self.access.reads_sensitive_records else f"{self.purpose} general"
+        purpose = self.purpose
+        if not self.access.is_unlimited:
+            purpose += " classified" if self.access.reads_sensitive_records else " general"
         return (self.session.identity, purpose, self.application)
