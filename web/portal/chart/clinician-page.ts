@@ -66,10 +66,11 @@ class ClinicianPage extends Part {
     const source = this.#source;
     if (!source) return nothing;
     const notePath = [source.patient, ...this.path.slice(1)].join("/");
-    const actions = html`${(source.scope && source.access === "open") || source.records.length > 0 ? html`<a class="button quiet" href="#/note/${notePath}">${t("chart.note")}</a>` : nothing}
+    // A role that shows only part of the chart cannot write a note, declare an emergency or use a wider consent.
+    const actions = source.rolePurpose ? nothing : html`${(source.scope && source.access === "open") || source.records.length > 0 ? html`<a class="button quiet" href="#/note/${notePath}">${t("chart.note")}</a>` : nothing}
       <a class="button quiet" href="#/glass/${source.patient}">${t("chart.glass")}</a>`;
     const request = html`<cs-chart-death-notice .session=${this.shift.session} .patient=${source.patient}></cs-chart-death-notice>
-      <cs-chart-asking class=${source.access} .source=${source}></cs-chart-asking>`;
+      ${source.rolePurpose ? nothing : html`<cs-chart-asking class=${source.access} .source=${source}></cs-chart-asking>`}`;
     return html`<cs-chart-view .source=${source} .known=${this.#listed(source.patient)} .additions=${{ actions, notice: request }}
       @described=${this.#described}></cs-chart-view>`;
   }
