@@ -281,6 +281,12 @@ async def test_linked_accounts_share_their_alerts_and_blocks(south):
     assert "in a linked account" in json.dumps(card)
     assert [card.kind for card in await advise(doctor, first.wallet.identity, ORDERS[:1])] == ["allergy"]
 
+    # A token that may not read the link learns only that the check is incomplete.
+    narrow_token = await south.gateway.service(scope="system/AllergyIntolerance.rs system/Patient.rs")
+    cards_json = json.dumps(await settled(narrow_token, request, ["not-checked"]))
+    assert "a linked account, which was not checked" in cards_json
+    assert second.id not in cards_json
+
     await first.consent(doctor.identity, effect="deny")
     path = f"/fhir/AllergyIntolerance?patient={second.id}"
     assert (

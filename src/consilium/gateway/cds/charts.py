@@ -120,7 +120,9 @@ class ChartSource:
         charts: list[ReadableChart] = []
 
         async def open_account(account: bytes) -> Sequence[bytes] | None:
-            if account != patient and not covers_patient(requester, account):
+            if account != patient and not (
+                may_read(requester, LINK_TYPE) and covers_patient(requester, account)
+            ):
                 return None
             try:
                 async with asyncio.timeout_at(deadline_s):
@@ -193,7 +195,9 @@ class ChartSource:
         general_records = (
             {record_entry.record for record_entry, _ in details.read} - details.sensitive if details else ()
         )
-        linked_accounts = [link.other for link in await active_links(requester.session, open_chart)]
+        # Scopes and roles may hide the link, but the caller must still learn that the check is incomplete.
+        links = await active_links(requester.session, details.chart if details else open_chart)
+        linked_accounts = [link.other for link in links]
         return ReadableChart(
             cached_chart[1], gaps, cached_chart[2], frozenset(general_records), linked_accounts
         )

@@ -326,10 +326,9 @@ async def _cancel_if_unsigned(
 
 
 async def _require_draft(context: Context, request: Request) -> Draft:
-    if (draft := await _load_draft(context, request.path["id"])) is None:
+    draft = await _load_draft(context, request.path["id"])
+    if draft is None or not await _readable(context, [draft]):
         raise UNKNOWN_DRAFT(f"Task/{request.path['id']}")
-    if not await _readable(context, [draft]):
-        raise Refused("gateway.denied")
     return draft
 
 
