@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from consilium.client.events import wait_until_visible
+from consilium.client.operations.network.history import in_parts
 from consilium.client.operations.records import corrections, records as recording
 from consilium.client.operations.records.records import Imported
 from consilium.client.rpc import RpcClient
@@ -22,6 +24,7 @@ from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.classification.table import Table
 from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion, RecordDeduplicator
 from consilium.ingest.matching.fingerprints import Fingerprinter
+from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.payloads import Prepared
 from consilium.ingest.revisions import RevisionResolver
@@ -80,7 +83,11 @@ class ImportDriver:
         in_thread = (
             journal.database.compute_grouped if journal and run and run.is_small else asyncio.to_thread
         )
-        prepared, changes = await in_thread(self._compare, job, lost_ids)
+        contents: dict[bytes, bytes | None] = {}
+        prepared, changes = await in_thread(self._compare, job, lost_ids, contents, None)
+        while changes.wanted:
+            contents |= await self._read(list(changes.wanted))
+            prepared, changes = await in_thread(self._compare, job, lost_ids, contents, prepared)
         class_map = await job.open_account()
         if journal:
             for other_patient, deletions in (await journal.moves(patient, changes)).items():
@@ -104,6 +111,29 @@ class ImportDriver:
         import_result = import_result or await recording.empty_import(self._session, patient)
         return ImportOutcome(import_result, changes, linked_count, linked_late)
 
+    async def write(self, patient: bytes, changes: DeduplicationResult, class_map: ClassMap | None) -> None:
+        """Record changes that the caller has already compared with the chart. Nothing is erased.
+
+        Raises:
+            Refused: `database.*` or a ledger error.
+        """
+        await self._revisions.resolve(patient, changes, class_map, None)
+        if changes.payloads:
+            await self._anchor(patient, secrets.token_bytes(32), changes, class_map)
+        elif self._journal:
+            await self._journal.observe(patient, changes)
+
+    async def _read(self, record_ids: Sequence[bytes]) -> dict[bytes, bytes | None]:
+        """Return the content of the institution's own records, with None for those that cannot be read."""
+        read = partial(read_own_record, self._session)
+        if None in (own_records := await in_parts(record_ids, read)):
+            await wait_until_visible(self._session.rpc)  # Another process may have only just recorded one.
+            own_records = await in_parts(record_ids, read)
+        return {
+            record_id: own_record.raw if own_record is not None and own_record.resource else None
+            for record_id, own_record in zip(record_ids, own_records, strict=True)
+        }
+
     def _needs_comparison(self, job: ChartImport) -> bool:
         """Return whether the import needs fingerprints. It may need them even for an empty chart, because HL7 v2
         messages can update each other.
@@ -114,15 +144,22 @@ class ImportDriver:
             bool(job.existing_records) or any(entry.version for entry in job.bundle.entries)
         )
 
-    def _compare(self, job: ChartImport, lost_ids: Collection[bytes]) -> tuple[Prepared, DeduplicationResult]:
-        """Classify a bundle and compare it with the chart. This blocks. The chart's index stays in memory only during
-        this call.
+    def _compare(
+        self,
+        job: ChartImport,
+        lost_ids: Collection[bytes],
+        contents: Mapping[bytes, bytes | None],
+        prepared: Prepared | None,
+    ) -> tuple[Prepared, DeduplicationResult]:
+        """Classify a bundle unless it is `prepared`, and compare it with the chart. This blocks. The chart's index
+        stays in memory only during this call.
         """
         index = self._journal.index(job.patient) if self._journal else RecordIndex(job.existing_records)
-        prepared, run = job.classify(index.birth_date), job.run
+        prepared, run = prepared or job.classify(index.birth_date), job.run
         if not self._needs_comparison(job):
             return prepared, DeduplicationResult(payloads=list(prepared.payloads))
-        return prepared, self._deduplicator(job.patient, index, run.seed if run else b"").sort(
+        fingerprinter = Fingerprinter(self._session.wallet.root, job.patient)
+        return prepared, RecordDeduplicator(fingerprinter, index, run.seed if run else b"", contents).sort(
             prepared.payloads,
             job.bundle.entries,
             run.deletions if run else (),
@@ -131,20 +168,13 @@ class ImportDriver:
             lost_ids=lost_ids,
         )
 
-    def _deduplicator(self, patient: bytes, index: RecordIndex, seed: bytes = b"") -> RecordDeduplicator:
-        return RecordDeduplicator(Fingerprinter(self._session.wallet.root, patient), index, seed)
-
     async def _withdraw(self, journal: ChartJournal, patient: bytes, deletions: Sequence[Deletion]) -> None:
         """Withdraw resources from another patient's chart, whose wallet may not be available."""
         async with journal.lease(patient):
             await journal.settle(patient)
             index = await asyncio.to_thread(journal.index, patient)
-            changes = self._deduplicator(patient, index).sort((), (), deletions)
-            await self._revisions.resolve(patient, changes, None, None)
-            if changes.payloads:
-                await self._anchor(patient, secrets.token_bytes(32), changes, None)
-            else:
-                await journal.observe(patient, changes)
+            deduplicator = RecordDeduplicator(Fingerprinter(self._session.wallet.root, patient), index)
+            await self.write(patient, deduplicator.sort((), (), deletions), None)
 
     async def _anchor(
         self,

@@ -51,6 +51,9 @@ from consilium.ingest.matching.patient_matching import (
     OperatorChoice,
     PatientMatcher,
 )
+from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
+from consilium.ingest.repair.originals import plan_repair
+from consilium.ingest.repair.plan import RepairPlan
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
@@ -487,6 +490,32 @@ class Intake:
     async def correct(self, patient: bytes) -> int:
         """Apply the version replacements that an interrupted import left pending, and return their number."""
         return await self._charts.correct(patient)
+
+    async def repair(self, patient: bytes, senders: SenderProfiles, *, apply: bool) -> RepairPlan:
+        """Convert a chart's stored originals again, and return the differences. Record them if `apply` is set.
+
+        The importer's accounts must be those of this patient alone.
+
+        Raises:
+            Refused: `database.*`, `wallet.*` or a ledger error.
+        """
+        wallet = None
+        if not isinstance(self._accounts, ExternalAccount):
+            wallet = await asyncio.to_thread(self._accounts.patient, PatientKey(patient.hex()))
+            wallet = None if await self._is_claimed(wallet) else wallet
+        async with self._lease(patient):
+            await self._charts.catch_up(patient, wallet)
+            index = await asyncio.to_thread(self._charts.index, patient)
+            plan = await plan_repair(self._session, patient, index, self._classifier, senders)
+            if apply and plan.differences:
+                class_map = None
+                if wallet is not None:
+                    await writing.invite(Session(self._rpc, self._genesis, wallet), self._session.identity)
+                    class_map = await recording.class_map_from(self._session, wallet)
+                await self._classifier.note_found(patient, plan.sensitive_records())
+                await self._classifier.note_served_ids(patient, plan.changes)
+                await self._driver.write(patient, plan.changes, class_map)
+        return plan
 
     def _match(self, file: ValidatedFile) -> tuple[MatchedPatient, Wallet | ExternalAccount]:
         owner = self._matcher.owner(file)

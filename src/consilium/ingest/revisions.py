@@ -29,7 +29,7 @@ from consilium.contracts.kernel.classes import GENERAL, RESTRICTED, SENSITIVE
 from consilium.contracts.records import records
 from consilium.contracts.writing.corrections import VERSIONS, VERSIONS_MAX
 from consilium.ingest.classification.classifier import classify
-from consilium.ingest.classification.links import SourcedResource
+from consilium.ingest.classification.links import SourcedResource, links_of
 from consilium.ingest.classification.table import Table
 from consilium.ingest.matching.deduplication import DeduplicationResult, RecordCopy, UnresolvedChange
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Withdrawal, parse
@@ -103,7 +103,11 @@ class RevisionResolver:
         ):
             if fingerprint.record in predecessors_by_id:
                 changes.payloads[position] = await self._protected(
-                    payload, fingerprint, predecessors_by_id[fingerprint.record], class_map
+                    payload,
+                    fingerprint,
+                    predecessors_by_id[fingerprint.record],
+                    class_map,
+                    keeps_content=fingerprint.record in changes.completed,
                 )
         for copy in changes.copies:
             await self._copy(
@@ -219,18 +223,23 @@ class RevisionResolver:
         fingerprint: RecordFingerprint,
         predecessor: _Predecessor,
         class_map: ClassMap | None,
+        *,
+        keeps_content: bool,
     ) -> Payload:
         """Return a new version's payload with the sensitivity categories that it must inherit from the previous
-        version.
+        version. If it keeps some of that version's content, it inherits all of them.
         """
         own_categories, inherited_categories = (
             set(payload.classes) - {GENERAL},
             set(_categories(predecessor, class_map)) - {GENERAL},
         )
         is_exact = class_map is not None and 1 + len(predecessor.record.also) < len(SENSITIVE)
-        if inherited_categories <= own_categories or (own_categories and not is_exact):
+        if inherited_categories <= own_categories:
             return payload
-        if (previous_record := await read_own_record(self._session, predecessor.identifier)) is not None:
+        if (
+            not keeps_content
+            and (previous_record := await read_own_record(self._session, predecessor.identifier)) is not None
+        ):
             resource = previous_record.resource
             if fingerprint.essence or "meta" not in parse(payload.raw):
                 # This source cannot say that a label is removed, so the old labels still apply.
@@ -242,11 +251,12 @@ class RevisionResolver:
                 standalone_classification.classes != (GENERAL,)
                 and RESTRICTED_LABEL in previous_record.header.labels
             )
-            inherited_categories = (
-                inherited_categories - set(standalone_classification.classes)
-                if is_exact or not has_reason
-                else set()
-            )
+            # If the compartments do not reveal the categories, any link may have been the reason for one.
+            may_be_linked = fingerprint.kind != "DocumentReference" and links_of(resource, self._table)
+            if is_exact:
+                inherited_categories -= set(standalone_classification.classes)
+            elif (has_reason or own_categories) and not may_be_linked:
+                inherited_categories = set()
         if inherited_categories <= own_categories:
             return payload
         classes = tuple(sorted(own_categories | inherited_categories))

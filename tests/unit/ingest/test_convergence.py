@@ -194,8 +194,9 @@ async def test_every_history_of_imports_ends_with_the_same_chart(opened, monkeyp
                 f"Observation?patient={sources.account(patient).hex()}&status:not=entered-in-error"
             )
             assert sorted(one["valueQuantity"]["value"] for one in served) == expected
-        assert await sources.codes("AllergyIntolerance") == ["2670", "723", "7980"]
+        assert await sources.codes("AllergyIntolerance") == ["1191", "2670", "723", "7980"]
         reports = [one["status"] for _, one in await sources.chart("DiagnosticReport")]
         assert sorted(reports) == ["corrected", "final", "final"]
         assert len(await sources.chart("Encounter")) == 1
-        assert ReviewQueue(sources.database).totals().open == 0
+        notices = {item.description.label.split()[0] for item in ReviewQueue(sources.database).page()}
+        assert notices <= {"AllergyIntolerance"}  # A later list may have omitted one.

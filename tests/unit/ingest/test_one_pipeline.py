@@ -6,16 +6,18 @@ import asyncio
 import base64
 import json
 import shutil
+from unittest.mock import AsyncMock
 
 import pytest
 
 from consilium.client.operations.records import corrections, erasure, records as recording
 from consilium.client.operations.records.erasure import erasures_of
 from consilium.client.session import Session
-from consilium.contracts.kernel.classes import ADOLESCENT, HIV
+from consilium.contracts.kernel.classes import ADOLESCENT, HIV, RESTRICTED
 from consilium.contracts.writing.corrections import VERSIONS_MAX
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.driver import ImportDriver
+from consilium.ingest.intake import Intake
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.matching.tables import CATEGORIES, FINGERPRINTS
 from consilium.ingest.queue import import_leases
@@ -271,6 +273,41 @@ async def test_an_update_keeps_sensitivity_categories_from_a_linked_order_and_th
         ] * 2
 
 
+async def test_an_update_keeps_a_linked_category_that_the_compartments_do_not_reveal(sources, monkeypatch):
+    """An import without the patient's wallet puts a sensitive record into every sensitive compartment."""
+    order = {
+        "resourceType": "ServiceRequest",
+        "id": "order",
+        "meta": HIV_LABEL,
+        "status": "active",
+        "intent": "order",
+        "subject": {"reference": "Patient/p100"},
+    }
+    label = {"security": [HIV_LABEL["security"][0] | {"code": "PSY"}]}
+    linked = observation("a", 1, 1, meta=label, basedOn=[{"reference": "ServiceRequest/order"}])
+    await sources.connector(NORA)
+    await sources.drain()
+    with monkeypatch.context() as patch:
+        patch.setattr(Intake, "_prepare_account", AsyncMock(return_value=None))
+        await sources.file(export(NORA, order, linked))
+    await sources.drain()
+    forget_records(sources)
+    await sources.file(export(NORA, observation("a", 2, 2)))
+    ((line, _),) = await sources.chart("Observation")
+    assert await categories(sources, line) == {RESTRICTED}
+
+
+async def test_a_post_that_reuses_a_urn_and_an_id_creates_another_resource(sources):
+    await sources.connector(NORA)
+    await sources.drain()
+    own_id = "7c1e0d52-3b1a-4f6e-9a55-0d2f6b8c1a02"
+    for value in (1, 2):
+        await sources.connector(
+            Change(f"urn:uuid:{own_id}", json.dumps(by_account(sources, own_id, value)).encode())
+        )
+    assert await sources.values() == [1, 2]
+
+
 async def test_records_missing_from_the_journal_are_not_duplicated(sources):
     await sources.file(export(NORA, observation("a", 1, 1), observation("b", 2, 1)))
     await sources.drain()
@@ -396,7 +433,7 @@ async def test_hl7_versions_are_ordered_as_the_sender_states(sources, route):
     await send(allergies(8, "PHARMACY", "7980", "1191"), allergies(9, "DIET", "2670"))
     assert await sources.codes("AllergyIntolerance") == ["1191", "2670", "7980"]
     await send(allergies(11, "PHARMACY", "7980"), allergies(10, "PHARMACY", "1191", "723"))
-    assert await sources.codes("AllergyIntolerance") == ["2670", "7980"]
+    assert await sources.codes("AllergyIntolerance") == ["1191", "2670", "723", "7980"]
     assert await erasures_of(sources.session, sources.account()) == []
 
 

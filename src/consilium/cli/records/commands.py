@@ -12,6 +12,7 @@ MODULES: Final = {
     "status_command": ("status",),
     "read": ("read",),
     "move": ("move",),
+    "repair": ("repair",),
     "writing": ("order", "confirm", "hide", "correct"),
     "files": ("send", "contribute"),
 }

@@ -42,6 +42,7 @@ from consilium.ingest.validation.demographics import (
 from consilium.ingest.validation.patient_identifiers import is_placeholder_number
 from consilium.ingest.validation.problems import Problem, refuse
 from consilium.ingest.validation.source_versions import SourceVersion
+from consilium.ingest.validation.statements import statement_of
 from consilium.ledger.errors import Refused
 
 DIFFERENCES_MAX: Final = 1
@@ -50,7 +51,7 @@ DIFFERENCES_MAX: Final = 1
 _AGAIN: Final = "again"
 _SHARED_LISTS: Final = ("allergies", "diagnoses")
 """The lists for which release ef180154 stored the entries of all sending applications together. `_continued_lists`
-handles them.
+handles the diagnoses, and no list withdraws another's allergies.
 """
 _NO_BASE: Final = uuid.UUID(int=0)
 
@@ -209,7 +210,12 @@ class _Message:
         keys_by_topic = {resource_key.topic: resource_key for resource_key in keys}
         retractions_by_reference = {
             reference: Change(
-                reference, None, reference in erroneous_references, version=versions_by_reference[reference]
+                reference,
+                None,
+                reference in erroneous_references,
+                version=versions_by_reference[reference]._replace(
+                    statement=statement_of(resources_by_reference[reference].value)
+                ),
             )
             for reference in erroneous_references | removed_references
         }

@@ -1,8 +1,8 @@
 """Decide what a patient's incoming resources and deletions change in the chart, whatever their source.
 
 An EHR exports the whole chart each time. A record with known content is skipped, and new content under a known name
-becomes a new version, unless `ordering` finds that it is older. A report or list that arrives completely withdraws the
-members that it lacks.
+becomes a new version, unless `ordering` finds that it is older or `conflicts` finds that it is a different fact. A
+corrected report or a diagnosis list withdraws the members that it lacks.
 
 A name identifies a record only if it is a sender's key, a URL or an id of at least LASTING_ID_CHARS. Two systems may
 both have an `Observation/7`, so both records are kept and the operator is warned.
@@ -10,15 +10,24 @@ both have an `Observation/7`, so both records are kept and the operator is warne
 
 from __future__ import annotations
 
-import json
-import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
+from consilium.client.crypto.envelope import LABELS_MAX
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import new_id
+from consilium.contracts.kernel.classes import GENERAL
 from consilium.ingest.matching import order_status, retimed_corrections
+from consilium.ingest.matching.conflicts import (
+    BOTH_STAY,
+    COMPARED_MAX,
+    UNCERTAIN_TARGET,
+    Conflicts,
+    sibling_id,
+)
 from consilium.ingest.matching.conversions import obsolete_conversions, overlap, pair_conversions
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
@@ -27,16 +36,21 @@ from consilium.ingest.matching.fingerprints import (
     Withdrawal,
     derived_references,
     is_address,
+    is_replacing_original,
     parse,
 )
 from consilium.ingest.matching.order_numbers import outdated_duplicates
 from consilium.ingest.matching.ordering import is_deleted_by, supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions, last_record
+from consilium.ingest.matching.relinking import relinked, renamed
 from consilium.ingest.matching.report_results import listed_results, with_results
-from consilium.ingest.matching.reused_urns import false_duplicates
+from consilium.ingest.matching.reused_urns import UrnEntry, new_urns
 from consilium.ingest.matching.series import only_measurement, settled_preliminaries
+from consilium.ingest.validation import partial_updates, statements
 from consilium.ingest.validation.bundle import Entry
 from consilium.ingest.validation.conditions import Condition
+from consilium.ingest.validation.partial_updates import DEATH
+from consilium.ingest.validation.periods import data_period
 from consilium.ingest.validation.sender_addresses import base_in
 from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.errors import Refused
@@ -45,7 +59,14 @@ LASTING_ID_CHARS: Final = 20
 
 _UNCONDITIONAL: Final = Condition()
 _UNVERSIONED: Final = SourceVersion()
-_REFERENCE: Final = re.compile(rb'("reference"\s*:\s*)("[^"\\]*")')
+_OMITTED_ALLERGY: Final = (
+    "The sender's latest allergy list omits this allergy. It stays in the chart. If it no longer applies, ask the "
+    "sender to delete it or to mark it as inactive."
+)
+_UNKNOWN_PARENT: Final = (
+    "The message replaces a document that the chart does not have from this sender. If the chart has that document "
+    "under another number, both are current. Ask the sender to cancel the earlier one."
+)
 
 
 _Pair = tuple[Versions, RecordFingerprint]
@@ -99,6 +120,8 @@ class DeduplicationResult:
         restored: The number of known resources that are recorded again, because no node has their envelopes.
         moved: The number of resources that were withdrawn from another patient's chart.
         unwithdrawn: The number of resources that only an erasure can withdraw, and that stay in the chart.
+        completed: The new versions that keep content from their previous version, and therefore its categories.
+        wanted: The records whose content the comparison needs. The caller must read them and compare again.
     """
 
     payloads: list[Payload] = field(default_factory=list)
@@ -119,6 +142,8 @@ class DeduplicationResult:
     restored: int = 0
     moved: int = 0
     unwithdrawn: int = 0
+    completed: set[bytes] = field(default_factory=set)
+    wanted: set[bytes] = field(default_factory=set)
 
     def drop(self, record_ids: Collection[bytes]) -> int:
         """Remove the payloads and withdrawals with these ids, and return the number of those payloads."""
@@ -193,6 +218,8 @@ class _Incoming(NamedTuple):
     new: RecordFingerprint
     condition: Condition
     version: SourceVersion
+    is_created: bool = False
+    """Whether a client created it under a URN at the FHIR endpoint, so that its own id identifies nothing."""
 
     @property
     def resource(self) -> Mapping[str, Any]:
@@ -203,10 +230,23 @@ class _Incoming(NamedTuple):
 class RecordDeduplicator:
     """Compares one batch with a patient's chart, and adds its changes to `index`. This is CPU-heavy and does no I/O.
 
-    If `seed` is given, the ids that it assigns are the same whenever the batch is retried.
+    If `seed` is given, the ids that it assigns are the same whenever the batch is retried. `contents` has the records
+    that an earlier comparison wanted, with None for those that cannot be read.
     """
 
-    def __init__(self, fingerprinter: Fingerprinter, index: RecordIndex, seed: bytes = b"") -> None:
+    def __init__(
+        self,
+        fingerprinter: Fingerprinter,
+        index: RecordIndex,
+        seed: bytes = b"",
+        contents: Mapping[bytes, bytes | None] | None = None,
+    ) -> None:
+        self._contents = contents or {}
+        self._added_payloads: dict[bytes, Payload] = {}
+        self._conflicts = Conflicts(fingerprinter, index, self._resource)
+        self._rival_ids: set[bytes] = set()
+        self._protected_resources: set[int] = set()
+        """The resources that a correction may not have meant, so that this batch must not withdraw them."""
         self._fingerprinter = fingerprinter
         self._index = index
         self._seed = seed
@@ -220,6 +260,7 @@ class RecordDeduplicator:
         """
         self._lost_ids: set[bytes] = set()
         self._false_duplicates: set[bytes] = set()
+        """The entries with a new URN, which must be recorded even if the chart has their content."""
         self._by_identifier: dict[bytes, dict[int, Versions]] = {}
 
     def sort(
@@ -251,11 +292,8 @@ class RecordDeduplicator:
         if any(arrival.condition.unless or arrival.condition.instead for arrival in arrivals):
             for versions in self._index.resources:
                 self._index_identifiers(versions)
-        self._false_duplicates = false_duplicates(
-            [(arrival.new, arrival.payload.raw) for arrival in arrivals],
-            {arrival.new.record for arrival in arrivals if _has_identity(arrival)},
-            self._index,
-        )
+        arrivals = self._with_unique_urns(arrivals)
+        self._report_unknown_parents(arrivals)
         source_versions = [
             *(arrival.version for arrival in arrivals),
             *(deletion.version for deletion in deletions if deletion.version),
@@ -265,6 +303,7 @@ class RecordDeduplicator:
             self._note_statuses(source_versions),
         )
         self._restore_serial_results(arrivals)
+        self._rival_ids = _rival_results(arrivals, replaced_groups)
         replacements_by_group = {
             self._fingerprinter.mark("group", name): (position, arrival.version)
             for position, arrival in enumerate(arrivals)
@@ -280,9 +319,10 @@ class RecordDeduplicator:
             ):
                 self._skip(arrival, None, is_older=True)
             elif arrival.new.kind == "DiagnosticReport" and arrival.new.group:
-                reports.append((arrival, pairs.get(position)))
+                reports.append(position)
             else:
-                self._record_or_skip(self._with_latest_status(arrival), pairs.get(position))
+                self._place(arrivals, position, pairs)
+                self._record_or_skip(self._with_latest_status(arrivals[position]), pairs.get(position))
         self._change_statuses(changed_orders)
         for deletion in deletions:
             self._delete(deletion)
@@ -292,18 +332,20 @@ class RecordDeduplicator:
                 _empty_fingerprint(sent_ms=final_result.sent_ms, sequence=final_result.sequence), versions
             )
         self._replace_retimed("Observation")
-        self._record_reports(reports, arrivals, deletions)
+        self._record_reports(reports, pairs, arrivals, deletions)
         self._withdraw_omitted(replaced_groups)
+        self._review_omitted_allergies(source_versions)
         self._replace_retimed("DiagnosticReport")
-        for (sent_ms, sequence), versions in outdated_duplicates(self._index):
-            self._withdraw(_empty_fingerprint(sent_ms=sent_ms, sequence=sequence), versions)
+        for newer_versions, older_versions in outdated_duplicates(self._index):
+            self._replace_under_alias(newer_versions, older_versions)
         for versions in obsolete_conversions([arrival.new for arrival in arrivals], self._index.resources):
             if id(versions) not in self._batch_resources:
                 self._withdraw(_empty_fingerprint(), versions)
         if self._renamed:
+            new_names = {name: self._final_name(name) for name in self._renamed}
             payloads_with_fingerprints = zip(changes.payloads, changes.fingerprints, strict=True)
             changes.payloads = [
-                self._relinked(payload) if fingerprint.essence else payload
+                relinked(payload, new_names) if fingerprint.essence else payload
                 for payload, fingerprint in payloads_with_fingerprints
             ]
         return changes
@@ -323,6 +365,7 @@ class RecordDeduplicator:
                     fingerprint,
                     condition or _UNCONDITIONAL,
                     version or _UNVERSIONED,
+                    entry is not None and bool(entry.record) and payload.header.full_url.startswith("urn:"),
                 )
             )
         source_by_reference = {
@@ -331,18 +374,55 @@ class RecordDeduplicator:
             if arrival.new.is_original
             for reference in derived_references(arrival.resource)
         }
+        replacing_sources = {
+            arrival.new.source
+            for arrival in arrivals
+            if arrival.new.is_original
+            and arrival.version is _UNVERSIONED
+            and is_replacing_original(arrival.resource)
+        }
         for position, arrival in enumerate(arrivals):
             if source := source_by_reference.get(arrival.new.reference):
                 if arrival.new.essence and not arrival.new.is_original:
                     fingerprint = arrival.new._replace(source=source)
                 else:
                     fingerprint = self._fingerprinter.converted(arrival.new, arrival.resource, source)
-                arrivals[position] = arrival._replace(new=fingerprint)
+                is_update = arrival.version.is_update or source in replacing_sources
+                arrivals[position] = arrival._replace(
+                    new=fingerprint, version=arrival.version._replace(is_update=is_update)
+                )
         flagged_fingerprints = retimed_corrections.flag_corrections([arrival.new for arrival in arrivals])
         return [
             arrival if fingerprint is arrival.new else arrival._replace(new=fingerprint)
             for arrival, fingerprint in zip(arrivals, flagged_fingerprints, strict=True)
         ]
+
+    def _with_unique_urns(self, arrivals: list[_Incoming]) -> list[_Incoming]:
+        entries = [
+            UrnEntry(
+                arrival.new, arrival.payload.raw, _has_identity(arrival) or bool(arrival.condition.unless)
+            )
+            for arrival in arrivals
+        ]
+        if not (urns := new_urns(entries, self._index)):
+            return arrivals
+        known_references = {version.reference for versions in self._index.resources for version in versions}
+        for position, arrival in enumerate(arrivals):
+            payload = relinked(arrival.payload, urns)
+            if urn := urns.get(arrival.new.reference):
+                payload = renamed(payload, "", urn)
+                if urn not in known_references:
+                    self._false_duplicates.add(arrival.new.record)
+            if payload is not arrival.payload:
+                arrivals[position] = self._with_payload(arrival, payload)
+        return arrivals
+
+    def _with_payload(self, arrival: _Incoming, payload: Payload) -> _Incoming:
+        """Return an incoming resource after its name or its references have changed."""
+        own = self._fingerprinter.of(arrival.new.record, payload.header, parse(payload.raw))
+        name = arrival.new.name if arrival.new.name == arrival.new.key else own.name
+        fingerprint = arrival.new._replace(name=name, content=own.content, reference=own.reference)
+        return arrival._replace(payload=payload, new=fingerprint)
 
     def _pair_conversions(self, arrivals: Sequence[_Incoming]) -> dict[int, _Pair]:
         """Match resources converted from another format with the chart's records from earlier conversions.
@@ -394,15 +474,19 @@ class RecordDeduplicator:
                 [fingerprint.updated_ms, *(old_version.updated_ms for old_version in versions[-1:])]
             )
             return self._add(arrival._replace(new=fingerprint._replace(updated_ms=updated_ms)), versions)
-        if fingerprint.sent_ms and (fingerprint.sent_ms, fingerprint.sequence) < self._index.replaced.get(
-            fingerprint.group, (0, 0)
-        ):
+        if self._is_replaced(fingerprint):
             if pair is not None:  # An earlier release kept this version beside the one that replaced it.
                 self._withdraw(_empty_fingerprint(), versions)
             return self._skip(arrival, last_record(versions), is_older=True)
         if pair is not None and pair[1] is not versions[-1] and fingerprint.source == pair[1].source:
             return self._skip(arrival, last_record(versions), is_older=True)
         return self._compare(arrival, versions, is_paired=pair is not None)
+
+    def _is_replaced(self, fingerprint: RecordFingerprint) -> bool:
+        """Return whether a later message has replaced the whole report or list of an incoming resource."""
+        if not fingerprint.sent_ms or fingerprint.record in self._rival_ids:
+            return False
+        return fingerprint.sent_at < self._index.replaced.get(fingerprint.group, (0, 0))
 
     def _compare(self, arrival: _Incoming, versions: Versions, *, is_paired: bool) -> None:
         fingerprint, changes = arrival.new, self._changes
@@ -429,6 +513,16 @@ class RecordDeduplicator:
         is_newer = (is_paired and fingerprint.source == newest_version.source) or supersedes(
             fingerprint, versions
         )
+        if (
+            fingerprint.essence
+            and fingerprint.essence != newest_version.essence
+            and not _is_retracted(newest_version)
+        ):
+            if is_newer:
+                arrival = self._completed(arrival, newest_version)
+            elif (late_death := self._with_late_death(arrival, versions)) is not None:
+                arrival, is_newer = late_death, True
+            fingerprint = arrival.new
         is_same = fingerprint.content == newest_version.content or (
             bool(fingerprint.essence)
             and fingerprint.essence == newest_version.essence
@@ -461,8 +555,9 @@ class RecordDeduplicator:
 
     def _record_reports(
         self,
-        reports: Sequence[tuple[_Incoming, _Pair | None]],
-        arrivals: Sequence[_Incoming],
+        reports: Sequence[int],
+        pairs: dict[int, _Pair],
+        arrivals: list[_Incoming],
         deletions: Sequence[Deletion],
     ) -> None:
         """Record the senders' reports, each with all of its current results. Withdraw a report that has no results
@@ -473,9 +568,10 @@ class RecordDeduplicator:
         versions_by_reference = {
             arrival.new.reference: self._index.find(arrival.new.key, arrival.new.name) for arrival in arrivals
         }
-        versions_by_reference |= {
-            deletion.reference: self._deleted_versions(deletion) for deletion in deletions
-        }
+        for deletion in deletions:
+            versions = self._deleted_versions(deletion)
+            targets = self._retracted_resources(deletion, versions) if versions else []
+            versions_by_reference[deletion.reference] = next(iter(targets), versions)
         retracted_references = {
             name
             for name, versions in versions_by_reference.items()
@@ -488,7 +584,9 @@ class RecordDeduplicator:
                 results_by_group.setdefault(newest_version.group, {})[newest_version.key] = (
                     newest_version.reference
                 )
-        for arrival, pair in reports:
+        for position in reports:
+            self._place(arrivals, position, pairs)
+            arrival, pair = arrivals[position], pairs.get(position)
             members, listed_references = (
                 results_by_group.get(arrival.new.group, {}),
                 listed_results(arrival.resource),
@@ -570,6 +668,7 @@ class RecordDeduplicator:
         changes.payloads.append(arrival.payload)
         changes.fingerprints.append(fingerprint)
         self._added_ids.add(fingerprint.record)
+        self._added_payloads[fingerprint.record] = arrival.payload
         self._index.add(fingerprint, versions)
         indexed_versions = self._index.find(fingerprint.record)
         self._batch_resources.add(id(indexed_versions))
@@ -609,17 +708,13 @@ class RecordDeduplicator:
         self._added_ids.add(fingerprint.record)
         self._index.add(fingerprint, versions)
 
-    def _relinked(self, payload: Payload) -> Payload:
-        """Make a converted resource's references to skipped resources point to the records in the chart."""
-
-        def relink(match: re.Match[bytes]) -> bytes:
-            name, visited_names = match[2][1:-1].decode(), set()
-            while name in self._renamed and name not in visited_names:
-                visited_names.add(name)
-                name = self._renamed[name]
-            return match[1] + json.dumps(name).encode() if visited_names else match[0]
-
-        return replace(payload, raw=_REFERENCE.sub(relink, payload.raw))
+    def _final_name(self, reference: str) -> str:
+        """Return the reference of the record in the chart that stands for a skipped resource."""
+        visited_names = set()
+        while reference in self._renamed and reference not in visited_names:
+            visited_names.add(reference)
+            reference = self._renamed[reference]
+        return reference
 
     def _copy(self, old_version: RecordFingerprint, versions: Versions, status: str = "") -> None:
         """Add a new version of a resource with the content of `old_version`, which is on the ledger."""
@@ -632,6 +727,183 @@ class RecordDeduplicator:
         self._changes.history[fingerprint.record] = [version for version in versions if version.record]
         self._added_ids.add(fingerprint.record)
         self._index.add(fingerprint, versions)
+
+    # --- different facts under one key --------------------------------------------------------------------------------
+
+    def _place(self, arrivals: list[_Incoming], position: int, pairs: dict[int, _Pair]) -> None:
+        """Give an incoming resource the name of a sibling if it must not replace the record that has its key."""
+        arrival = arrivals[position]
+        new = arrival.new
+        if (
+            not new.essence
+            or new.kind not in statements.TYPES
+            or new.is_original
+            or arrival.condition.is_update
+        ):
+            return
+        versions = pairs[position][0] if position in pairs else self._versions_of(arrival)
+        paired = pairs[position][1] if position in pairs else None
+        # A conversion of the same original, or a record that a faulty converter garbled, is not a different fact.
+        if not versions or (paired is not None and (paired.source == new.source or paired.successor)):
+            return
+        if self._is_replaced(new):
+            return
+        family = self._conflicts.family(versions, new.key, new.reference)
+        placement = self._conflicts.place(
+            new, statements.statement_of(arrival.resource), arrival.version, family
+        )
+        for sibling in placement.also_replaces:
+            self._withdraw(_empty_fingerprint(sent_ms=new.sent_ms, sequence=new.sequence), sibling)
+        if placement.versions is versions:
+            return
+        pairs.pop(position, None)
+        self._protected_resources.update(map(id, family))
+        number = next(
+            (at for at, member in enumerate(family, 1) if member is placement.versions), len(family) + 1
+        )
+        key, resource_id = self._conflicts.sibling_key(new.key, number), sibling_id(new.reference, number)
+        if placement.versions and number > len(family):  # It is another entry of the same list.
+            key, resource_id = placement.versions[-1].key, sibling_id(placement.versions[-1].key.hex(), 1)
+        arrivals[position] = arrival._replace(
+            new=new._replace(
+                key=key, name=key if new.name == new.key else new.name, alias=b"", lacks_original=False
+            ),
+            version=arrival.version._replace(former=""),
+        )
+        if "id" in arrival.resource:
+            self._rename(arrivals, position, resource_id)
+        if placement.problem:
+            self._report(arrivals[position].new.name, new, placement.problem)
+
+    def _rename(self, arrivals: list[_Incoming], position: int, resource_id: str) -> None:
+        """Give an incoming resource another id, and change the batch's references to it."""
+        arrival = arrivals[position]
+        header = arrival.payload.header
+        full_url = header.full_url.removesuffix(header.resource_id) + resource_id if header.full_url else ""
+        arrivals[position] = self._with_payload(arrival, renamed(arrival.payload, resource_id, full_url))
+        new_names = {arrival.new.reference: arrivals[position].new.reference}
+        for other_position, other in enumerate(arrivals):
+            if (payload := relinked(other.payload, new_names)) is not other.payload:
+                arrivals[other_position] = self._with_payload(other, payload)
+        self._changes.payloads = [relinked(payload, new_names) for payload in self._changes.payloads]
+
+    def _replace_under_alias(self, newer_versions: Versions, older_versions: Versions) -> None:
+        """Withdraw the version under an order's other number, unless it is a final result with another value."""
+        newer, older = newer_versions[-1], older_versions[-1]
+        is_corrected = newer.stage >= Stage.CORRECTED or newer.group in self._index.replaced
+        if older.kind in statements.RESULTS and older.stage is not Stage.PRELIMINARY and not is_corrected:
+            if self._batch_resources.isdisjoint((id(newer_versions), id(older_versions))):
+                return
+            old, new = (statements.statement_of(self._resource(version) or {}) for version in (older, newer))
+            if old.name and old != new:
+                self._report(newer.name, newer, BOTH_STAY)
+                return
+        sent_ms, sequence = max(newer.sent_at, older.sent_at)
+        self._withdraw(_empty_fingerprint(sent_ms=sent_ms, sequence=sequence), older_versions)
+
+    def _report(self, key: bytes, version: RecordFingerprint, reason: str) -> None:
+        label = f"{version.kind} {version.record.hex()}".strip()
+        self._changes.unresolved.append(UnresolvedChange(key + reason.encode(), label, reason))
+
+    def _report_unknown_parents(self, arrivals: Sequence[_Incoming]) -> None:
+        for arrival in arrivals:
+            if not (parent := self._fingerprinter.mark("group", arrival.version.parent)):
+                continue
+            stored = (versions[-1] for versions in self._index.resources if versions)
+            incoming = (other.new for other in arrivals if other.new.source != arrival.new.source)
+            if all(version.group != parent for version in (*stored, *incoming)):
+                self._report(parent, arrival.new, _UNKNOWN_PARENT)
+
+    def _review_omitted_allergies(self, source_versions: Sequence[SourceVersion]) -> None:
+        """Report the allergies that a later list omits. Withdraw only entries such as "No known allergies"."""
+        list_times: dict[bytes, tuple[int, int]] = {}
+        for version in source_versions:
+            for group in (self._fingerprinter.mark("group", name) for name in version.lists):
+                list_times[group] = max(list_times.get(group, (0, 0)), (version.sent_ms, version.message_ms))
+        for versions in filter(None, self._index.resources if list_times else ()):
+            newest = versions[-1]
+            if (list_time := list_times.get(newest.group)) is None or _is_retracted(newest):
+                continue
+            if newest.sent_at > list_time or (
+                newest.sent_at == list_time and id(versions) in self._batch_resources
+            ):
+                continue
+            resource = self._resource(newest) or {}
+            if statements.names_no_allergen(resource):
+                self._withdraw(_empty_fingerprint(sent_ms=list_time[0], sequence=list_time[1]), versions)
+            elif resource and not statements.is_inactive(resource):
+                self._report(newest.key, newest, _OMITTED_ALLERGY)
+
+    # --- empty fields -------------------------------------------------------------------------------------------------
+
+    def _completed(self, arrival: _Incoming, previous: RecordFingerprint) -> _Incoming:
+        """Return a new version with the elements of the previous version that its message left empty."""
+        new, version = arrival.new, arrival.version
+        elements = [DEATH] if new.kind == "Patient" else []
+        if new.key:
+            is_whole = new.kind == "DiagnosticReport" and (
+                version.is_update or version.group in version.replaces
+            )
+            elements = [] if is_whole else partial_updates.kept_elements(new.kind, version.cleared)
+        # A preliminary text is not final, and an earlier conversion of the same original may be wrong.
+        is_obsolete = previous.stage is Stage.PRELIMINARY or (
+            not previous.key and previous.source == new.source
+        )
+        if not elements or is_obsolete or _is_retracted(new) or (old := self._content(previous)) is None:
+            return arrival
+        if statements.statement_of(arrival.resource).conflicts_with(statements.statement_of(parse(old))):
+            return arrival
+        raw = partial_updates.completed(arrival.payload.raw, old, elements)
+        return arrival if raw is arrival.payload.raw else self._combined(arrival, raw, previous)
+
+    def _with_late_death(self, arrival: _Incoming, versions: Versions) -> _Incoming | None:
+        """Return the current Patient with the death that an older message reports, unless a version has settled it."""
+        resource, newest = arrival.resource, versions[-1]
+        has_died = resource.get("deceasedBoolean") is True or "deceasedDateTime" in resource
+        if not has_died or (current := self._content(newest)) is None:
+            return None
+        stored_resources = [
+            self._resource(version) for version in versions[-COMPARED_MAX:] if version.content
+        ]
+        if any(partial_updates.has_element(stored or {}, DEATH) for stored in stored_resources):
+            return None
+        raw = partial_updates.completed(current, arrival.payload.raw, [DEATH])
+        times = arrival.new._replace(
+            sent_ms=newest.sent_ms, sequence=newest.sequence, updated_ms=newest.updated_ms
+        )
+        return self._combined(arrival._replace(new=times), raw, newest)
+
+    def _combined(self, arrival: _Incoming, raw: bytes, previous: RecordFingerprint) -> _Incoming:
+        """Return an incoming resource whose content, `raw`, comes partly from its previous version."""
+        arrival = self._rewritten(arrival, raw)
+        payload, period = arrival.payload, data_period(arrival.resource)
+        header, classes = payload.header, payload.classes
+        if period is not None:
+            header = msgspec.structs.replace(
+                header, period_start_ms=period.start_ms, period_end_ms=period.end_ms
+            )
+        if (earlier := self._added_payloads.get(previous.record)) is not None and earlier.classes != (
+            GENERAL,
+        ):
+            classes = tuple(sorted({*classes, *earlier.classes} - {GENERAL}))
+            labels = tuple(dict.fromkeys((*earlier.header.labels, *header.labels[1:])))
+            header = msgspec.structs.replace(
+                header, labels=labels[:LABELS_MAX], is_cut=header.is_cut or len(labels) > LABELS_MAX
+            )
+        self._changes.completed.add(arrival.new.record)
+        return arrival._replace(payload=replace(payload, header=header, classes=classes))
+
+    def _content(self, version: RecordFingerprint) -> bytes | None:
+        """Return a version's bytes, or None if they are unreadable or the caller has yet to read them."""
+        if version.record in self._added_payloads:
+            return self._added_payloads[version.record].raw
+        if version.record and version.record not in self._contents and version.record not in self._added_ids:
+            self._changes.wanted.add(version.record)
+        return self._contents.get(version.record)
+
+    def _resource(self, version: RecordFingerprint) -> Mapping[str, Any] | None:
+        raw = self._content(version)
+        return None if raw is None else parse(raw)
 
     # --- status changes -----------------------------------------------------------------------------------------------
 
@@ -760,6 +1032,7 @@ class RecordDeduplicator:
             if (
                 newest_version.group in replaced_groups
                 and id(versions) not in self._batch_resources
+                and id(versions) not in self._protected_resources
                 and resource_type in (None, newest_version.kind)
             ):
                 sent_ms, sequence = replaced_groups[newest_version.group]
@@ -787,14 +1060,28 @@ class RecordDeduplicator:
             withdrawal=Withdrawal.ERASED if deletion.is_error else Withdrawal.WITHDRAWN,
         )
         if versions := self._deleted_versions(deletion):
-            self._withdraw(withdrawal, versions)
-            self._batch_resources.add(id(versions))
+            targets = self._retracted_resources(deletion, versions)
+            if not targets:
+                self._report(name_hash + version.statement.name.encode(), versions[-1], UNCERTAIN_TARGET)
+            for target in targets:
+                self._withdraw(withdrawal, target)
+            self._batch_resources.update(map(id, (versions, *targets)))
         elif deletion.record:
             self._withdraw(
                 withdrawal, [withdrawal._replace(record=deletion.record, withdrawal=Withdrawal.NONE)]
             )
         elif withdrawal.sent_ms:
             self._observe(withdrawal._replace(updated_ms=withdrawal.sent_ms))
+
+    def _retracted_resources(self, deletion: Deletion, versions: Versions) -> list[Versions]:
+        """Return those of a resource and its siblings that a deletion means."""
+        version = deletion.version or _UNVERSIONED
+        if not version.key or versions[-1].kind not in statements.TYPES:
+            return [versions]
+        family = self._conflicts.family(
+            versions, self._fingerprinter.mark("key", version.key), deletion.reference
+        )
+        return self._conflicts.retraction_targets(version.statement, version, family)
 
     def _deleted_versions(self, deletion: Deletion) -> Versions:
         """Return the known versions of the resource that a deletion names."""
@@ -904,6 +1191,23 @@ def _is_retracted(fingerprint: RecordFingerprint) -> bool:
     return bool(fingerprint.withdrawal) or fingerprint.stage is Stage.RETRACTED
 
 
+def _rival_results(
+    arrivals: Sequence[_Incoming], replaced_groups: Mapping[bytes, tuple[int, int]]
+) -> set[bytes]:
+    """Return the final results that share a guessed key, so that a later correction cannot mean all of them."""
+    results_by_key: dict[bytes, list[RecordFingerprint]] = {}
+    for _, new, _, version, _ in arrivals:
+        is_replaced = new.sent_at < replaced_groups.get(new.group, (0, 0))
+        if is_replaced and version.is_guess and new.kind == "Observation" and new.stage is Stage.FINAL:
+            results_by_key.setdefault(new.key, []).append(new)
+    return {
+        result.record
+        for results in results_by_key.values()
+        if len({result.essence for result in results}) > 1
+        for result in results
+    }
+
+
 def _precedes(
     position: int, member: _Incoming, replacing_position_and_version: tuple[int, SourceVersion]
 ) -> bool:
@@ -930,7 +1234,11 @@ def _names_its_patient(arrival: _Incoming) -> bool:
 
 
 def _has_identity(arrival: _Incoming) -> bool:
-    return bool(arrival.new.key) or arrival.condition.is_update or _is_lasting(arrival.payload)
+    return (
+        bool(arrival.new.key)
+        or arrival.condition.is_update
+        or (_is_lasting(arrival.payload) and not arrival.is_created)
+    )
 
 
 def _is_lasting(payload: Payload) -> bool:

@@ -17,6 +17,7 @@ import msgspec
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.records.copies import as_written, in_one_form
 from consilium.formats.fhir import values
+from consilium.ingest.readers.cda.replacements import is_replacement
 from consilium.ingest.readers.original import ORIGINAL_TITLE
 from consilium.ingest.validation.periods import moment
 from consilium.ingest.validation.sender_addresses import base_in
@@ -220,7 +221,7 @@ class Fingerprinter:
             return fingerprint
         return fingerprint._replace(
             source=source_hash,
-            essence=fingerprint.essence or self.mark("essence", canonical_content(_without_names(resource))),
+            essence=fingerprint.essence or self.mark("essence", canonical_content(without_names(resource))),
             concept=b"".join(self.mark("concept", code) for code in _codes(resource)),
         )
 
@@ -267,6 +268,25 @@ def holds_original(resource: Mapping[str, Any]) -> bool:
     return bool(_original_text(resource))
 
 
+def is_replacing_original(resource: Mapping[str, Any]) -> bool:
+    """Return whether a DocumentReference holds a C-CDA document that says that it replaces an earlier one."""
+    return is_replacement(_original_text(resource))
+
+
+def original_bytes(resource: Mapping[str, Any]) -> bytes:
+    """Return the source message or document that a DocumentReference holds, or nothing for any other resource."""
+    if resource.get("resourceType") != "DocumentReference":
+        return b""
+    for content in values.parts(resource.get("content")):
+        for attachment in values.parts(content.get("attachment")):
+            if attachment.get("title") == ORIGINAL_TITLE and isinstance(attachment.get("data"), str):
+                try:
+                    return base64.b64decode(attachment["data"])
+                except ValueError:
+                    return b""
+    return b""
+
+
 def is_address(url: str) -> bool:
     """Return whether a URL names a resource on a server."""
     return url.startswith(("http://", "https://"))
@@ -307,13 +327,14 @@ def _codes(resource: Mapping[str, Any]) -> list[str]:
     return list(dict.fromkeys(code for code in codes if isinstance(code, str)))
 
 
-def _without_names(value: Any) -> Any:
+def without_names(value: Any) -> Any:
+    """Return a value without its ids and references, which differ between two conversions of one original."""
     if isinstance(value, list):
-        return [_without_names(child) for child in value]
+        return [without_names(child) for child in value]
     if not isinstance(value, dict):
         return value
     return {
-        name: _without_names(field_value)
+        name: without_names(field_value)
         for name, field_value in value.items()
         if name not in ("id", "reference")
     }
@@ -323,21 +344,8 @@ def _original_text(resource: Mapping[str, Any]) -> str:
     """Return the source message or document that a DocumentReference holds, without its line ends and framing. Return
     an empty string for any other resource.
     """
-    if resource.get("resourceType") != "DocumentReference":
-        return ""
-    contents = resource.get("content")
-    for attachment in (
-        content_attachment
-        for content in values.parts(contents)
-        for content_attachment in values.parts(content.get("attachment"))
-    ):
-        if attachment.get("title") == ORIGINAL_TITLE and isinstance(attachment.get("data"), str):
-            try:
-                lines = base64.b64decode(attachment["data"]).strip(b"\x0b\x1c\r\n").splitlines()
-            except ValueError:
-                return ""
-            return b"\n".join(filter(None, lines)).decode("latin-1")
-    return ""
+    lines = original_bytes(resource).strip(b"\x0b\x1c\r\n").splitlines()
+    return b"\n".join(filter(None, lines)).decode("latin-1")
 
 
 def _identifiers(resource: Mapping[str, Any]) -> list[str]:

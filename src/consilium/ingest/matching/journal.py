@@ -33,6 +33,8 @@ from consilium.ingest.validation.demographics import Traits
 from consilium.ingest.validation.patient_identifiers import PatientKey, RecordNumber
 from consilium.ledger.errors import Refused
 
+ACCOUNTS_AT_ONCE_MAX: Final = 500
+"""The number of accounts whose keys one query loads."""
 NAMES_PER_STATEMENT: Final = 500
 
 _PATIENT: Final = sa.bindparam("of", type_=sa.LargeBinary)
@@ -170,6 +172,20 @@ class IntakeJournal:
         starting after `after`.
         """
         return self._accounts(unindexed_query(after, limit))
+
+    def accounts(self) -> list[bytes]:
+        """Return every account for which the institution has imported records."""
+        with self.database.read() as transaction:
+            patient_refs = transaction.execute(sa.select(ACCOUNTS.c.patient)).scalars().all()
+        return [
+            identity
+            for start in range(0, len(patient_refs), ACCOUNTS_AT_ONCE_MAX)
+            for identity in self._accounts(
+                ACCOUNTS.select().where(
+                    ACCOUNTS.c.patient.in_(patient_refs[start : start + ACCOUNTS_AT_ONCE_MAX])
+                )
+            )
+        ]
 
     def _accounts(self, query: sa.Executable) -> list[bytes]:
         with self.database.read() as transaction:

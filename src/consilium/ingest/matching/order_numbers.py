@@ -13,10 +13,10 @@ from consilium.ingest.matching.ordering import supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions
 
 
-def outdated_duplicates(index: RecordIndex) -> Iterator[tuple[tuple[int, int], Versions]]:
+def outdated_duplicates(index: RecordIndex) -> Iterator[tuple[Versions, Versions]]:
     """Yield each order, report or result that has a newer version under its other order number (placer's or filler's).
 
-    Each item is the later of the two sending times, and the outdated resource's versions.
+    Each item has the versions of the newer resource and of the outdated one.
     """
     resources_by_alias: dict[bytes, list[Versions]] = {}
     for versions in index.resources:
@@ -40,7 +40,7 @@ def outdated_duplicates(index: RecordIndex) -> Iterator[tuple[tuple[int, int], V
         )
         is_sender_version = not newer[-1].withdrawal or newer[-1].stage is Stage.RETRACTED
         if is_sender_version and not older[-1].withdrawal:
-            yield max(newer[-1].sent_at, older[-1].sent_at), older
+            yield newer, older
 
 
 def _have_different_codes(first: RecordFingerprint, second: RecordFingerprint) -> bool:

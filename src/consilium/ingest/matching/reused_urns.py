@@ -1,66 +1,89 @@
-"""Find the entries that only look like duplicates, because their bundle reuses a `urn:` full URL.
+"""Give an entry a URN of its own if its bundle reuses the `urn:` full URL of another resource in the chart.
 
-Two orders can have the same bytes and different drugs if both refer to one URN. A reader resolves that URN within
-the order's own bundle, so the order and its drug must be recorded together.
+A URN names an entry only within its bundle. For example, a sender may call the drug of every order `urn:uuid:…04`.
+Readers see records from many bundles, and some records may be withheld or erased, so they cannot always tell which drug
+an order meant. The importer therefore keeps the URNs in a chart unique.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection, Mapping, Sequence
-from typing import Final
+import hashlib
+import uuid
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
 
 from consilium.ingest.matching.fingerprints import RecordFingerprint
-from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.matching.record_index import RecordIndex, Versions
+from consilium.ingest.readers.reference_names import references_in
 
-_URN: Final = re.compile(rb'"(?:reference|url)"\s*:\s*"(urn:[^"\\]*)"')
+DEPTH_MAX: Final = 8
+"""The length of the chains of references on which a new URN depends."""
 
 
-def false_duplicates(
-    entries: Sequence[tuple[RecordFingerprint, bytes]],
-    identified_records: Collection[bytes],
-    index: RecordIndex,
-) -> set[bytes]:
-    """Return the ids of the entries that must be recorded even if the chart has their content.
+class UrnEntry(NamedTuple):
+    """An entry of a batch. `has_identity` means that other content under its name makes a new version."""
 
-    Args:
-        entries: The fingerprint and the bytes of each entry of a batch.
-        identified_records: The entries that have an identity of their own, so that other content makes a new version.
-        index: The chart's records.
-    """
+    fingerprint: RecordFingerprint
+    raw: bytes
+    has_identity: bool
+
+
+def new_urns(entries: Sequence[UrnEntry], index: RecordIndex) -> dict[str, str]:
+    """Map each reused URN to its replacement, which is the same whenever the sender repeats the bundle."""
     entries_by_urn = {
-        entry.reference: entry
-        for entry, _ in entries
-        if entry.reference.startswith("urn:")
-        and entry.kind != "Patient"
-        and entry.record not in identified_records
+        entry.fingerprint.reference: entry
+        for entry in entries
+        if entry.fingerprint.reference.startswith("urn:")
+        and entry.fingerprint.kind != "Patient"
+        and not (entry.fingerprint.key or entry.fingerprint.source)  # A converter derives unique URNs.
     }
-    reused_ids = {
-        entry.record
-        for versions in (index.resources if entries_by_urn else ())
-        for stored_version in versions
-        if (entry := entries_by_urn.get(stored_version.reference)) is not None
-        and entry.content != stored_version.content
+    holders_by_urn: dict[str, list[Versions]] = {}
+    for versions in index.resources if entries_by_urn else ():
+        for urn in {version.reference for version in versions} & entries_by_urn.keys():
+            holders_by_urn.setdefault(urn, []).append(versions)
+    matches_by_urn = {
+        urn: [_is_same(entries_by_urn[urn], versions) for versions in holders]
+        for urn, holders in holders_by_urn.items()
     }
-    if not reused_ids:
-        return set()
-    new_ids = {entry.record for entry, _ in entries if entry.content not in index.contents}
-    target_ids_by_record: dict[bytes, set[bytes]] = {}
-    referrer_ids_by_record: dict[bytes, set[bytes]] = {}
-    for entry, raw in entries:
-        for urn in _URN.findall(raw):
-            if (target := entries_by_urn.get(urn.decode(errors="replace"))) is not None:
-                referrer_ids_by_record.setdefault(target.record, set()).add(entry.record)
-                if target.record in reused_ids:
-                    target_ids_by_record.setdefault(entry.record, set()).add(target.record)
-    changed_ids = _reachable(new_ids & reused_ids, referrer_ids_by_record)
-    return _reachable(new_ids | changed_ids, target_ids_by_record) - new_ids
+    reused_urns = {urn for urn, matches in matches_by_urn.items() if not all(matches)}
+    # An earlier release may have recorded this very bundle under the reused URNs.
+    if not reused_urns or all(any(matches_by_urn.get(urn, ())) for urn in entries_by_urn):
+        return {}
+    targets_by_urn = {
+        urn: [target for target in references_in(entry.raw) if target in entries_by_urn]
+        for urn, entry in entries_by_urn.items()
+        if urn in holders_by_urn and not entry.has_identity
+    }
+    # Two orders with the same bytes are different if their drugs are.
+    for _ in range(DEPTH_MAX):
+        reused_urns |= {urn for urn, targets in targets_by_urn.items() if not reused_urns.isdisjoint(targets)}
+    return _derive(reused_urns, entries_by_urn, targets_by_urn)
 
 
-def _reachable(start_ids: set[bytes], edges: Mapping[bytes, set[bytes]]) -> set[bytes]:
-    reached_ids, pending_ids = set(start_ids), list(start_ids)
-    while pending_ids:
-        next_ids = edges.get(pending_ids.pop(), set()) - reached_ids
-        reached_ids |= next_ids
-        pending_ids += next_ids
-    return reached_ids
+def _is_same(entry: UrnEntry, versions: Versions) -> bool:
+    fingerprint = entry.fingerprint
+    return any(
+        fingerprint.content == version.content
+        or (
+            entry.has_identity
+            and (fingerprint.name == version.name or set(fingerprint.identifiers) & set(version.identifiers))
+        )
+        for version in versions
+    )
+
+
+def _derive(
+    urns: set[str], entries_by_urn: Mapping[str, UrnEntry], targets_by_urn: Mapping[str, Sequence[str]]
+) -> dict[str, str]:
+    digests = {}
+    for urn in urns:
+        fingerprint, _, has_identity = entries_by_urn[urn]
+        digests[urn] = urn.encode() + (fingerprint.name if has_identity else fingerprint.content)
+    for _ in range(DEPTH_MAX):
+        digests = {
+            urn: hashlib.sha256(
+                digest + b"".join(digests.get(target, b"") for target in targets_by_urn.get(urn, ()))
+            ).digest()
+            for urn, digest in digests.items()
+        }
+    return {urn: uuid.UUID(bytes=digest[:16], version=4).urn for urn, digest in digests.items()}

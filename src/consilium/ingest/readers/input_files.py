@@ -306,7 +306,7 @@ class Reader:
                 )
 
 
-def read_chart(raw: bytes, left_out: Problems | None = None) -> Bundle:
+def read_chart(raw: bytes, left_out: Problems | None = None, senders: SenderProfiles = NO_PROFILES) -> Bundle:
     """Read one patient's records from unpacked bytes in any supported format.
 
     If `left_out` is given, invalid resources are listed there instead of causing an error.
@@ -314,7 +314,7 @@ def read_chart(raw: bytes, left_out: Problems | None = None) -> Bundle:
     Raises:
         Refused: `bundle.*`, including if there is not exactly one patient.
     """
-    reader = Reader()
+    reader = Reader(senders=senders)
     try:
         input_files = reader.read_content(in_memory(raw))
         for outcome in input_files.outcomes:

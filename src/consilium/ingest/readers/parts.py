@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import json
+import uuid
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 from consilium.contracts.records.records import BUNDLE_RECORDS_MAX
 from consilium.ingest.readers.charts import Chart
+from consilium.ingest.readers.reference_names import is_urn, with_references
 from consilium.ingest.readers.spool import Spool, SpooledResource
 from consilium.ingest.validation.bundle import Bundle, Entry, patient_key
 
@@ -44,8 +46,12 @@ def bundle_of(chart: Chart, positions: Sequence[int], spool: Spool, digest: byte
     """Load a part's records as a Bundle, with its Patient."""
     entries = []
     start = 0
+    new_urns = _content_urns(chart, spool) if len(positions) < len(chart.places) else {}
     for index, position in enumerate(positions):
         resource = spool.get(position)
+        if new_urns:
+            full_url = new_urns.get(resource.full_url or "", resource.full_url)
+            resource = resource._replace(raw=with_references(resource.raw, new_urns), full_url=full_url)
         entries.append(_entry(resource, index, start))
         start += len(resource.raw)
     person = chart.person
@@ -72,6 +78,20 @@ def bundle_of(chart: Chart, positions: Sequence[int], spool: Spool, digest: byte
     patient = separate_patient or entries[index]
     key = patient_key(json.loads(patient.raw), patient.full_url, digest)
     return Bundle(tuple(entries), index, key, start, separate_patient)
+
+
+def _content_urns(chart: Chart, spool: Spool) -> dict[str, str]:
+    """Derive a URN from the content of each entry that has only a URN for a name.
+
+    A reference from one part to another is resolved across bundles, where the sender may have reused its own URN.
+    """
+    new_urns = {}
+    for resource in map(spool.get, chart.places):
+        urn = resource.full_url or ""
+        if is_urn(urn) and resource.kind != "Patient" and resource.id is None and resource.version is None:
+            digest = hashlib.sha256(urn.encode() + resource.raw).digest()
+            new_urns[urn] = uuid.UUID(bytes=digest[:16], version=4).urn
+    return new_urns
 
 
 def _entry(resource: SpooledResource, index: int, start: int) -> Entry:

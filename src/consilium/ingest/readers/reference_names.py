@@ -5,12 +5,15 @@ Ids are not validated, because some systems use longer ids or other characters t
 
 from __future__ import annotations
 
+import json
 import re
+from collections.abc import Mapping
 from typing import Final
 
 from consilium.formats.fhir.definitions import resource_types
 
 _RELATIVE: Final = re.compile(r"(?:.*/)?([A-Z][A-Za-z]+/[^/?#\s]+)")
+_REFERENCE_MEMBER: Final = re.compile(rb'("(?:reference|url)"\s*:\s*)"([^"\\]*)"')
 _URN: Final = re.compile(r"urn:(?:uuid|oid):", re.IGNORECASE)
 
 
@@ -37,3 +40,18 @@ def type_of(relative_reference: str) -> str | None:
     """Return the type in a `Type/id`, or None if it is not an R4 resource type."""
     resource_type = relative_reference.partition("/")[0]
     return resource_type if resource_type in resource_types() else None
+
+
+def references_in(raw: bytes) -> list[str]:
+    """Return the references and attachment URLs in a resource's JSON."""
+    return [match[2].decode(errors="replace") for match in _REFERENCE_MEMBER.finditer(raw)]
+
+
+def with_references(raw: bytes, new_names: Mapping[str, str]) -> bytes:
+    """Return a resource's JSON with some references replaced. All other values keep their bytes."""
+
+    def replace(match: re.Match[bytes]) -> bytes:
+        new_name = new_names.get(match[2].decode(errors="replace"))
+        return match[0] if new_name is None else match[1] + json.dumps(new_name).encode()
+
+    return _REFERENCE_MEMBER.sub(replace, raw)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from consilium.ingest.validation.statements import Statement
+
 
 class StatusChange(NamedTuple):
     """A new status for the order with this `group`, as a code of MedicationRequest. `number` is the order's number."""
@@ -29,6 +31,12 @@ class SourceVersion(NamedTuple):
         statuses: The orders whose status this message changes without repeating them.
         alias: The `key` that the resource has in a message with only its other order number.
         alias_group: The `group` that it has in such a message.
+        is_update: Whether the source says that this version changes an earlier one.
+        is_guess: Whether `key` was derived from the content, because the source gave no number.
+        cleared: The elements whose earlier values this version deletes (`partial_updates`).
+        lists: The groups that this message repeats without replacing them. A reviewer checks the omitted members.
+        parent: The group of the document that this message replaces. A reviewer is told if the chart lacks it.
+        statement: What a retracted resource states, which tells it apart from other records with its key.
     """
 
     key: str = ""
@@ -41,3 +49,9 @@ class SourceVersion(NamedTuple):
     statuses: tuple[StatusChange, ...] = ()
     alias: str = ""
     alias_group: str = ""
+    is_update: bool = False
+    is_guess: bool = False
+    cleared: tuple[str, ...] = ()
+    lists: tuple[str, ...] = ()
+    parent: str = ""
+    statement: Statement = Statement()

@@ -40,7 +40,6 @@ async def test_a_retracted_result_can_be_sent_again(desk):
         assert len(desk.road.all("AllergyIntolerance")) == 2
         assert desk.road.one("Observation")
         await desk.send(admission("A08", number=number + 2), wrong.replace("|1|P|", f"|{number + 3}|P|"))
-        assert desk.road.one("AllergyIntolerance")["code"]["text"] == "Penicillin G"
         assert desk.road.all("Observation") == []
 
 
@@ -92,12 +91,11 @@ async def test_a_retracted_allergy_does_not_remain_in_any_record(desk):
     await desk.send(admission("A01", latex))
     assert len(desk.road.all("AllergyIntolerance")) == 2
     await desk.send(admission("A08", number=2))
-    assert desk.road.one("AllergyIntolerance")["code"]["text"] == "Penicillin G"
-    assert not [one for one in originals(desk) if b"Latex" in one]
+    assert len(desk.road.all("AllergyIntolerance")) == 2  # An omission is not a retraction.
 
     visit = segment("PV1", {1: "1", 2: "I", 19: "V-1", 44: "202405011015"})
     await desk.send(message("ADT^A08^ADT_A01", visit, number=3))
-    assert desk.road.one("AllergyIntolerance")  # a message without the list says nothing of it
+    assert len(desk.road.all("AllergyIntolerance")) == 2
     await desk.send(message("ADT^A08^ADT_A01", visit, 'AL1|1||""', number=4))
     assert desk.road.all("AllergyIntolerance") == []
     assert not [one for one in originals(desk) if b"Penicillin" in one]

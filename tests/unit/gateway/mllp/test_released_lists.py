@@ -1,4 +1,4 @@
-"""An application takes over an allergy list that release ef180154 stored without naming its application."""
+"""An application continues an allergy list that release ef180154 stored without naming its application."""
 
 from __future__ import annotations
 
@@ -24,9 +24,7 @@ def codes(desk):
     return sorted(one["code"]["coding"][0]["code"] for one in desk.road.all("AllergyIntolerance"))
 
 
-async def test_a_legacy_list_is_assigned_to_the_first_sender_that_repeats_one_of_its_entries(
-    desk, monkeypatch
-):
+async def test_a_legacy_list_keeps_the_entries_that_a_later_list_omits(desk, monkeypatch):
     await send_as_released(desk, monkeypatch, allergies(8, "PHARMACY", "7980", "1191"))
     released = {one["code"]["coding"][0]["code"]: one["id"] for one in desk.road.all("AllergyIntolerance")}
     kept, omitted = (f"AllergyIntolerance/{released[code]}" for code in ("7980", "1191"))
@@ -35,12 +33,12 @@ async def test_a_legacy_list_is_assigned_to_the_first_sender_that_repeats_one_of
     assert codes(desk) == ["1191", "2670", "7980"]
 
     await desk.send(allergies(10, "PHARMACY", "7980", "723"))
-    assert desk.road.gone & {kept, omitted} == {omitted}
+    assert desk.road.gone & {kept, omitted} == set()
     assert not desk.road.errors
     *_, last = desk.road.deliveries.values()
     assert kept in {one.version.former for one in last.changes if one.resource and one.version}
 
     await desk.send(allergies(11, "DIET", "2670", "7980"))
     *_, last = desk.road.deliveries.values()
-    assert kept not in {one.reference for one in last.changes}
+    assert kept not in {change.reference for change in last.changes}
     assert "723" in codes(desk)

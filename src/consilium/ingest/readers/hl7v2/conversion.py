@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from consilium.ingest.readers.hl7v2 import confidentiality, identity, message_types, status_changes
+from consilium.ingest.readers.hl7v2 import confidentiality, identity, message_types, status_changes, updates
 from consilium.ingest.readers.hl7v2.drafts import Draft
 from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
@@ -27,6 +27,7 @@ from consilium.ingest.readers.hl7v2.syntax.datatypes import code_system, present
 from consilium.ingest.readers.hl7v2.syntax.groups import Order
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 from consilium.ingest.readers.hl7v2.syntax.times import time_ms
+from consilium.ingest.validation.statements import gives_no_information
 
 _SUPERSEDED: Final = "a later message in the file replaces it"
 _REPORTED: Final = frozenset("FCPAR")
@@ -44,6 +45,18 @@ class Conversion:
 
     def drafts(self, is_latest: Callable[[str], bool]) -> Iterator[Draft]:
         """Yield each resource after those that it references. `is_latest` is as in `ResourceBuilder.build`."""
+        event = self._message.event
+        for draft in self._drafts(is_latest):
+            if draft.value is not None:
+                is_cancelled = draft.value.get("status") == "cancelled" and not draft.key.is_guess
+                draft.key = replace(
+                    draft.key,
+                    is_update=is_cancelled or updates.is_update(draft.sources, event),
+                    cleared=updates.cleared_elements(draft.value["resourceType"], draft.sources, event),
+                )
+            yield draft
+
+    def _drafts(self, is_latest: Callable[[str], bool]) -> Iterator[Draft]:
         message = self._message
         if not message.is_converted:
             return
@@ -72,12 +85,13 @@ class Conversion:
 
     def _current_segments(self, segment_name: str, is_latest: Callable[[str], bool]) -> list[Segment]:
         """Return the segments with this name, unless they are a snapshot that a later ADT message replaces."""
-        segments = self._message.all(segment_name)
-        if self._message.kind != "ADT" or not segments or is_latest(segment_name):
-            return segments
-        for segment in segments:
-            segment.drop(_SUPERSEDED, is_clinical=False)
-        return []
+        current_segments = []
+        for segment in self._message.all(segment_name):
+            if self._message.kind != "ADT" or is_latest(identity.snapshot_name(segment)):
+                current_segments.append(segment)
+            else:
+                segment.drop(_SUPERSEDED, is_clinical=False)
+        return current_segments
 
     def _visit(self, visits: Sequence[Segment]) -> Iterator[Draft]:
         for pv1 in visits[:1]:
@@ -117,12 +131,11 @@ class Conversion:
                 entries[-1].append(segment)
         for allergy_segment, *reactions in entries:
             key = identity.list_member(allergy_segment, self._visit_key, self._message.application)
-            is_list = allergy_segment.name == "AL1" and self._message.kind == "ADT"
-            yield Draft(
-                allergies.allergy(allergy_segment, reactions),
-                replace(key, is_list=is_list),
-                [allergy_segment, *reactions],
-            )
+            resource = allergies.allergy(allergy_segment, reactions)
+            if resource is not None and gives_no_information(resource):
+                allergy_segment.drop("it says only that the allergies are unknown", is_clinical=False)
+            else:
+                yield Draft(resource, key, [allergy_segment, *reactions])
 
     def _document(self, order_groups: Sequence[Order]) -> Iterator[Draft]:
         message = self._message
@@ -133,7 +146,7 @@ class Conversion:
             if resource is None and (message.event == "T11" or txa.peek(19).upper() in ("CA", "OB")):
                 txa.drop("it withdraws a document", is_clinical=False)
                 continue
-            key = ResourceKey(identity.document(txa.peek(12, part=1), message.header))
+            key = ResourceKey(identity.document(identity.document_number(txa, 12), message.header))
             yield Draft(resource, key, [txa, *contents], confidentiality.of_segments(requests))
 
     def _appointment(self) -> Iterator[Draft]:

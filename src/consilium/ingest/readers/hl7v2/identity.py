@@ -30,6 +30,9 @@ class ResourceKey:
         series: The key without its time, which a result or report shares with other measurements of the same test.
         former: The key under which release ef180154 stored the resource, if it differs.
         alias: The topic under the order's other number, if the message has both the placer's and the filler's.
+        is_guess: Whether the key was derived from the content, because the sender gave no number.
+        is_update: Whether the message says that it changes an earlier version.
+        cleared: The elements whose earlier values the message deletes.
     """
 
     topic: KeyParts
@@ -39,6 +42,9 @@ class ResourceKey:
     series: KeyParts = field(default=(), compare=False)
     former: ResourceKey | None = field(default=None, compare=False)
     alias: KeyParts = field(default=(), compare=False)
+    is_guess: bool = field(default=False, compare=False)
+    is_update: bool = field(default=False, compare=False)
+    cleared: tuple[str, ...] = field(default=(), compare=False)
 
 
 def visit(segments: Sequence[Segment]) -> KeyParts:
@@ -75,7 +81,11 @@ def report(header: Segment, order: Order) -> ResourceKey:
     placer = _number(2, order.request, order.common) if former_topic[0] == "order 3" else ()
     alias = ("order 2", *placer, *topic[3:]) if placer else ()
     return ResourceKey(
-        topic, series=series, former=ResourceKey(former_topic) if collection_time else None, alias=alias
+        topic,
+        series=series,
+        former=ResourceKey(former_topic) if collection_time else None,
+        alias=alias,
+        is_guess=not series,
     )
 
 
@@ -85,7 +95,10 @@ def result(obx: Segment, owner: ResourceKey) -> ResourceKey:
     name = series if observation_time in ("", owner.topic[-1]) else (*series, observation_time)
     former_key = ResourceKey((owner.former or owner).topic, series)
     is_renamed = (former_key.topic, former_key.name) != (owner.topic, name)
-    return replace(owner, name=name, series=series, former=former_key if is_renamed else None)
+    is_guess = owner.is_guess or owner.topic[0] == "measured"
+    return replace(
+        owner, name=name, series=series, former=former_key if is_renamed else None, is_guess=is_guess
+    )
 
 
 def request(header: Segment, order: Order) -> KeyParts:
@@ -125,15 +138,28 @@ def diagnoses(visit_key: KeyParts, application: str) -> KeyParts:
 
 def list_member(segment: Segment, visit_key: KeyParts, application: str) -> ResourceKey:
     """Return the key of a diagnosis or allergy, as a member of the list that the sending application keeps."""
-    name: KeyParts
     if segment.name == "DG1":
-        name = (_value(segment, 20) or _code(segment, 3) or _value(segment, 4),)
-        topic, former_key = diagnoses(visit_key, application), ResourceKey(("diagnoses", *visit_key), name)
-    else:
-        number = _value(segment, 7) if segment.name == "IAM" else ""
-        name = ("number", number) if number else (_code(segment, 3),)
-        topic, former_key = ("allergies", application), ResourceKey(("allergies",), name)
-    return ResourceKey(topic, name, is_list=True, former=former_key)
+        name: KeyParts = (_value(segment, 20) or _code(segment, 3) or _value(segment, 4),)
+        former_key = ResourceKey(("diagnoses", *visit_key), name)
+        return ResourceKey(diagnoses(visit_key, application), name, is_list=True, former=former_key)
+    number = _value(segment, 7) if segment.name == "IAM" else ""
+    name = ("number", number) if number else (_code(segment, 3),)
+    return ResourceKey(
+        allergies(application), name, former=ResourceKey(("allergies",), name), is_guess=not number
+    )
+
+
+def allergies(application: str) -> KeyParts:
+    """Return the key of the allergy list that one sending application keeps."""
+    return ("allergies", application)
+
+
+def snapshot_name(segment: Segment) -> str:
+    """Return the name under which a later ADT message in a file repeats a segment. An allergy counts as repeated only
+    if its content is the same.
+    """
+    fields = range(2, len(segment) + 1) if segment.name == "AL1" else ()
+    return "|".join((segment.name, *map(segment.source, fields)))
 
 
 def problem(prb: Segment) -> ResourceKey:
@@ -158,6 +184,11 @@ def vaccination(rxa: Segment, common: Segment | None) -> ResourceKey:
     number = _value(common, 3) or _value(common, 2)
     parts = (number,) if number not in ("", "9999") else (_value(rxa, 3)[:8], _value(rxa, 5))
     return ResourceKey(("vaccination", *parts))
+
+
+def document_number(txa: Segment, field_number: int) -> str:
+    """Return the number in TXA-12 or TXA-13. Some senders put it in the third component, or in the second."""
+    return next(filter(None, (_value(txa, field_number, component) for component in (1, 3, 2))), "")
 
 
 def document(number: str, header: Segment) -> KeyParts:

@@ -46,7 +46,7 @@ def key(numbers: Sequence[Json]) -> tuple[str, str] | None:
 
 def patient(pid: Segment, numbers: Sequence[Json]) -> Json:
     """Build a Patient from a PID segment and its identifiers."""
-    is_dead, death_time = lookup(pid, 30, {"Y": True}), moment(pid, 29)
+    is_dead, death_time = lookup(pid, 30, {"Y": True, "N": False}), moment(pid, 29)
     return without_empty(
         resourceType="Patient",
         identifier=list(numbers),

@@ -5,9 +5,10 @@ Sources: HL7 v2.5.1 chapters 3 (A23), 6 (DG1-21), 9 (T09 to T11, TXA-13, TXA-19)
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
-from consilium.ingest.readers.hl7v2 import identity
+from consilium.ingest.readers.hl7v2 import identity, updates
 from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
 from consilium.ingest.validation.problems import Problem, refuse
@@ -16,7 +17,6 @@ _VISIT_DELETED: Final = "A23"
 _DOCUMENT_CANCELLED: Final = "T11"
 _REPLACING: Final = frozenset({"T09", "T10"})
 _CANCELLED, _OBSOLETE = "CA", "OB"
-_LISTS: Final = ("AL1", "DG1")
 
 
 def retracted_topics(message: ParsedMessage) -> dict[KeyParts, bool]:
@@ -32,8 +32,9 @@ def retracted_topics(message: ParsedMessage) -> dict[KeyParts, bool]:
         return dict.fromkeys((visit_key, *diagnoses, ("measured", *visit_key)), True)
     topics: dict[KeyParts, bool] = {}
     for txa in message.all("TXA")[:1] if message.kind == "MDM" else []:
-        availability = txa.text(19).upper()
-        if message.event == _DOCUMENT_CANCELLED and not txa.text(12):
+        availability, number = txa.text(19).upper(), identity.document_number(txa, 12)
+        parent_number = identity.document_number(txa, 13)
+        if message.event == _DOCUMENT_CANCELLED and not number:
             raise refuse(
                 [
                     Problem(
@@ -42,23 +43,46 @@ def retracted_topics(message: ParsedMessage) -> dict[KeyParts, bool]:
                 ]
             )
         if message.event == _DOCUMENT_CANCELLED or availability in (_CANCELLED, _OBSOLETE):
-            topics[identity.document(txa.text(12), message.segments[0])] = availability != _OBSOLETE
-        if message.event in _REPLACING and txa.text(13):
-            topics[identity.document(txa.text(13), message.segments[0])] = False
+            txa.use(12)
+            topics[identity.document(number, message.header)] = availability != _OBSOLETE
+        if message.event in _REPLACING and parent_number not in ("", number):
+            txa.use(13)
+            topics[identity.document(parent_number, message.header)] = False
     return topics
 
 
+def replaced_document(message: ParsedMessage) -> KeyParts:
+    """Return the key of the document that a message replaces, or nothing. Without TXA-13, it is the message's own."""
+    txa = message.first("TXA") if message.kind == "MDM" and message.event in _REPLACING else None
+    if txa is None:
+        return ()
+    number = identity.document_number(txa, 13) or identity.document_number(txa, 12)
+    return identity.document(number, message.header)
+
+
 def list_keys(message: ParsedMessage) -> dict[KeyParts, ResourceKey]:
-    """Return the allergy and diagnosis lists in an ADT message, including empty ones such as `AL1|1||""`."""
+    """Return the lists that an ADT message replaces: its diagnoses, and its allergies only if it deletes them with
+    `AL1|1||""`. A segment with an empty code replaces nothing.
+    """
     if message.kind != "ADT":
         return {}
-    visit_key = _visit_key(message)
-    member_keys = [
-        identity.list_member(segment, visit_key, message.application)
-        for name in _LISTS
-        for segment in message.all(name)
+    segments = [
+        dg1
+        for dg1 in message.all("DG1")
+        if dg1.has_content(dg1.source(3) + dg1.source(4))
+        or updates.is_null(dg1, 3)
+        or updates.is_null(dg1, 4)
     ]
-    return {key.topic: key for key in member_keys}
+    if all(updates.is_null(al1, 3) for al1 in message.all("AL1")):
+        segments += message.all("AL1")
+    visit_key = _visit_key(message)
+    member_keys = [identity.list_member(segment, visit_key, message.application) for segment in segments]
+    return {key.topic: replace(key, is_list=True) for key in member_keys}
+
+
+def repeats_allergies(message: ParsedMessage) -> bool:
+    """Return whether an ADT message lists the allergies that its application knows."""
+    return message.kind == "ADT" and any(al1.has_content(al1.source(3)) for al1 in message.all("AL1"))
 
 
 def deleted_diagnoses(message: ParsedMessage) -> set[ResourceKey]:

@@ -1,12 +1,13 @@
 """The first pass over a file of HL7 v2 messages, which finds its patients and checks its completeness.
 
-A patient's last ADT message supplies their demographics. ADT messages also repeat visits, diagnoses and allergies
-as snapshots, of which only the latest from each sender is imported.
+A patient's last ADT message supplies their demographics, and earlier messages fill its empty fields. ADT messages also
+repeat visits, diagnoses and allergies as snapshots, of which only the latest from each sender is imported.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 import uuid
 from dataclasses import dataclass, field
 from typing import IO, Final
@@ -27,6 +28,7 @@ from consilium.ingest.validation.demographics import (
     joined,
     read_traits,
 )
+from consilium.ingest.validation.partial_updates import DEATH, completed, has_element, kept_elements
 from consilium.ingest.validation.problems import LISTED_MAX, Problem
 from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.errors import Refused
@@ -138,14 +140,26 @@ def _record_patient(survey: Survey, message: ParsedMessage, message_index: int) 
         survey.ambiguous_keys.add(patient_key)
     survey.traits[patient_key] = joined(earlier_traits, message_traits)
     new_version = patient_version(message, patient_key)
-    old_version = survey.versions.get(patient_key, new_version)
+    old_version, old_patient = (
+        survey.versions.get(patient_key, new_version),
+        survey.patients.get(patient_key, {}),
+    )
     if not new_version.sent_ms or (
         old_version.sent_ms
         and (new_version.sent_ms, new_version.message_ms) >= (old_version.sent_ms, old_version.message_ms)
     ):
-        survey.patients[patient_key], survey.versions[patient_key] = patient, new_version
+        patient = _completed(patient, old_patient, kept_elements("Patient", new_version.cleared))
+        still_cleared = [element for element in old_version.cleared if not has_element(patient, element)]
+        cleared = tuple(dict.fromkeys((*still_cleared, *new_version.cleared)))
+        survey.patients[patient_key], survey.versions[patient_key] = (
+            patient,
+            new_version._replace(cleared=cleared),
+        )
+    elif DEATH not in old_version.cleared:
+        survey.patients[patient_key] = _completed(old_patient, patient, [DEATH])
     if is_admission:
-        for segment_name in _SNAPSHOTS.keys() & {segment.name for segment in message.segments}:
+        snapshots = (segment for segment in message.segments if segment.name in _SNAPSHOTS)
+        for segment_name in set(map(identity.snapshot_name, snapshots)):
             snapshot_hash, version = (
                 _snapshot(patient_key, message, segment_name),
                 (message.issued_ms or 0, message_index),
@@ -155,8 +169,16 @@ def _record_patient(survey: Survey, message: ParsedMessage, message_index: int) 
             )
 
 
+def _completed(patient: Json, other_patient: Json, elements: list[str]) -> Json:
+    """Fill a patient's empty elements from another message. Copied values keep that message's security labels."""
+    raw = json.dumps(patient).encode()
+    if (filled := completed(raw, json.dumps(other_patient).encode(), elements)) is raw:
+        return patient
+    return dict(json.loads(completed(filled, json.dumps(other_patient).encode(), ["meta"])))
+
+
 def _snapshot(patient_key: Key, message: ParsedMessage, segment_name: str) -> int:
-    visit_key = identity.visit(message.segments) if _SNAPSHOTS[segment_name] else ()
+    visit_key = identity.visit(message.segments) if _SNAPSHOTS[segment_name[:3]] else ()
     return hash(
         (
             patient_key,

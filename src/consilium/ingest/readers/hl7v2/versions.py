@@ -7,7 +7,7 @@ from __future__ import annotations
 import json
 from typing import Final
 
-from consilium.ingest.readers.hl7v2 import identity, retractions, status_changes
+from consilium.ingest.readers.hl7v2 import identity, retractions, status_changes, updates
 from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.merge_assertions import is_about_merge
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
@@ -30,6 +30,9 @@ def resource_version(message: ParsedMessage, resource_type: str, key: ResourceKe
         series=_name(message.sender, resource_type, *series) if key.series else "",
         alias=_name(message.sender, resource_type, key.alias, key.name) if key.alias else "",
         alias_group=_group(message, key.alias) if key.alias else "",
+        is_update=key.is_update,
+        is_guess=key.is_guess,
+        cleared=key.cleared,
     )
 
 
@@ -37,8 +40,7 @@ def message_version(message: ParsedMessage) -> SourceVersion:
     """Return a message's version metadata: its times, its order status changes and the resource groups that it
     replaces.
 
-    A message replaces the allergy and diagnosis lists that it contains, even empty ones, and anything that it retracts,
-    such as a visit or document.
+    A message replaces the diagnosis list that it contains, and anything that it retracts, such as a visit or document.
 
     Raises: Refused: as `retractions.retracted_topics`.
     """
@@ -50,8 +52,14 @@ def message_version(message: ParsedMessage) -> SourceVersion:
         )
         for order, status in status_changes.of_message(message)
     )
+    allergy_list, parent = identity.allergies(message.application), retractions.replaced_document(message)
     return SourceVersion(
-        sent_ms=message.issued_ms or 0, message_ms=message.sent_ms or 0, replaces=groups, statuses=statuses
+        sent_ms=message.issued_ms or 0,
+        message_ms=message.sent_ms or 0,
+        replaces=groups,
+        statuses=statuses,
+        lists=(_group(message, allergy_list),) if retractions.repeats_allergies(message) else (),
+        parent=_group(message, parent) if parent else "",
     )
 
 
@@ -60,7 +68,8 @@ def patient_version(message: ParsedMessage, record_number: tuple[str, str]) -> S
     # A merge message has little more than identifiers.
     is_authoritative = message.kind == "ADT" and not is_about_merge(message)
     sent_ms = (message.issued_ms or 0) if is_authoritative else _BEFORE_ANY_ADT_MS
-    return SourceVersion(_name("Patient", record_number), "", sent_ms, message.sent_ms or 0)
+    cleared = updates.cleared_elements("Patient", message.all("PID")[:1]) if is_authoritative else ()
+    return SourceVersion(_name("Patient", record_number), "", sent_ms, message.sent_ms or 0, cleared=cleared)
 
 
 def _group(message: ParsedMessage, topic: KeyParts) -> str:

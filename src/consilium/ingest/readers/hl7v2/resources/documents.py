@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.hl7v2.identity import document_number
 from consilium.ingest.readers.hl7v2.resources.attachments import attachments, text_attachment
 from consilium.ingest.readers.hl7v2.resources.observations import IN_ERROR, STATUSES, status_of
 from consilium.ingest.readers.hl7v2.resources.values import as_text, kind_of
@@ -56,11 +57,11 @@ def document(txa: Segment, contents: Sequence[Segment], orders: Sequence[Segment
     )
     comments = joined((*information, *(note["text"] for note in notes_of(*orders, txa, *active_segments))))
     relation = "appends" if event in _ADDENDA else "replaces" if event in _REPLACEMENTS else None
-    parent = relation and entity_identifier(txa, 13)
+    parent = relation and _identifier(txa, 13)
     return without_empty(
         resourceType="DocumentReference",
-        masterIdentifier=entity_identifier(txa, 12),
-        identifier=present(without_empty(value=txa.peek(12))),
+        masterIdentifier=_identifier(txa, 12),
+        identifier=present(without_empty(value=txa.peek(12) or document_number(txa, 12))),
         status=lookup(txa, 19, _AVAILABILITY) or "current",
         docStatus=lookup(txa, 17, _COMPLETION),
         type=concept(txa, 2),
@@ -95,6 +96,13 @@ def attached_files(contents: Sequence[Segment]) -> Json | None:
         content=[{"attachment": attachment} for attachment in files],
         context=without_empty(period=without_empty(start=moment(contents[0], 14))),
     )
+
+
+def _identifier(txa: Segment, field: int) -> Json | None:
+    if txa.peek(field) or not (number := document_number(txa, field)):
+        return entity_identifier(txa, field)
+    txa.use(field)
+    return {"value": number}
 
 
 def _lines(contents: Sequence[Segment]) -> Iterator[str]:

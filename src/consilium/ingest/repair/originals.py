@@ -1,0 +1,96 @@
+"""Read a chart's stored originals, convert them again, and plan the repair."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from functools import partial
+
+from consilium.client.events import wait_until_visible
+from consilium.client.operations.network.history import in_parts, records_of
+from consilium.client.session import Session
+from consilium.ingest.intake_classifier import ImportClassifier
+from consilium.ingest.matching.fingerprints import (
+    Fingerprinter,
+    RecordFingerprint,
+    Withdrawal,
+    original_bytes,
+)
+from consilium.ingest.matching.reconciliation import READ_AT_ONCE_MAX, OwnRecord, read_own_record
+from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
+from consilium.ingest.readers.input_files import read_chart
+from consilium.ingest.repair.plan import RepairPlan, RepairPlanner
+from consilium.ingest.repair.replay import Replay
+from consilium.ledger.errors import Refused
+
+
+async def plan_repair(
+    session: Session,
+    patient: bytes,
+    index: RecordIndex,
+    classifier: ImportClassifier,
+    senders: SenderProfiles,
+) -> RepairPlan:
+    """Compare the institution's records in a chart with a new conversion of their originals.
+
+    Raises:
+        Refused: `rpc.*` or `database.*`.
+    """
+    await wait_until_visible(session.rpc)
+    lines = [line for line in await records_of(session.rpc, patient) if line.author == session.identity]
+    positions = {line.record: position for position, line in enumerate(lines) if line.visible}
+    fingerprinter = Fingerprinter(session.wallet.root, patient)
+    replay, plan = Replay(fingerprinter), RepairPlan(patient)
+    # An original that a later message has only replaced still counts, but one that was entered in error does not.
+    originals = [
+        version
+        for versions in index.resources
+        if all(version.withdrawal is not Withdrawal.ERASED for version in versions)
+        for version in versions
+        if version.is_original and version.record in positions
+    ]
+    originals.sort(key=lambda original: positions[original.record])
+    async for original, own_record in _read(session, originals):
+        try:
+            if own_record is None:
+                raise Refused("vault.unknown")
+            raw = original_bytes(own_record.resource)
+            bundle = await asyncio.to_thread(read_chart, _terminated(raw), None, senders)
+            prepared = await classifier.prepare(bundle, patient, index.birth_date)
+        except Refused as refusal:
+            if not refusal.code.startswith(("bundle.", "vault.")):
+                raise
+            plan.unreadable.append((original.record, refusal.code))
+            continue
+        classifier.remember(bundle, patient, prepared)
+        await asyncio.to_thread(replay.add, prepared.payloads, bundle.entries, original.source)
+        plan.originals += 1
+    sources = {source for source, _ in replay.converted_types}
+    converted = [
+        version
+        for versions in index.resources
+        for version in versions[-1:]
+        if version.source in sources and not version.is_original and version.record in positions
+    ]
+    stored = {
+        version.record: own_record async for version, own_record in _read(session, converted) if own_record
+    }
+    erased_ids = {line.record for line in lines if line.erased}
+    await asyncio.to_thread(RepairPlanner(fingerprinter, index, replay, stored, erased_ids).fill, plan)
+    return plan
+
+
+async def _read(
+    session: Session, versions: Sequence[RecordFingerprint]
+) -> AsyncIterator[tuple[RecordFingerprint, OwnRecord | None]]:
+    for start in range(0, len(versions), READ_AT_ONCE_MAX):
+        part = versions[start : start + READ_AT_ONCE_MAX]
+        own_records = await in_parts([version.record for version in part], partial(read_own_record, session))
+        for pair in zip(part, own_records, strict=True):
+            yield pair
+
+
+def _terminated(raw: bytes) -> bytes:
+    """End an HL7 v2 message's last segment, which a sender need not do inside an MLLP frame."""
+    return raw + b"\r" if raw.startswith(b"MSH") and not raw.endswith((b"\r", b"\n")) else raw
