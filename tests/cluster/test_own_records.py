@@ -78,6 +78,8 @@ async def test_a_patient_sees_reads_by_the_authoring_institutions_own_staff(tmp_
         assert first["records"] == [one.hex() for one in imported.records]
         assert second["records"] == [imported.records[1].hex()]
         assert first["read_ms"] < first["committed_ms"] < first["read_ms"] + 3_600_000
+        (opening,) = (await desk.run("access", "list", *desk.by("ada")))["openings"]
+        assert (opening["reader"], opening["outcome"], opening["records"]) == (lee, "read", len(RAW))
         # Nobody else is shown the lines, and no line stands on the chain.
         other = load(tmp_path / "lee.wallet", PASSPHRASE)
         assert await sdk.own_records.readings_of(cluster.session(0, other)) == []

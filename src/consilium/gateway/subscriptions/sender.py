@@ -354,6 +354,7 @@ def _activity(subscription: Subscription, events: Sequence[NumberedEvent], *, is
         person=subscription.who.practitioner,
         patients=[event.patient for event in events],
         records=[event.ledger_id for event in events],
+        purpose=subscription.who.purpose or "TREAT",
     )
 
 

@@ -7,6 +7,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
+from consilium.appkit import StoreLocation
 from consilium.database import staff_reads
 from consilium.gateway.audit import feed, log, outbox, spool, trail
 from consilium.gateway.core import request_facts
@@ -127,3 +128,14 @@ async def test_a_read_is_refused_only_if_the_database_and_the_spool_both_fail(da
         assert await get(BEN) == 200
         assert audit.metrics.get_sample_value("consilium_gateway_audit_lost_total") == 2
     assert len(reads_of(database, BEN)) == 1
+
+
+async def test_a_command_logs_its_reads_in_the_institutions_database(database):
+    async def state(*_):
+        return SimpleNamespace(kind="practitioner")
+
+    session = SimpleNamespace(identity=NURSE, state=state, clock_ms=1)
+    node = SimpleNamespace(folder=database.folder)
+    location = StoreLocation(database.folder / "devices", node, database.wallet)
+    await location.log_read(session, "devices", "TREAT", [ADA, None])
+    assert reads_of(database, ADA) == [(NURSE.hex(), "devices", False, False)]

@@ -218,3 +218,10 @@ async def test_the_team_answers_without_a_trace_on_the_chain_and_files_the_threa
                 pass
         assert status == 404
         assert (await outsider.get(f"{ROUTES}/threads")).json["withheld"] == 1
+
+        log = await sdk.openings.openings_of(patient)
+        by_reader = {opening.reader: opening for opening in log.openings}
+        assert log.errors == {}
+        assert "messages" in by_reader[nurse.wallet.identity].read
+        assert by_reader[nurse.wallet.identity].roles
+        assert "messages" in by_reader[outsider.wallet.identity].refused

@@ -19,6 +19,7 @@ from consilium.applications.prescription.client.submission import Keep
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
 from consilium.applications.prescription.formats import display, typed_orders
 from consilium.applications.prescription.model import permits, slip as slips
+from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows import prescribing
@@ -114,7 +115,7 @@ class Waiting(msgspec.Struct, frozen=True):
 
 async def look(desk: Desk, request: Look) -> Shown:
     """Show a prescription and what can be dispensed from it."""
-    return await _portal_view(await _dispensing_point(desk), slips.read(request.slip))
+    return await _portal_view(desk, await _dispensing_point(desk), slips.read(request.slip))
 
 
 async def fill(desk: Desk, request: Filling) -> Shown:
@@ -136,7 +137,7 @@ async def fill(desk: Desk, request: Filling) -> Shown:
     await dispensing_point.act(slip.code, dispense)
     with suppress(Refused):  # it is fully dispensed, or this pharmacy still holds it and the page shows that
         await client.release(dispensing_point.session, slip)
-    return await _portal_view(dispensing_point, slip)
+    return await _portal_view(desk, dispensing_point, slip)
 
 
 async def pack(context: Desk, request: ScannedPack) -> PackDescription:
@@ -155,7 +156,7 @@ async def reverse(desk: Desk, request: On) -> Shown:
         return await client.reverse(dispensing_point.session, status, keep=outbox_store)
 
     await dispensing_point.act(slip.code, reverse_last)
-    return await _portal_view(dispensing_point, slip)
+    return await _portal_view(desk, dispensing_point, slip)
 
 
 async def release(desk: Desk, request: Look) -> Shown:
@@ -164,7 +165,7 @@ async def release(desk: Desk, request: Look) -> Shown:
     await dispensing_point.act(
         slip.code, lambda status, keep: client.release(dispensing_point.session, status)
     )
-    return await _portal_view(dispensing_point, slip)
+    return await _portal_view(desk, dispensing_point, slip)
 
 
 async def order(desk: Desk, request: Order) -> Shown:
@@ -173,7 +174,7 @@ async def order(desk: Desk, request: Order) -> Shown:
     await dispensing_point.act(
         permit.view.code, lambda status, keep: client.claim(dispensing_point.session, permit, keep=keep)
     )
-    return await _portal_view(dispensing_point, permit.view)
+    return await _portal_view(desk, dispensing_point, permit.view)
 
 
 async def held(desk: Desk, request: Nothing) -> list[Waiting]:
@@ -217,9 +218,11 @@ def _require_newest(status: SlipStatus, shown_version: int) -> None:
         raise GIVEN_MEANWHILE("the prescription has changed since it was shown")
 
 
-async def _portal_view(dispensing_point: DispensingPoint, slip: View) -> Shown:
+async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View) -> Shown:
     status = await client.show(dispensing_point.session, await client.look(dispensing_point.session, slip))
     _, summary = await dispensing_point.save(status)
+    if status.text is not None and (account := account_of(status.text.prescription.patient)):
+        desk.log_read([account])
     pharmacy_id, last_dispensing = dispensing_point.session.identity, status.state.last
     return Shown(
         slip=slip.code,

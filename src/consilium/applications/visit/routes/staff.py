@@ -117,6 +117,7 @@ async def booking_details(desk: Desk, request: OfVisits) -> list[Comes]:
     for details in visits:
         _require_own(desk, details.offer)
     notes_by_visit = await client.letters_of(desk.session, visits)
+    desk.log_read([note.patient for note in notes_by_visit.values() if note and note.patient])
     return [_note_response(details.id, notes_by_visit.get(details.id)) for details in visits]
 
 
