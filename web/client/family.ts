@@ -8,6 +8,7 @@ import { pastEvents } from "./events.js";
 import { require } from "./refused.js";
 import { UNAUTHORISED } from "./rpc.js";
 import type { Session } from "./session.js";
+import { isSuspended } from "./suspension.ts";
 
 export type Role = "guardian" | "delegate" | "relative" | "executor";
 
@@ -63,6 +64,8 @@ interface Consent {
   patient: string;
   provisions: Provision[];
   granted_by: string;
+  granted_ms: number;
+  parent: string | null;
   generation: number;
 }
 
@@ -176,7 +179,7 @@ async function relativePermits(session: Session, patient: string, timeMs: number
   const permits = await Promise.all(indexed.flat().filter((consent) => consent.generation === generation).map(async (consent) => {
     const current = consent.provisions.filter((one) => one.effect === "permit" && one.actors?.includes(session.identity) &&
       one.purposes?.includes(FAMILY_PURPOSE) && one.not_before <= timeMs && timeMs < one.not_after);
-    return current.length && (await grantorRemains(session, consent)) ? current : [];
+    return current.length && (await grantorRemains(session, consent)) && !(await isSuspended(session, consent)) ? current : [];
   }));
   return permits.flat().map(({ compartments, not_after: end }) => ({ role: "relative", compartments, untilMs: Number(end) }));
 }
