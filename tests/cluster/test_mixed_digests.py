@@ -43,7 +43,8 @@ async def test_mixed_releases_commit_and_activate_an_application(monkeypatch: py
         )
         output = " ".join(doctor.stdout.split())
         assert output.count("peer.other_program") == 1
-        assert f"node-{OLD_NODE} has different code for " in output
+        assert f"node-{OLD_NODE} has shared {PROTOCOL_VERSION}, this node has " in output
+        assert "different code for " in output
         assert "expected during a rolling upgrade" in output
 
         # From here on, every block and the vote need the old node.

@@ -4,7 +4,7 @@ import { upwards } from "../parts/purposes.js";
 
 /** Of what patients are told here. */
 export const KINDS = ["access.decided", "access.notice", "consent.granted", "death.attested", "death.reversed", "death.vetoed", "disclosure.opened", "emergency.declared", "emergency.reviewed",
-  "emergency.review_overdue", "mandate.issued", "records.completed", "recovery.proposed", "representation.appointed",
+  "emergency.review_overdue", "erasure.requested", "mandate.issued", "records.completed", "recovery.proposed", "representation.appointed",
   "takeover.completed", "treatment.attested", "writing.confirmed", "writing.hidden", "writing.unfounded"];
 
 const HOUR_MS = 3_600_000;
@@ -87,6 +87,10 @@ function toldOf({ kind, subjects, data }, patient) {
   if (kind === "emergency.reviewed") return { key: `reviewed.${data.outcome}`, who: null, link: ACCESS };
   if (kind === "emergency.review_overdue") return { key: "overdue", who: null, isUrgent: true, link: ACCESS };
   if (kind === "disclosure.opened") return { key: "summary", who: data.institution, isUrgent: true, link: ACCESS };
+  if (kind === "erasure.requested") {
+    const canObject = data.outcome === "pending" && subjects[0] === patient;
+    return canObject ? { key: "erasure", who: subjects[2], values: { date: new Date(Number(data.due_ms)) }, isUrgent: true, link: { href: "#/erase", text: "erase" } } : null;
+  }
   if (kind === "mandate.issued") return { key: "mandate", link: SHARING };
   if (kind === "records.completed") return { key: subjects[1] === patient ? "supplied" : "written", values: { count: data.count } };
   if (kind === "recovery.proposed") return { key: "recovery", isUrgent: true };

@@ -544,6 +544,8 @@ export default {
   "notices.none": "Es ist nichts geschehen.",
   "notices.earlier": "Früher",
   "notices.link.access": "Zeigen, wer gelesen hat",
+  "notices.erasure": "{who} hat beantragt, Unterlagen zu löschen. Vor dem {date} und bei einem Widerspruch wird nichts gelöscht.",
+  "notices.link.erase": "Antrag ansehen",
   "notices.link.sharing": "Zeigen, wer lesen darf",
   "notices.link.allow": "Lesen lassen",
   "notices.asked": "{who} hat nach Daten gefragt und keine bekommen: Es gibt keine Einwilligung.",

@@ -544,6 +544,8 @@ export default {
   "notices.none": "Nothing has happened.",
   "notices.earlier": "Earlier",
   "notices.link.access": "See who read",
+  "notices.erasure": "{who} asked to erase records. Nothing is erased before {date}, or if somebody objects.",
+  "notices.link.erase": "See the request",
   "notices.link.sharing": "See who may read",
   "notices.link.allow": "Let them read",
   "notices.asked": "{who} asked for records and was refused: there is no consent.",
