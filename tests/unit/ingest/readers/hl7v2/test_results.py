@@ -278,3 +278,27 @@ def test_the_time_zone_comes_from_the_timestamp_profile_header_or_institution(
     found = Converted(message("ORU^R01", obr({7: collected}), obx("NM", "4.1"), sent=sent), profiles)
     assert found.one("Observation").get("effectiveDateTime") == expected
     assert found.for_review == ({} if "T" in (expected or "") else {"OBR[1]-7": collected})
+
+
+@pytest.mark.parametrize(
+    ("service", "category"),
+    [
+        ("71260^Thorax with contrast^C4", "imaging"),
+        ("18748-4^Study^LN", "imaging"),
+        ("R12^CT Abdomen^L", "imaging"),
+        ("R13^Knee^L^24802-1^MR Knee^LN", "imaging"),
+        ("E1^Transthoracic echocardiogram^L", "imaging"),
+        ("E2^12 lead ECG^L", "procedure"),
+        ("88305^Level IV^C4", None),
+        ("P1^Surgical Pathology^L", None),
+        ("M1^CT/NG by PCR^L", "laboratory"),
+        ("71260^Potassium^L", "laboratory"),
+        ("MG^Magnesium^L", "laboratory"),
+        ("B1^Blood smear, pathologist review^L", "laboratory"),
+    ],
+)
+def test_the_order_decides_the_category_if_the_section_is_empty(service, category):
+    observation = results(obr({4: service}), obx("NM", "7")).one("Observation")
+    assert [concept["coding"][0]["code"] for concept in observation.get("category", ())] == (
+        [category] if category else []
+    )
