@@ -130,14 +130,21 @@ def summarize(
 
 
 def _patient(chart: OpenChart) -> dict[str, Any]:
-    """Return the chart's Patient resource, or a minimal one with only the ledger id."""
-    patient_entry = chart.find("Patient", chart.patient.hex())
-    if patient_entry is None:
-        confirmed_entries = [
-            chart_entry for chart_entry in chart.of_types(["Patient"]) if chart_entry.confirmed
-        ]
-        patient_entry = confirmed_entries[-1] if confirmed_entries else None
-    return dict((patient_entry or placeholder_patient(chart.patient)).resource)
+    """Return the chart's Patient resource, or a minimal one with only the ledger id. It has the death that any
+    confirmed Patient resource reports, because the preferred one may come from a source that does not know of it.
+    """
+    confirmed_entries = [chart_entry for chart_entry in chart.of_types(["Patient"]) if chart_entry.confirmed]
+    patient_entry = chart.find("Patient", chart.patient.hex()) or next(reversed(confirmed_entries), None)
+    patient = dict((patient_entry or placeholder_patient(chart.patient)).resource)
+    for resource in (chart_entry.resource for chart_entry in confirmed_entries):
+        if "deceasedDateTime" in patient:
+            break
+        if "deceasedDateTime" in resource:
+            patient.pop("deceasedBoolean", None)
+            patient["deceasedDateTime"] = resource["deceasedDateTime"]
+        elif resource.get("deceasedBoolean") is True:
+            patient["deceasedBoolean"] = True
+    return patient
 
 
 def _section(
