@@ -9,6 +9,7 @@ from typing import Final
 
 from consilium.appkit.policy.access import UNLIMITED, access_of
 from consilium.appkit.policy.licences import Licence
+from consilium.appkit.policy.roles import CLINICIAN
 from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.ledger_limits import NO_LIMIT, LedgerLimits, Limit
@@ -83,7 +84,8 @@ class Gate:
             return requester
         practitioner, denies_unassigned = requester.session.identity, self._policy.denies_unassigned
         assignment = await self._policy.assignment_of(practitioner)
-        needs_licence = needs_licence and (assignment.has_had_role or denies_unassigned)
+        is_settled = CLINICIAN in assignment.roles or assignment.has_profession
+        needs_licence = needs_licence and not is_settled and (assignment.has_had_role or denies_unassigned)
         licence = await self._ledger.licence_of(requester, is_decisive=needs_licence)
         if licence is None and needs_licence:
             raise Refused("gateway.unreachable", "your licence cannot be checked at present")

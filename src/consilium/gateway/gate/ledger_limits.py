@@ -129,8 +129,8 @@ class LedgerLimits:
             is_limit = licence == Licence.ENDED or (is_decisive and licence == Licence.NEVER)
             return [Limit(DENIED if is_limit else "", licence=licence)]
 
-        # Either kind of earlier result stands in while the node is unreachable.
         limit = (await self._limits(requester, [subject], look_up)).get(subject)
+        # While the node is unreachable, the result of an earlier lookup that was not decisive also stands in.
         if limit is None and (result := self._results.get((requester.cache_key, _LICENCE))) is not None:
             limit = result.limit
         return None if limit is None else limit.licence

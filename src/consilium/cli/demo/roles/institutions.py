@@ -12,6 +12,7 @@ import aiohttp
 
 from consilium.appkit.demo_actors import acting_as
 from consilium.appkit.demo_network import DemoPatient, DemoSite, DemoStaff
+from consilium.appkit.policy.roles import CLINICIAN
 from consilium.cli.demo import doctor
 from consilium.cli.demo.roles import family, patients
 from consilium.cli.demo.roles.gateway_client import REQUEST_TIMEOUT, GatewayClient
@@ -138,7 +139,7 @@ class Institution:
         """Start the gateway with a registrar, and return the hospital's name."""
         async with self._gateway_lock:
             if not self._has_registrar:
-                await self.employ(REGISTRAR)
+                await self.employ(REGISTRAR, [CLINICIAN])
                 self._has_registrar = True
         await self.start_gateway()
         await wait_until_visible(self.session.rpc)
