@@ -475,7 +475,7 @@ export const state = {
   "document": ["34", [32], "Document"],
   "document_piece": ["35", [16, 32, 1], "Piece"],
   "door": ["26", [16], "Door"],
-  "ending": ["7c", [16, 16], "EndRequest"],
+  "ending": ["27", [16, 16], "EndRequest"],
   "epoch": ["65", [16, 2], "Epoch"],
   "erased_compartment": ["59", [16], "Tombstones"],
   "erased_patient": ["5a", [16], "Tombstones"],

@@ -544,7 +544,7 @@ export default {
   "notices.none": "Nothing has happened.",
   "notices.earlier": "Earlier",
   "notices.link.access": "See who read",
-  "notices.erasure": "{who} asked to erase records. Nothing is erased before {date}, or if somebody objects.",
+  "notices.erasure": "{who} asked to erase records. Nothing is erased before {date}, or if someone objects.",
   "notices.link.erase": "See the request",
   "notices.link.sharing": "See who may read",
   "notices.link.allow": "Let them read",
