@@ -111,7 +111,7 @@ class MemoryChart:
 
     def add(self, file):
         bundle = read_chart(file.encode() if isinstance(file, str) else file)
-        changes = self._replay.add(prepare(bundle).payloads, bundle.entries)
+        changes = self._replay.add(prepare(bundle, obeys=True).payloads, bundle.entries)
         self.notices += [change.label.split()[0] for change in changes.unresolved]
 
     def resources(self, resource_type=None):
