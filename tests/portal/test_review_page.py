@@ -79,6 +79,12 @@ async def test_a_reviewer_and_an_operator_empty_the_review_queue(
         )
         conflict, unknown, partly = await command("review", "list", "--node", node)
         assert [one["kind"] for one in (conflict, unknown)] == ["identity-conflict", "unknown-content"]
+        assert [review_item["harm"] for review_item in (conflict, unknown, partly)] == [
+            "high",
+            "medium",
+            "high",
+        ]
+        assert await command("review", "list", "--node", node, "--group", unknown["id"]) == [unknown]
         assert (imported["review"], partly["accounts"]) == ([partly["id"]], [imported["patient"]])
         assert (await command("node", "status", node))["review"]["open"] == 3
         assert "review.items_open" in json.dumps(await command("doctor", node, status=1))
@@ -101,6 +107,7 @@ async def test_a_reviewer_and_an_operator_empty_the_review_queue(
         await log_in(visitor, cluster, 0, "Lee")
         await page.get_by_role("link", name="Console").click()
         await page.get_by_role("link", name="Open (3)").wait_for()
+        await expect(page.locator("cs-queue .rows > li").last).to_contain_text("Medium priority")
         await visitor.look("review-list")
         await page.get_by_role("link", name="Unknown content").click()
         await expect(page.get_by_role("region", name="Original")).to_contain_text(MARKUP)
@@ -122,7 +129,16 @@ async def test_a_reviewer_and_an_operator_empty_the_review_queue(
     shown = await command("review", "show", conflict["id"], "--node", node)
     assert [one["by"] for one in shown["decisions"]] == [f"Lee ({lee.identity.hex()})"] * 2
     await command(
-        "review", "discard", unknown["id"], "--node", node, "--reason", "Master files", "--by", "Kim"
+        "review",
+        "discard",
+        unknown["id"],
+        "--node",
+        node,
+        "--reason",
+        "Master files",
+        "--by",
+        "Kim",
+        "--with-repeats",
     )
     await command("review", "replay", partly["id"], "--node", node, status=1)
     copy = tmp_path / "copy.ndjson"

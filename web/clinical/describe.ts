@@ -7,7 +7,7 @@ import { conceptText, qualified, quantityText, recordedName } from "./datatypes.
 import { provisionsText } from "./directives.ts";
 import { dosageSteps } from "./dosage.ts";
 import { choiceKey, codes, distinct, fold, join, list, object, objects, select, text, type Json } from "./elements.ts";
-import { FactWriter, findExtensions } from "./facts.ts";
+import { FactWriter, findExtensions, PARTLY_CONVERTED, unconvertedText } from "./facts.ts";
 import { capitalize } from "./language.ts";
 import { reactionsOf, reactionsText, SEVERE } from "./reactions.ts";
 import { isContained, typeOf, type Located } from "./references.ts";
@@ -40,6 +40,9 @@ const SHOWN_ELSEWHERE: Record<string, string[]> = {
 };
 /** Without a name, a record of these types cannot be acted on. */
 const NEEDS_NAME = /^(Medication\w*|AllergyIntolerance|Condition|Immunization|Observation|Flag|DeviceUseStatement)$/;
+
+/** The conditions of a specimen (HL7 table 0493) that cast no doubt on its results. */
+const ORDINARY_CONDITIONS = ["CFU", "COOL", "FROZ", "LIVE", "ROOM"];
 
 /** How much later a course can have begun than the first instant of its date. */
 const UNCERTAINTY_DAYS = { year: 366, month: 31, day: 1, time: 1 };
@@ -86,6 +89,15 @@ function riskWarnings(context: Context, resource: Json): Warning[] {
   if (typeOf(resource) !== "AllergyIntolerance") return [];
   const key = resource.criticality === "high" ? "warning.highRisk" : reactionsOf(context, [resource])[0]?.rank >= SEVERE ? "warning.severeReaction" : null;
   return key ? [{ code: "high-risk", severity: "critical", text: context.language.phrase(key) }] : [];
+}
+
+/** Returns the conditions of a result's specimens that may affect it, such as haemolysis. */
+function specimenConditions(context: Context, { record, resource }: Located): string {
+  return join(distinct(list(resource.specimen).map((reference) => {
+    const specimen = context.references.resolve(record, reference)?.resource ?? {};
+    const conditions = list(specimen.condition).filter((condition) => !codes(condition).some((code) => ORDINARY_CONDITIONS.includes(code)));
+    return join(conditions.map((condition) => conceptText(context, condition))) || (specimen.status === "unsatisfactory" ? context.language.code("unsatisfactory") : "");
+  })));
 }
 
 /** Returns whether a course would be over if the patient began it on the date of its record. */
@@ -162,7 +174,9 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
   const medication = referencedMedication(context, located);
   const facts = [...medication.facts, ...factsOf(context, writer, located, title)];
   const attachments = attachmentsOf(context, located, Boolean(title.text));
-  const { modifiers, hasOthers } = findExtensions(resource);
+  const [{ modifiers: urls, hasOthers }, unconverted] = [findExtensions(resource), unconvertedText(resource)];
+  const modifiers = urls.filter((url) => !unconverted || url !== PARTLY_CONVERTED);
+  const conditions = specimenConditions(context, located);
   if (hasOthers) writer.omitted.add("extension");
   const isUnnamed = !title.text && NEEDS_NAME.test(type);
 
@@ -174,6 +188,8 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
     ...standing.warnings,
     ...notice(!record.confirmed, "unconfirmed", language.phrase("warning.unconfirmed")),
     ...(record.isPatientSupplied ? [{ code: "patient-supplied", severity: "info", text: language.phrase("warning.patientSupplied") } as const] : []),
+    ...notice(unconverted, "modifier", language.phrase("warning.partlyConverted", { source: unconverted })),
+    ...notice(conditions, "specimen", language.phrase("warning.specimen", { conditions })),
     ...notice(modifiers.length, "modifier", language.phrase("warning.modifier", { names: modifiers.join(", ") })),
     ...notice(writer.incomplete || isUnnamed, "incomplete", language.phrase("warning.incomplete")),
     ...notice(members.isMissing, "incomplete", language.phrase("warning.missingResults")),

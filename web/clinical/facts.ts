@@ -2,7 +2,7 @@
 
 import { conceptText, dateText, digitsOf, nameText, periodText, qualified, quantityText, rangeText, ratioText } from "./datatypes.ts";
 import { dosageText, timingText } from "./dosage.ts";
-import { choiceName, codes, distinct, isObject, isPresent, join, list, object, text, type Json } from "./elements.ts";
+import { choiceName, codes, distinct, isObject, isPresent, join, list, object, objects, text, type Json } from "./elements.ts";
 import { isDigitsKey } from "./json.ts";
 import type { Located } from "./references.ts";
 import { CODES } from "./texts/codes.ts";
@@ -115,6 +115,13 @@ export class FactWriter {
     return isWrapper ? facts[0].text : join(ordered.map((fact) => `${fact.label}: ${fact.text}`), "; ");
   }
 }
+
+/** The modifier extension of a record that lacks a part of its source (`formats/fhir/partly_converted.py`). */
+export const PARTLY_CONVERTED = "urn:consilium:partly-converted";
+
+/** Returns the source's text that a record lacks, or "". */
+export const unconvertedText = (resource: Json): string =>
+  join(objects(resource.modifierExtension).filter(({ url }) => url === PARTLY_CONVERTED).map((mark) => text(mark.valueString) || "?"), "; ");
 
 /** Returns the URLs of all modifier extensions and implicit rules in a resource, and whether it has other extensions. */
 export function findExtensions(resource: Json): { modifiers: string[]; hasOthers: boolean } {

@@ -55,7 +55,7 @@ export type Severity = "critical" | "warning" | "info";
 export interface Warning {
   code:
     | "entered-in-error" | "negated" | "status" | "unconfirmed" | "modifier" | "incomplete" | "result" | "high-risk"
-    | "ended" | "not-started" | "contradiction" | "patient-supplied";
+    | "ended" | "not-started" | "contradiction" | "patient-supplied" | "specimen";
   severity: Severity;
   text: string;
 }

@@ -51,6 +51,8 @@ export const PHRASES = {
   "warning.doNotGive": ["Do not give or take", "Nicht geben oder einnehmen"],
   "warning.doNotPerform": ["Do not perform", "Nicht durchführen"],
   "warning.modifier": ["This record has an extension or rule that may change its meaning ({names}). Read the source.", "Dieser Eintrag hat eine Erweiterung oder Regel, die seine Bedeutung ändern kann ({names}). Lesen Sie das Original."],
+  "warning.partlyConverted": ["Only part of this record was converted. Read the original. The source also says: {source}", "Dieser Eintrag wurde nur teilweise übernommen. Lesen Sie das Original. Dort steht außerdem: {source}"],
+  "warning.specimen": ["Specimen: {conditions}", "Probe: {conditions}"],
   "warning.incomplete": ["Part of this record cannot be shown here. Read the source.", "Ein Teil dieses Eintrags lässt sich hier nicht darstellen. Lesen Sie das Original."],
   "warning.missingResults": ["Some results are not available in this chart.", "Einige Ergebnisse sind in dieser Akte nicht verfügbar."],
   "warning.subpotent": ["The dose may not have been fully effective", "Die Dosis war möglicherweise nicht voll wirksam"],

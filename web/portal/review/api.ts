@@ -9,6 +9,8 @@ export interface Summary {
   id: number;
   kind: string;
   state: State;
+  harm: "high" | "medium" | "low";
+  cause: string;
   held_ms: number;
   source: string;
   label: string;
@@ -33,7 +35,8 @@ export interface Item extends Summary {
 
 export interface Listing {
   open: number;
-  items: Summary[];
+  /** An open item stands for the `count` items that have its cause, and `repeats` has the ids of the next few. */
+  items: (Summary & { count?: number; repeats?: number[] })[];
   /** The `after` value of the next page. */
   next: number | null;
 }
@@ -47,7 +50,8 @@ export interface Decision {
 
 const root = (fhir: Fhir): string => fhir.base.replace(/fhir$/, "staff/review");
 
-export const listItems = (fhir: Fhir, state: State, after: string): Promise<Listing> => fhir.get(root(fhir), { state, after });
+export const listItems = (fhir: Fhir, state: State, after: string): Promise<Listing> =>
+  fhir.get(root(fhir), { state, after, order: state === "open" ? "harm" : "age" });
 export const readItem = (fhir: Fhir, id: number): Promise<Item> => fhir.get(`${root(fhir)}/${id}`);
 export const decide = (fhir: Fhir, id: number, decision: Decision): Promise<Item> => fhir.post(`${root(fhir)}/${id}`, decision);
 

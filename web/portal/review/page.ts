@@ -1,18 +1,22 @@
-// The review queue: `#/queue` lists the open items, `#/queue/discarded/120` a later page of others, and `#/queue/7` shows one item.
+// The review queue: `#/queue` ranks the open items, `#/queue/discarded/120` a later page of others, and `#/queue/7` shows one item.
 
 import { html, nothing, type TemplateResult } from "lit";
 import { moment, t } from "../parts/language.js";
 import { Page } from "../parts/page.js";
-import { type Item, listItems, type Listing, readItem, type State, type Summary } from "./api.ts";
+import { type Item, listItems, type Listing, readItem, type State } from "./api.ts";
 import "./item.ts";
 import { word } from "./words.ts";
 
 const STATES: State[] = ["open", "resolved", "discarded"];
 
-const row = (item: Summary): TemplateResult => html`<li>
+const repeats = ({ count = 1, repeats: ids = [] }: Listing["items"][number]): unknown => (count > 1 ? html`
+  <p class="soft">${t("queue.repeats", { count: count - 1 })} ${ids.map((id) => html`<a href="#/queue/${id}">${t("queue.repeat", { id: String(id) })}</a> `)}</p>` : nothing);
+
+const row = (item: Listing["items"][number]): TemplateResult => html`<li>
   <a href="#/queue/${item.id}">${t("queue.heading", { id: String(item.id), kind: word("kind", item.kind) })}</a>
-  <p class="written">${item.label}</p>
-  <p class="soft written"><span lang="en">${item.message}</span> ${t("queue.since", { when: moment(item.held_ms) })}</p>
+  <p class="written">${item.state === "open" ? html`<strong>${t(`queue.harm.${item.harm}`)}</strong> ` : nothing}${item.label}</p>
+  <p class="soft written"><span lang="en">${item.message} ${item.cause}</span> ${t("queue.since", { when: moment(item.held_ms) })}</p>
+  ${repeats(item)}
 </li>`;
 
 class QueuePage extends Page {

@@ -53,6 +53,7 @@ class StateFilter(StrEnum):
 Number = Annotated[int, argument("ID", "The item's number, from `consilium review list`.")]
 Numbers = Annotated[list[int], argument("ID...", "The items' numbers, from `consilium review list`.")]
 Reason = Annotated[str, option("--reason TEXT", "The reason for your decision, kept with the item.")]
+WithRepeats = Annotated[bool, option("--with-repeats", "Include the open items that have the same cause.")]
 By = Annotated[
     str, option("--by NAME", "The reviewer's name.", show_default="your user name on this computer")
 ]
@@ -71,33 +72,57 @@ def list_(
     node: options.NodeFolder,
     state: Annotated[StateFilter, option("--state", "The items to list.")] = StateFilter.OPEN,
     kind: Annotated[str | None, option("--kind KIND", "List only this kind, such as `merge`.")] = None,
+    group_of: Annotated[
+        int | None, option("--group ID", "List each item that has the same cause as this one.")
+    ] = None,
 ) -> Answer:
-    """List the items in the review queue, oldest first. The node need not be running."""
+    """List the items in the review queue, the most harmful first. The node need not be running.
+
+    Items that have one cause share a row. --json lists every item, oldest first, with its `harm` and its `group`.
+    """
     from consilium.gateway.review.views import summary
+    from consilium.ingest.review import ranking
     from consilium.ingest.review.items import State
     from consilium.ingest.review.store import ReviewQueue
 
-    summaries: list[dict[str, Any]] = []
+    summaries: dict[int, dict[str, Any]] = {}
+
+    def summarised(review_item: Item) -> Item:
+        summaries[review_item.number] = summary(review_item)
+        return review_item
+
     with database_of(node) as database:
         queue, state_filter = ReviewQueue(database), None if state is StateFilter.ALL else State(state.value)
-        while page := queue.page(state_filter, kind, summaries[-1]["id"] if summaries else 0):
-            summaries += map(summary, page)
-    rows = [
-        (
-            item_summary["id"],
-            when(item_summary["held_ms"]),
-            item_summary["kind"],
-            item_summary["state"],
-            one_line(item_summary["label"]),
-            one_line(item_summary["message"]),
-        )
-        for item_summary in summaries[:LISTED_MAX]
-    ]
-    if len(summaries) > LISTED_MAX:
-        report.note(f"Only the first {LISTED_MAX} are shown. --json lists all of them.")
-    title = plural(len(summaries), "item" if state is StateFilter.ALL else f"{state} item")
-    return Answer(
-        summaries, table(title, ("id", "held", "kind", "state", "what", "problem"), rows) if rows else title
+        if group_of is not None:
+            queue.get(group_of)
+        groups = ranking.groups(map(summarised, ranking.all_items(queue, state_filter, kind)))
+    number_lists = [item_group.numbers for item_group in groups if group_of in (None, *item_group.numbers)]
+    listed = sorted(
+        (summaries[number] | {"group": numbers[0]} for numbers in number_lists for number in numbers),
+        key=lambda item_summary: item_summary["id"],
+    )
+    if group_of is not None:
+        number_lists = [[item_summary["id"]] for item_summary in listed]
+    if len(number_lists) > LISTED_MAX:
+        report.note(f"Only the first {LISTED_MAX} rows are shown. --json lists all items.")
+    if len(listed) > len(number_lists):
+        report.note("Items that have one cause share a row. --group ID lists them.")
+    rows = [_row(summaries[numbers[0]], len(numbers)) for numbers in number_lists[:LISTED_MAX]]
+    title = plural(len(listed), "item" if state is StateFilter.ALL else f"{state} item")
+    columns = ("id", "harm", "items", "held", "kind", "state", "what", "problem")
+    return Answer(listed, table(title, columns, rows) if rows else title)
+
+
+def _row(item_summary: dict[str, Any], item_count: int) -> tuple[Any, ...]:
+    return (
+        item_summary["id"],
+        item_summary["harm"],
+        item_count,
+        when(item_summary["held_ms"]),
+        item_summary["kind"],
+        item_summary["state"],
+        one_line(item_summary["label"]),
+        one_line(f"{item_summary['message']} {item_summary['cause']}".strip()),
     )
 
 
@@ -223,7 +248,12 @@ def answer(
 @app.command("replay", epilog=example("consilium review replay 7 8 --node demo/node-0"))
 @reported
 def replay(
-    report: Report, numbers: Numbers, node: options.NodeFolder, reason: Reason = "", by: By = ""
+    report: Report,
+    numbers: Numbers,
+    node: options.NodeFolder,
+    reason: Reason = "",
+    by: By = "",
+    with_repeats: WithRepeats = False,
 ) -> Answer:
     """Read items' originals again, with today's converters and sender profiles, and record them.
 
@@ -240,8 +270,9 @@ def replay(
             replayer = await asyncio.to_thread(
                 Replayer, queue, connections.pipeline, connections.institution, senders
             )
+            selected = await asyncio.to_thread(_with_repeats, database, numbers) if with_repeats else numbers
             return await _decide_each(
-                report, numbers, lambda number: service.replay(number, reason, replayer)
+                report, selected, lambda number: service.replay(number, reason, replayer)
             )
 
     summaries = asyncio.run(run())
@@ -258,13 +289,34 @@ def replay(
 )
 @reported
 def discard(
-    report: Report, numbers: Numbers, node: options.NodeFolder, reason: Reason, by: By = ""
+    report: Report,
+    numbers: Numbers,
+    node: options.NodeFolder,
+    reason: Reason,
+    by: By = "",
+    with_repeats: WithRepeats = False,
 ) -> Answer:
     """Close items without recording them. Their originals are kept, so they can still be replayed."""
     with database_of(node) as database:
         service = _service(database, by)
-        summaries = asyncio.run(_decide_each(report, numbers, lambda number: service.discard(number, reason)))
+        selected = _with_repeats(database, numbers) if with_repeats else numbers
+        summaries = asyncio.run(
+            _decide_each(report, selected, lambda number: service.discard(number, reason))
+        )
     return Answer(summaries, "\n".join(map(_result_line, summaries)))
+
+
+def _with_repeats(database: Database, item_numbers: Sequence[int]) -> list[int]:
+    """Return the numbers of some items, followed by those of the open items that have the same cause."""
+    from consilium.ingest.review import ranking
+    from consilium.ingest.review.items import State
+    from consilium.ingest.review.store import ReviewQueue
+
+    groups = ranking.groups(ranking.all_items(ReviewQueue(database), State.OPEN))
+    selected_groups = (
+        item_group for item_group in groups if not set(item_numbers).isdisjoint(item_group.numbers)
+    )
+    return [*item_numbers, *(number for item_group in selected_groups for number in item_group.numbers)]
 
 
 async def _decide_each(
@@ -339,6 +391,7 @@ def _sections(item_view: dict[str, Any]) -> Iterator[RenderableType]:
     fields = {
         "kind": item_view["kind"],
         "state": item_view["state"],
+        "harm": item_view["harm"],
         "held": when(item_view["held_ms"]),
         "source": item_view["source"],
         "what": item_view["label"],

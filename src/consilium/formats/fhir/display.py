@@ -6,7 +6,7 @@ The portal's clinical layer (`web/clinical`) follows the same rules, and both re
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -232,3 +232,20 @@ def period_text(value: Any) -> str:
     if start and end:
         return start if start == end else f"{start} to {end}"
     return f"from {start}" if start else end and f"until {end}"
+
+
+def value_text(element_name: str, value: Any) -> str:
+    """Format an Observation's `value[x]`, such as its `valueQuantity`."""
+    if element_name == "valueBoolean":
+        return ("yes" if value else "no") if isinstance(value, bool) else ""
+    formats: dict[str, Callable[[Any], str]] = {
+        "valueQuantity": quantity_text,
+        "valueCodeableConcept": concept_text,
+        "valueInteger": number_text,
+        "valueRange": range_text,
+        "valueRatio": ratio_text,
+        "valueTime": time_text,
+        "valueDateTime": date_text,
+        "valuePeriod": period_text,
+    }
+    return formats[element_name](value) if element_name in formats else text(value)

@@ -2,6 +2,7 @@
 
 GET    /staff/review/access                  find out whether you are a reviewer
 GET    /staff/review?state=STATE&after=N     list a page of items: open (the default), resolved or discarded
+GET    /staff/review?order=harm&after=N      list groups with one cause, the most harmful first; skip N groups
 GET    /staff/review/N                       read an item
 POST   /staff/review/N                       decide: assign, edit, confirm, reject, replay, discard, accept or decline
 """
@@ -9,7 +10,7 @@ POST   /staff/review/N                       decide: assign, edit, confirm, reje
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from aiohttp import web
@@ -27,7 +28,7 @@ from consilium.gateway.review.service import Reviewer, ReviewService
 from consilium.gateway.staff.routes import ROOT, person
 from consilium.ingest.queue.api import IngestionQueue
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
-from consilium.ingest.review import items
+from consilium.ingest.review import items, ranking
 from consilium.ingest.review.items import Item, State
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
@@ -41,6 +42,7 @@ class PageRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     state: State = State.OPEN
     after: Annotated[int, msgspec.Meta(ge=0, le=2**53)] = 0
+    order: Literal["age", "harm"] = "age"
 
 
 class DecisionRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -99,19 +101,31 @@ class ReviewRoutes:
         except msgspec.ValidationError as error:
             raise Refused("gateway.bad_request", str(error)) from None
         query = self._queue.database.query
-        page = await query(self._queue.page, page_request.state, None, page_request.after, PAGE_ITEMS + 1)
-        withheld_numbers = await self._withheld_numbers(request, page[:PAGE_ITEMS])
-        notice = {"label": "", "code": "", "message": WITHHELD_MESSAGE, "accounts": []}
+        page, summaries, next_after = await query(self._page, page_request)
+        withheld_numbers = await self._withheld_numbers(request, page)
+        notice = {"label": "", "code": "", "cause": "", "message": WITHHELD_MESSAGE, "accounts": []}
         return private_json_response(
             {
                 "open": (await query(self._queue.totals)).open,
                 "items": [
-                    views.summary(review_item) | (notice if review_item.number in withheld_numbers else {})
-                    for review_item in page[:PAGE_ITEMS]
+                    summary | (notice if summary["id"] in withheld_numbers else {}) for summary in summaries
                 ],
-                "next": page[PAGE_ITEMS - 1].number if len(page) > PAGE_ITEMS else None,
+                "next": next_after,
             }
         )
+
+    def _page(self, page_request: PageRequest) -> tuple[list[Item], list[dict[str, Any]], int | None]:
+        """Return a page's items, their summaries, and the `after` of the next page. This does blocking I/O."""
+        state, after = page_request.state, page_request.after
+        if page_request.order == "age":
+            page = self._queue.page(state, None, after, PAGE_ITEMS + 1)
+            next_after = page[PAGE_ITEMS - 1].number if len(page) > PAGE_ITEMS else None
+            return page[:PAGE_ITEMS], list(map(views.summary, page[:PAGE_ITEMS])), next_after
+        if state is not State.OPEN:
+            raise Refused("gateway.bad_request", "order: only open items are ranked")
+        groups, end = ranking.groups(ranking.all_items(self._queue, state)), after + PAGE_ITEMS
+        summaries = list(map(views.group_summary, groups[after:end]))
+        return [group.first for group in groups[after:end]], summaries, end if len(groups) > end else None
 
     async def _show(self, request: web.Request) -> web.Response:
         service = await self._service(request)

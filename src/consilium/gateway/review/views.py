@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.gateway.review import merges
-from consilium.ingest.review import items
+from consilium.ingest.review import items, ranking
 from consilium.ingest.review.items import Item
 from consilium.ingest.review.store import ReviewQueue
 
@@ -16,6 +16,7 @@ SHOWN_BYTES_MAX: Final = 256 * 1024
 """The maximum number of bytes of an item's original message or file that a view shows. `consilium review show
 --original` saves all of it.
 """
+SHOWN_REPEATS_MAX: Final = 20
 
 
 def summary(review_item: Item) -> dict[str, Any]:
@@ -25,12 +26,22 @@ def summary(review_item: Item) -> dict[str, Any]:
         "id": review_item.number,
         "kind": review_item.kind,
         "state": review_item.state.value,
+        "harm": ranking.harm_of(review_item).value,
+        "cause": ranking.cause_of(review_item),
         "held_ms": review_item.held_ms,
         "source": description.source,
         "label": description.label,
         "code": description.code,
         "message": description.message,
         "accounts": [account.hex() for account in description.accounts],
+    }
+
+
+def group_summary(group: ranking.Group) -> dict[str, Any]:
+    """Return a group's oldest item, with the number of its items and the ids of the next few."""
+    return summary(group.first) | {
+        "count": len(group.numbers),
+        "repeats": group.numbers[1 : SHOWN_REPEATS_MAX + 1],
     }
 
 

@@ -21,7 +21,8 @@ SUBSETTED: Final = {
     "code": "SUBSETTED",
     "display": "Resource encoded in summary mode",
 }
-_ALWAYS: Final = frozenset({"resourceType", "id", "meta"})
+_ALWAYS: Final = frozenset({"resourceType", "id", "meta", "implicitRules", "modifierExtension"})
+"""No subset omits these elements. The last two change the meaning of all others."""
 
 
 def is_whole(query: Query, resource_type: str) -> bool:

@@ -13,6 +13,7 @@ from consilium.ingest.matching.merge_assertions import ASSERTION_DESCRIPTIONS
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.readers.unconverted import Unconverted
 from consilium.ingest.review.items import MERGE, PARTLY_CONVERTED, Detail, Finding, kind_of
+from consilium.ingest.review.ranking import CAUSE, HARM, cause_text
 from consilium.ingest.validation.problems import BundleRefused
 from consilium.ledger.errors import Refused
 
@@ -39,13 +40,22 @@ def rejected(base_finding: Finding, refusal: Refused) -> Finding:
 
 def partly_converted(base_finding: Finding, unconverted: Iterable[Unconverted]) -> list[Finding]:
     """Return the finding for the clinical content that a reader did not convert, or nothing if there is none."""
-    details = [
-        Detail(leftover.location, leftover.reason, leftover.value)
-        for leftover in unconverted
-        if leftover.is_clinical
+    clinical_parts = [leftover for leftover in unconverted if leftover.is_clinical]
+    if not clinical_parts:
+        return []
+    worst_part = min(clinical_parts, key=lambda leftover: leftover.harm.rank)
+    ranks = {HARM: worst_part.harm.value, CAUSE: cause_text(Detail(worst_part.location, worst_part.reason))}
+    return [
+        replace(
+            base_finding,
+            kind=PARTLY_CONVERTED,
+            message="Some clinical content was not converted. The rest is in the chart.",
+            details=[
+                Detail(leftover.location, leftover.reason, leftover.value) for leftover in clinical_parts
+            ],
+            context={**base_finding.context, **ranks},
+        )
     ]
-    message = "Some clinical content was not converted. The rest is in the chart."
-    return [replace(base_finding, kind=PARTLY_CONVERTED, message=message, details=details)] if details else []
 
 
 def merge(base_finding: Finding, assertion: MergeAssertion) -> Finding:

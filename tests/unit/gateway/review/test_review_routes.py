@@ -61,6 +61,10 @@ async def test_a_denied_reviewer_neither_reads_nor_decides_the_patients_items(of
             listed = (await ask(who))[1]["items"]
             assert [one["message"] == WITHHELD_MESSAGE for one in listed] == [one == 403 for one in statuses]
             assert (nora.hex() in str(listed)) is (who == "kim")
+        groups = (await ask("kim", "?order=harm"))[1]["items"]
+        assert [(group["id"], group["count"], group["repeats"]) for group in groups] == [(1, 3, [2, 3])]
+        (withheld_group,) = (await ask("lee", "?order=harm"))[1]["items"]
+        assert (withheld_group["message"], withheld_group["cause"]) == (WITHHELD_MESSAGE, "")
         discard = {"action": "discard", "reason": "It is a duplicate."}
         assert (await ask("lee", "/1", discard))[0] == 403
         assert office.queue.get(1).state is State.OPEN

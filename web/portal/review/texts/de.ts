@@ -3,6 +3,11 @@
 export default {
   "queue.heading": "Eintrag {id}: {kind}",
   "queue.since": "Eingegangen: {when}.",
+  "queue.harm.high": "Hohe Priorität",
+  "queue.harm.medium": "Mittlere Priorität",
+  "queue.harm.low": "Niedrige Priorität",
+  "queue.repeats": "Weitere Einträge mit derselben Ursache ({count}):",
+  "queue.repeat": "Eintrag {id}",
   "queue.states": "Stand der Einträge",
   "queue.tab.open": "Offen ({count})",
   "queue.tab.resolved": "Erledigt",

@@ -3,6 +3,11 @@
 export default {
   "queue.heading": "Item {id}: {kind}",
   "queue.since": "Received {when}.",
+  "queue.harm.high": "High priority",
+  "queue.harm.medium": "Medium priority",
+  "queue.harm.low": "Low priority",
+  "queue.repeats": "Further items with the same cause ({count}):",
+  "queue.repeat": "Item {id}",
   "queue.states": "State of the items",
   "queue.tab.open": "Open ({count})",
   "queue.tab.resolved": "Resolved",

@@ -13,6 +13,7 @@ from typing import Any, BinaryIO, Final, Protocol
 import msgspec
 
 from consilium.client.operations.charts.accounting_export import instant
+from consilium.formats.fhir.partly_converted import unconverted_text
 from consilium.formats.fhir.values import parts, text
 from consilium.gateway.bulk.export.copies import ExportableEntry
 from consilium.gateway.rest.bundles import raw
@@ -71,6 +72,7 @@ class Parquet:
                 ("unit", arrow.string()),
                 ("resource", arrow.string()),
                 ("comparator", arrow.string()),
+                ("unconverted", arrow.string()),
             ]
         )
         self._writer = self._parquet.ParquetWriter(file, self._schema, compression="zstd")
@@ -159,6 +161,7 @@ def _columns(copy: ExportableEntry, patient: bytes) -> dict[str, Any]:
         "display": text(concept.get("text")) or text(coding.get("display")) or None,
         "value": float(value) if isinstance(value, int | float | Decimal) else None,
         "comparator": text(quantity.get("comparator")) or None,
+        "unconverted": unconverted_text(resource) or None,
         "unit": text(quantity.get("unit")) or text(quantity.get("code")) or None,
     }
 

@@ -15,6 +15,7 @@ from consilium.formats.fhir.display import (
     select,
 )
 from consilium.formats.fhir.dosage import dosage_text
+from consilium.formats.fhir.partly_converted import PARTLY_CONVERTED, unconverted_text, warning_text
 from consilium.formats.fhir.values import Resource, code, parts, text
 from consilium.gateway.bulk.summary.courses import may_have_ended
 from consilium.gateway.bulk.summary.directives import provisions_text
@@ -24,6 +25,7 @@ from consilium.gateway.bulk.summary.results import (
     flag_text,
     reactions,
     reference_range_text,
+    specimen_text,
     value_text,
 )
 from consilium.gateway.charts.chart import OpenChart
@@ -51,17 +53,21 @@ def content_text(record: Record, chart: OpenChart, now: ClinicalDate) -> str:
         *(_result_text(concept_text(part.get("code")), part) for part in parts(resource.get("component"))),
     ]
     for reference in select(resource, "result") + select(resource, "hasMember"):
-        details.append(_member_text(resolve(resource, reference, chart), reference))
+        details.append(_member_text(resolve(resource, reference, chart), reference, chart))
     details += [text(resource.get("conclusion")), *map(concept_text, select(resource, "conclusionCode"))]
-    details += [f"Note: {note}" for note in map(text, select(resource, "note.text")) if note]
-    return join([join([record.title, join(details, "; ")], ": "), *warnings(record, now)], ". ")
+    notes = map(text, select(resource, "note.text"))
+    details += [
+        f"Note: {note}" for note in notes if note not in ("", warning_text(unconverted_text(resource)))
+    ]
+    line = join([record.title, join(details, "; ")], ": ")
+    return join([line, _specimen_warning(resource, chart), *warnings(record, now)], ". ")
 
 
 def warnings(record: Record, now: ClinicalDate) -> list[str]:
     """Return warnings about a record's modifier elements, except for the statuses that a reader would assume."""
     resource, resource_type = record.resource, record.entry.type
     usual_statuses = (*_USUAL_STATUSES, *(["completed"] if resource_type in _COMPLETED_IS_USUAL else []))
-    intent, modifiers = text(resource.get("intent")), join(dict.fromkeys(modifier_urls(resource)))
+    intent, modifiers = text(resource.get("intent")), _unknown_modifiers(resource)
     is_severe = (
         any(rank >= SEVERE for rank, _ in reactions(resource))
         if resource_type == "AllergyIntolerance"
@@ -76,6 +82,7 @@ def warnings(record: Record, now: ClinicalDate) -> list[str]:
         resource_type == "ServiceRequest"
         and resource.get("doNotPerform") not in (None, False, "false")
         and "Do not perform",
+        warning_text(unconverted_text(resource)),
         "High risk" if resource.get("criticality") == "high" else is_severe and "Severe reaction",
         *(status_text(status) for status in record.statuses if status not in usual_statuses),
         is_not_order and f"{intent.capitalize()}, not an order",
@@ -128,7 +135,20 @@ def _result_text(name: str, observation: Resource) -> str:
     )
 
 
-def _member_text(member: Resource | None, reference: Any) -> str:
+def _unknown_modifiers(resource: Resource) -> str:
+    is_marked = bool(unconverted_text(resource))
+    return join(
+        dict.fromkeys(url for url in modifier_urls(resource) if not (is_marked and url == PARTLY_CONVERTED))
+    )
+
+
+def _specimen_warning(resource: Resource, chart: OpenChart) -> str:
+    specimens = (resolve(resource, reference, chart) for reference in select(resource, "specimen"))
+    conditions = join(dict.fromkeys(map(specimen_text, specimens)))
+    return conditions and f"Specimen: {conditions}"
+
+
+def _member_text(member: Resource | None, reference: Any, chart: OpenChart) -> str:
     """Describe a member of a panel. The value of one that was entered in error is not shown."""
     if member is None:
         return qualified(recorded_name(reference) or "A result", "not available in this chart")
@@ -142,7 +162,9 @@ def _member_text(member: Resource | None, reference: Any) -> str:
     notes = [
         *map(status_text, statuses),
         "has further results in the source" if member.get("hasMember") else "",
-        "has a modifier extension in the source" if any(modifier_urls(member)) else "",
+        "has a modifier extension in the source" if _unknown_modifiers(member) else "",
+        _specimen_warning(member, chart),
+        warning_text(unconverted_text(member)),
     ]
     return qualified(join([_result_text(name, member), *components]), *notes)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any, Final
 
@@ -18,19 +18,8 @@ SEVERE: Final = 3
 _SEVERITIES: Final = {"": 1, "moderate": 2, "severe": SEVERE}
 _ANAPHYLAXIS: Final = "39579001"
 _UNREADABLE: Final = "a value that only the source shows"
-_VALUES: Final[dict[str, Callable[[Any], str]]] = {
-    "valueQuantity": display.quantity_text,
-    "valueCodeableConcept": concept_text,
-    "valueString": text,
-    "valueBoolean": lambda value: {True: "yes", False: "no"}[value] if isinstance(value, bool) else "",
-    "valueInteger": display.number_text,
-    "valueRange": display.range_text,
-    "valueRatio": display.ratio_text,
-    "valueTime": display.time_text,
-    "valueDateTime": display.date_text,
-    "valuePeriod": display.period_text,
-    "valueSampledData": lambda _: "sampled data, which only the source shows",
-}
+_ORDINARY_CONDITIONS: Final = frozenset({"CFU", "COOL", "FROZ", "LIVE", "ROOM"})
+"""The conditions of a specimen (HL7 table 0493) that cast no doubt on its results."""
 _DECISIVE_FLAGS: Final = {
     "HH": "critically high",
     "LL": "critically low",
@@ -104,7 +93,18 @@ def value_text(observation: Resource) -> str:
         value_field == "valueQuantity" and mapping(observation[value_field]).get("value") is None
     ):
         return qualified("no value", reason) if value_field or reason else ""
-    return _VALUES.get(value_field, text)(observation[value_field]) or _UNREADABLE
+    if value_field == "valueSampledData":
+        return "sampled data, which only the source shows"
+    return display.value_text(value_field, observation[value_field]) or _UNREADABLE
+
+
+def specimen_text(specimen: Resource | None) -> str:
+    """Return the conditions of a specimen that may affect its results, such as haemolysis."""
+    conditions = select(specimen, "condition")
+    names = [
+        concept_text(condition) for condition in conditions if not code(condition) & _ORDINARY_CONDITIONS
+    ]
+    return join(names) or ("unsatisfactory" if mapping(specimen).get("status") == "unsatisfactory" else "")
 
 
 def reference_range_text(observation: Resource) -> str:

@@ -61,13 +61,13 @@ def procedure(builder: Builder, node: Node) -> Json:
         "location": next(iter(_locations(node)), None),
         "reasonCode": statements.reasons(node),
         "bodySite": [concept(site) for site in node.children("targetSiteCode")],
-        "outcome": concept(node.child("value")),
-        "note": statements.notes(node, [code.get("text")]),
+        "outcome": concept(node.child("value")) or {"text": text(node.child("value"))},
         "usedCode": [
             concept(device_code)
             for device_code in node.children("participant/participantRole/playingDevice/code")
         ],
     }
+    resource["note"] = [*statements.notes(node, [code.get("text")]), *statements.details(node)]
     return builder.add(resource, code.get("coding") or code, stated_start(node.child("effectiveTime")))
 
 
@@ -167,21 +167,28 @@ def _participants(node: Node) -> list[Json]:
 
 def plan(builder: Builder, node: Node) -> Json:
     """Add a ServiceRequest for a procedure, test or visit that is intended."""
+    wrapper, inner_nodes = node, statements.inner_statements(node)
+    if not (wrapper.child("code") or wrapper.child("text")) and [part.name for part in inner_nodes] == [
+        wrapper.name
+    ]:
+        # Some systems give only the mood in the entry, and describe the activity in a statement inside it.
+        node = inner_nodes[0]
+        statements.require_own(node)
     code = _required_concept(node)
     time_fields = builder.times.choice("occurrence", node.child("effectiveTime"))
     resource = {
         "resourceType": "ServiceRequest",
         "identifier": identifiers(node),
         "status": statements.status(node, _SERVICE_STATUSES) or "unknown",
-        "intent": INTENTS[node.take("moodCode")],
-        "doNotPerform": statements.is_negated(node) or None,
+        "intent": INTENTS[wrapper.take("moodCode")],
+        "doNotPerform": any(map(statements.is_negated, (wrapper, node))) or None,
         "code": code,
         "subject": builder.patient,
         **time_fields,
         "performer": [party(performer) for performer in node.children("performer/assignedEntity")],
         "reasonCode": statements.reasons(node),
         "bodySite": [concept(site) for site in node.children("targetSiteCode")],
-        "note": statements.notes(node, [code.get("text")]),
+        "note": [*statements.notes(node, [code.get("text")]), *statements.details(node)],
     }
     return builder.add(resource, code.get("coding") or code, stated_start(node.child("effectiveTime")))
 
@@ -222,6 +229,9 @@ def family_history(builder: Builder, node: Node) -> Json:
             text(observation.child("text")) if not codes(observation.child("value")) else "",
         ):
             take_frame(observation)
+            observation.child("effectiveTime").explain(
+                "it is the date of a relative's illness", is_clinical=False
+            )
             conditions.append(
                 {
                     "code": code,

@@ -7,7 +7,8 @@ import uuid
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
+from xml.etree.ElementTree import Element
 
 import msgspec
 
@@ -28,6 +29,17 @@ class NotConvertedError(Exception):
     """An entry has no faithful FHIR form. The message is the reason."""
 
 
+class NarrativeOnlyError(NotConvertedError):
+    """An entry is not converted and needs no review, because it states no fact about the patient's health."""
+
+
+class Produced(NamedTuple):
+    """The positions of the resources that came from an element, and of those that came from no element inside it."""
+
+    resources: range
+    own_resources: list[int]
+
+
 class Builder:
     """The resources that have been converted so far.
 
@@ -36,6 +48,7 @@ class Builder:
         patient: The Reference to the document's patient, once there is one.
         visit: The header's encounter, if it has a time.
         encounter: The Reference to the Encounter that was converted from `visit`, once there is one.
+        produced: The resources of each element that has any.
     """
 
     def __init__(
@@ -47,6 +60,8 @@ class Builder:
         self.visit: Node | None = None
         self.encounter: Json | None = None
         self.resources: list[Resource] = []
+        self.produced: dict[Element | None, Produced] = {}
+        self._own_resources: list[int] = []
         self._namespace = namespace
         self._written_at = written_at
         self._labels = labels
@@ -77,6 +92,7 @@ class Builder:
         if validation.faults:
             raise NotConvertedError(f"{validation.faults[0].path}: {validation.faults[0].reason}")
         # The parsed form takes ten times the memory, so only the bytes are kept.
+        self._own_resources.append(len(self.resources))
         self.resources.append(Resource(new_resource.raw, resource_type, url))
         return {"reference": url}
 
@@ -84,15 +100,25 @@ class Builder:
     def attempt(self, node: Node) -> Iterator[None]:
         """Convert an element. On NotConvertedError, discard its resources and report all of it as unconverted."""
         resource_count, used_count, encounter = len(self.resources), len(node.source.used), self.encounter
+        outer_resources, self._own_resources = self._own_resources, []
         try:
             yield
         except NotConvertedError as error:
             del self.resources[resource_count:]
+            self._own_resources.clear()
             self.encounter = encounter
             node.source.forget_since(used_count)
             for descendant in () if node.element is None else node.element.iter():
                 node.source.reasons.pop(descendant, None)
-            node.explain(str(error))
+                self.produced.pop(descendant, None)
+            node.explain(str(error), is_clinical=not isinstance(error, NarrativeOnlyError))
+        else:
+            if len(self.resources) > resource_count:
+                self.produced[node.element] = Produced(
+                    range(resource_count, len(self.resources)), self._own_resources
+                )
+        finally:
+            self._own_resources = outer_resources
 
 
 def _without_changing_fields(value: Any) -> Any:

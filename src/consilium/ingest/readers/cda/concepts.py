@@ -10,6 +10,10 @@ from consilium.ingest.readers.converted import Json
 
 SNOMED: Final = "http://snomed.info/sct"
 HL7: Final = "http://terminology.hl7.org/CodeSystem/"
+FINDING_CONTEXT: Final = "408729009"
+SUBJECT_CONTEXT: Final = "408732007"
+CONTEXT_QUALIFIERS: Final = frozenset({FINDING_CONTEXT, SUBJECT_CONTEXT, "408730004", "408731000"})
+"""The SNOMED CT qualifiers that say whether, to whom and when a finding or a procedure applies."""
 
 _ABSENT: Final = "http://hl7.org/fhir/StructureDefinition/data-absent-reason"
 _ABSENT_REASONS: Final = {
@@ -63,7 +67,14 @@ def concept(node: Node) -> Json:
         qualifier_text = qualifier.child("value").peek("displayName")
         if concept_text and qualifier_text and qualifier_text.lower() not in concept_text.lower():
             concept_text = f"{concept_text} ({qualifier_text})"
+        if concept_text and qualifier_text and not is_context(qualifier):
+            qualifier.explain("the concept's text has its name", is_clinical=False)
     return {"coding": codings, "text": concept_text} if codings or concept_text else {}
+
+
+def is_context(qualifier: Node) -> bool:
+    """Return whether a qualifier can negate its concept, or make it apply to another person or time."""
+    return qualifier.child("name").peek("code") in CONTEXT_QUALIFIERS or qualifier.peek("inverted") == "true"
 
 
 def product_concept(entity: Node) -> Json:

@@ -8,8 +8,10 @@ from typing import Final
 from consilium.ingest.readers.cda import statements
 from consilium.ingest.readers.cda.builder import Builder, NotConvertedError
 from consilium.ingest.readers.cda.concepts import (
+    FINDING_CONTEXT,
     HL7,
     SNOMED,
+    SUBJECT_CONTEXT,
     coded,
     codes,
     concept,
@@ -41,6 +43,12 @@ _CONCERN_STATUSES: Final = {
 _ANY_PROBLEM: Final = frozenset({"55607006", "64572001", "404684003"})
 _NO_PROBLEMS: Final = {"system": SNOMED, "code": "160245001", "display": "No current problems or disability"}
 _RULED_OUT: Final = {"415684004": "provisional", "410516002": "refuted"}
+_FINDING_CONTEXTS: Final = {
+    **dict.fromkeys(("410516002", "410594000"), "refuted"),  # known absent, definitely not present
+    **dict.fromkeys(("415684004", "410592001", "410590009"), "provisional"),  # suspected, probable, possible
+    **dict.fromkeys(("410515003", "410591008", "410605003"), "confirmed"),
+}
+_SUBJECT_OF_RECORD: Final = "410604004"
 
 _ALLERGY_KINDS: Final[dict[str, tuple[str | None, str | None]]] = {
     "419199007": ("allergy", None),
@@ -82,7 +90,10 @@ def problem(builder: Builder, node: Node, concern: Node, category: str) -> Json:
     verification = next(
         (_RULED_OUT[status_code] for status_code in _status_codes(node) if status_code in _RULED_OUT), None
     )
-    if statements.is_negated(node):
+    is_negated = statements.is_negated(node)
+    # A negation beside a qualifier may repeat it or reverse it, so that qualifier stays unconverted.
+    verification = (None if is_negated else _qualified_verification(node.child("value"))) or verification
+    if is_negated:
         denied_codes = codes(node.child("value"))
         if denied_codes and denied_codes <= _ANY_PROBLEM | {_NO_PROBLEMS["code"]}:
             entry_text = entry_text or text(node.child("value/originalText"))
@@ -92,7 +103,15 @@ def problem(builder: Builder, node: Node, concern: Node, category: str) -> Json:
     code = with_text(code, entry_text)
     if not code:
         raise NotConvertedError("it names no problem")
-    clinical_status = _clinical_status(node, concern, _PROBLEM_STATUSES)
+    for observation in () if is_negated or verification else related(node, templates(ccda="4")):
+        inner_value = observation.child("value")
+        if (
+            codes(inner_value)
+            and codes(inner_value) == codes(node.child("value"))
+            and not inner_value.child("qualifier")
+        ):
+            observation.explain("it repeats the problem", is_clinical=False)
+    clinical_status = _clinical_status(builder, node, concern, _PROBLEM_STATUSES)
     effective_time = node.child("effectiveTime")
     period = builder.times.period(effective_time)
     end = period.get("end")
@@ -153,7 +172,7 @@ def allergy(builder: Builder, node: Node, concern: Node) -> Json:
     reactions, severity = _reactions(builder, node)
     if not code and not reactions:
         raise NotConvertedError("it names no substance or reaction")
-    clinical_status = _clinical_status(node, concern, _OBSERVED_STATUSES)
+    clinical_status = _clinical_status(builder, node, concern, _OBSERVED_STATUSES)
     period = builder.times.period(node.child("effectiveTime"))
     resource = {
         "resourceType": "AllergyIntolerance",
@@ -177,6 +196,24 @@ def allergy(builder: Builder, node: Node, concern: Node) -> Json:
         "reaction": reactions,
     }
     return builder.add(resource, code.get("coding") or code)
+
+
+def _qualified_verification(value: Node) -> str | None:
+    """Return the verification status that a problem's qualifiers give, such as "known absent".
+
+    Raises:
+        NotConvertedError: A qualifier says that another person has the problem.
+    """
+    verification = None
+    for qualifier in value.children("qualifier"):
+        name, code = (qualifier.child(part).peek("code") for part in ("name", "value"))
+        if name == SUBJECT_CONTEXT and code != _SUBJECT_OF_RECORD:
+            raise NotConvertedError("it is about a person other than the patient")
+        is_certainty = name in (FINDING_CONTEXT, "") and code in _FINDING_CONTEXTS and verification is None
+        if qualifier.peek("inverted") != "true" and (is_certainty or name == SUBJECT_CONTEXT):
+            verification = _FINDING_CONTEXTS.get(code, verification)
+            statements.approximate(qualifier)
+    return verification
 
 
 def _substance(node: Node) -> Json:
@@ -256,7 +293,9 @@ def _status_codes(node: Node) -> list[str]:
     ]
 
 
-def _clinical_status(node: Node, concern: Node, statuses_by_code: dict[str, str]) -> str | None:
+def _clinical_status(
+    builder: Builder, node: Node, concern: Node, statuses_by_code: dict[str, str]
+) -> str | None:
     """Return the clinical status from a status observation. Without one, infer it from the concern and the dates."""
     concern_status = statements.status(concern, _CONCERN_STATUSES)
     stated_status = statements.observed_status(node, statuses_by_code) or statements.observed_status(
@@ -264,9 +303,8 @@ def _clinical_status(node: Node, concern: Node, statuses_by_code: dict[str, str]
     )
     effective_time = node.child("effectiveTime")
     # Some systems write an unknown end on every entry, so it counts only if the concern is closed too.
-    if has_ended(effective_time) and (
-        effective_time.child("high").peek("value") or concern_status == "inactive"
-    ):
+    is_over = has_ended(effective_time) and not builder.times.ends_later(effective_time)
+    if is_over and (effective_time.child("high").peek("value") or concern_status == "inactive"):
         return stated_status or "resolved"
     return stated_status or concern_status
 
@@ -316,4 +354,5 @@ def _notes(node: Node, concern: Node, entry_text: str, code: Json) -> list[Json]
         *statements.notes(node, known_texts, own_text=False),
         *statements.notes(concern, known_texts),
         *ages,
+        *statements.details(node),
     ]

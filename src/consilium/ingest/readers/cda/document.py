@@ -19,6 +19,7 @@ from consilium.ingest.readers.cda.narrative import narrative
 from consilium.ingest.readers.cda.patient import patient
 from consilium.ingest.readers.cda.times import Times, stated_start
 from consilium.ingest.readers.converted import Json, document_namespace
+from consilium.ingest.readers.marking import marked
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.unconverted import Unconverted
 from consilium.ledger.errors import Refused
@@ -54,7 +55,7 @@ def convert(document_xml: bytes, labels: Sequence[Json], local_zone: tzinfo | No
     )
     if not role:
         root.child("component").explain("the document has no patient")
-        return Conversion([], leftovers(source))
+        return Conversion([], leftovers(source, {}).unconverted)
     try:
         builder.patient = builder.add(patient(role, times))
     except NotConvertedError as error:
@@ -68,12 +69,18 @@ def convert(document_xml: bytes, labels: Sequence[Json], local_zone: tzinfo | No
     if builder.visit and not builder.encounter:
         with builder.attempt(visit):
             activities.encounter(builder, visit)
+    visit.child("effectiveTime/high").downgrade()
     if body := root.child("component/nonXMLBody"):
         with builder.attempt(body):
             _unstructured(builder, root, body.child("text"))
     else:
         _composition(builder, root, sections)
-    return Conversion(builder.resources, leftovers(source))
+    unconverted, quotations = leftovers(source, builder.produced)
+    resources = [
+        marked(converted, quotations.get(position, ()))
+        for position, converted in enumerate(builder.resources)
+    ]
+    return Conversion(resources, unconverted)
 
 
 def _namespace(role: Node, document_xml: bytes) -> uuid.UUID:

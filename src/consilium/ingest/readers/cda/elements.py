@@ -67,6 +67,11 @@ class Source:
                 index.setdefault(local_name(child.tag), []).append(child)
         return self._indexes[element].get(name, [])
 
+    def has_narrative(self, reference: str) -> bool:
+        """Return whether a reference such as `#r1` leads to an element that is not empty."""
+        target = self.targets.get(reference.removeprefix("#"))
+        return target is not None and (len(target) > 0 or bool(target.text and not target.text.isspace()))
+
     def forget_since(self, count: int) -> None:
         """Mark values as unconverted again, except the first `count` that the conversion used."""
         while len(self.used) > count:
@@ -143,6 +148,11 @@ class Node:
         """Give the reason why the element's unused values are not converted."""
         if self.element is not None:
             self.source.reasons[self.element] = reason, is_clinical
+
+    def downgrade(self) -> None:
+        """Keep the element's reason, if it has one, but treat its unused values as administrative."""
+        if self.element is not None and self.element in self.source.reasons:
+            self.explain(self.source.reasons[self.element][0], is_clinical=False)
 
 
 def _texts(element: Element) -> Iterator[str]:

@@ -5,11 +5,13 @@ An entry's template decides. If it has no known template, as in older documents,
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
 from typing import Final
 
 from consilium.ingest.readers.cda import activities, concerns, medications, results, statements
-from consilium.ingest.readers.cda.builder import Builder, NotConvertedError
-from consilium.ingest.readers.cda.concepts import codes
+from consilium.ingest.readers.cda.builder import Builder, NarrativeOnlyError, NotConvertedError
+from consilium.ingest.readers.cda.concepts import codes, text
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.statements import INTENTS, STATEMENTS, inner_statements, templates
 from consilium.ingest.readers.converted import Json
@@ -44,6 +46,7 @@ _BY_TEMPLATE: Final = {
     "family": templates(ccda="45 46", ccd="22 23"),
     "directive": templates(ccda="48 108", ccd="17"),
     "instruction": templates(ccda="20", ccd="49"),
+    "payment": templates(ccda="60 61", ccd="20 26"),
 }
 _CONCERNS: Final = templates(ccda="3 30", ccd="27", ihe="5.1 5.2 5.3")
 _DIAGNOSES: Final = templates(ccda="33 34 51 65 80")
@@ -61,6 +64,10 @@ _PROBLEM_TYPES: Final = frozenset(
         "29308-4",
     }
 )
+_NO_INFORMATION: Final = re.compile(
+    r"(?:[\w /]{0,60} )?(?:\w+/)?not available\.?|no (?:information|data)\.?", re.IGNORECASE
+)
+_ONLY_TEXT: Final = "this kind of entry is kept only as its section's text"
 _CATEGORIES: Final = frozenset({"laboratory", "vital-signs", "social-history", "survey"})
 
 
@@ -93,8 +100,12 @@ def _convert(builder: Builder, node: Node, suggested_kind: str | None, parent: N
     if entry_kind == "family" and node.name == "organizer":
         return [activities.family_history(builder, node)]
     statements.require_own(node)
-    if "family" in (entry_kind, suggested_kind) or entry_kind in ("directive", "instruction"):
-        raise NotConvertedError("this kind of entry is kept only as its section's text")
+    if (entry_kind == "directive" or mood == "GOL") and _says_nothing(node):
+        raise NarrativeOnlyError("it only says that there is no information")
+    if "family" in (entry_kind, suggested_kind) or entry_kind == "directive":
+        raise NotConvertedError(_ONLY_TEXT)
+    if entry_kind in ("instruction", "payment"):
+        raise NarrativeOnlyError(_ONLY_TEXT)
     if node.name == "substanceAdministration":
         is_given_vaccine = entry_kind == "immunization" and mood == "EVN"
         return [(medications.immunization if is_given_vaccine else medications.medication)(builder, node)]
@@ -118,9 +129,25 @@ def _convert(builder: Builder, node: Node, suggested_kind: str | None, parent: N
         return [activities.procedure(builder, node)]
     if node.name == "act":
         if entry_kind not in ("problem", "diagnosis", "allergy"):
-            raise NotConvertedError("this kind of entry is kept only as its section's text")
+            has_findings = node.child("text").peek_text() or any(
+                statement.name != "act" for statement in _nested(node)
+            )
+            raise (NotConvertedError if has_findings else NarrativeOnlyError)(_ONLY_TEXT)
         return _wrapped(builder, node, suggested_kind)
     return [_observation(builder, node, entry_kind, suggested_kind, parent)]
+
+
+def _says_nothing(node: Node) -> bool:
+    """Return whether a negated entry without a value is a placeholder. Another negated directive may be a refusal."""
+    if node.peek("negationInd") != "true" or codes(node.child("value")):
+        return False
+    return _NO_INFORMATION.fullmatch(text(node.child("text"))) is not None
+
+
+def _nested(node: Node) -> Iterator[Node]:
+    for statement in inner_statements(node):
+        yield statement
+        yield from _nested(statement)
 
 
 def _intended(builder: Builder, node: Node, mood: str) -> Json:
@@ -156,6 +183,8 @@ def _wrapped(builder: Builder, node: Node, suggested_kind: str | None) -> list[J
     if node.templates & _DIAGNOSES:
         suggested_kind = "diagnosis"
         node.child("statusCode").take_all()
+    if node.templates & (_DIAGNOSES | _MEDICATION_LISTS):
+        node.child("effectiveTime").explain("the entries of the list have their own times", is_clinical=False)
     inner_nodes = inner_statements(node)
     if len(inner_nodes) > WRAPPED_MAX:
         raise NotConvertedError(f"it groups more than {WRAPPED_MAX} entries")

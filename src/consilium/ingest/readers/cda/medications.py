@@ -5,10 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from consilium.ingest.readers.cda import quantities, statements
-from consilium.ingest.readers.cda.builder import Builder, NotConvertedError
-from consilium.ingest.readers.cda.concepts import concept, identifiers, party, product_concept
-from consilium.ingest.readers.cda.dosage import dosage, instructions, span
+from consilium.ingest.readers.cda.builder import Builder, NarrativeOnlyError, NotConvertedError
+from consilium.ingest.readers.cda.concepts import codes, concept, identifiers, party, product_concept
+from consilium.ingest.readers.cda.dosage import dosage, instructions
 from consilium.ingest.readers.cda.elements import Node
+from consilium.ingest.readers.cda.regimens import regimen
+from consilium.ingest.readers.cda.schedules import span
 from consilium.ingest.readers.cda.statements import INTENTS, REQUEST_STATUSES, related, take_frame, templates
 from consilium.ingest.readers.cda.times import has_ended, stated_start
 from consilium.ingest.readers.converted import Json
@@ -54,7 +56,8 @@ def medication(builder: Builder, node: Node) -> Json:
     if not product:
         raise NotConvertedError("it names no medication")
     mood, is_negated = node.take("moodCode") or "EVN", statements.is_negated(node)
-    dosage_fields, effective_time = dosage(node, product.get("text", "")), span(node)
+    dosage_fields, effective_time = dosage(node, product.get("text", ""), builder.times), span(node)
+    course = regimen(node, dosage_fields, product.get("text", ""), builder.times, is_dated=mood != "EVN")
     supplies = [
         supply
         for supply in statements.inner_statements(node)
@@ -67,10 +70,10 @@ def medication(builder: Builder, node: Node) -> Json:
         "medicationCodeableConcept": product,
         "subject": builder.patient,
         "reasonCode": statements.reasons(node),
-        "note": statements.notes(node, own_text=False),
+        "note": [*statements.notes(node, own_text=False), *statements.details(node)],
     }
     if mood == "EVN":
-        status = _status(node, effective_time, _STATEMENT_STATUSES)
+        status = _status(builder, node, _STATEMENT_STATUSES)
         resource = {
             "resourceType": "MedicationStatement",
             "status": "not-taken" if is_negated and status != "entered-in-error" else status,
@@ -80,15 +83,22 @@ def medication(builder: Builder, node: Node) -> Json:
             "informationSource": party(author.child("assignedAuthor")),
             "dosage": [dosage_fields],
         }
-        if "effectiveDateTime" in resource and effective_time.child("low"):
-            resource["effectivePeriod"] = builder.times.period(effective_time)
-            del resource["effectiveDateTime"]
+        if effective_time.child("low") or len(course.dosages) > 1:
+            resource["effectivePeriod"] = course.period
+            resource.pop("effectiveDateTime", None)
+        for order in orders:
+            if _is_same_product(order, node):
+                resource["note"].append({"text": instructions(order)})
+                order.explain(
+                    "a MedicationStatement has no place for the prescription's quantity and refills",
+                    is_clinical=False,
+                )
     elif mood in INTENTS:
         dosage_fields["timing"]["repeat"]["boundsPeriod"] = builder.times.period(effective_time)
         author = author or (orders[0].child("author") if orders else author)
         resource = {
             "resourceType": "MedicationRequest",
-            "status": _status(node, effective_time, _ORDER_STATUSES),
+            "status": _status(builder, node, _ORDER_STATUSES),
             "intent": "order" if orders else INTENTS[mood],
             "doNotPerform": is_negated or None,
             **common_fields,
@@ -102,13 +112,15 @@ def medication(builder: Builder, node: Node) -> Json:
             resource["note"] = [*common_fields["note"], {"text": instructions(order)}]
     else:
         raise NotConvertedError(f"the mood {mood} has no mapping for a medication")
-    reference = builder.add(resource, product.get("coding") or product, stated_start(effective_time))
+    # The steps do not affect the id, so that a changed taper is a new version of the same entry.
+    steps = {"dosage" if mood == "EVN" else "dosageInstruction": course.dosages}
+    reference = builder.add(
+        resource, product.get("coding") or product, stated_start(effective_time), extra=steps
+    )
     for supply in supplies:
         if supply not in orders:
             with builder.attempt(supply):
                 dispense(builder, supply, product)
-        elif mood == "EVN" and _is_same_product(supply, node):
-            _describe_order(supply)
     return reference
 
 
@@ -119,6 +131,7 @@ def dispense(builder: Builder, node: Node, ordered_product: Json) -> Json:
     if not product or statements.is_negated(node):
         raise NotConvertedError("it names no medication that was dispensed")
     effective_time = node.child("effectiveTime")
+    node.child("repeatNumber").explain("it only numbers the fill", is_clinical=False)
     resource = {
         "resourceType": "MedicationDispense",
         "identifier": identifiers(node),
@@ -144,11 +157,19 @@ def immunization(builder: Builder, node: Node) -> Json:
     status = statements.status(node, _IMMUNIZATION_STATUSES)
     if statements.is_negated(node) and status != "entered-in-error":
         status = "not-done"
+    if (
+        not vaccine
+        and status == "not-done"
+        and product.child("manufacturedMaterial/code").peek("nullFlavor") == "NA"
+    ):
+        raise NarrativeOnlyError("it only says that no vaccine was given")
     if not vaccine or status is None:
         raise NotConvertedError("it does not say which vaccine was given, or whether it was")
     refusals = related(node, _REFUSAL)[:1]
     reason = concept(refusals[0].child("code")) if refusals else {}
     occurrence_time = builder.times.start(span(node))
+    if span(node).child("high").peek("value") == stated_start(span(node)):
+        span(node).child("high").take("value")
     resource = {
         "resourceType": "Immunization",
         "identifier": identifiers(node),
@@ -163,7 +184,11 @@ def immunization(builder: Builder, node: Node) -> Json:
         "route": concept(node.child("routeCode")),
         "doseQuantity": quantities.quantity(node.child("doseQuantity")),
         "performer": [{"actor": party(performer)} for performer in node.children("performer/assignedEntity")],
-        "note": [*statements.notes(node, [vaccine.get("text")]), {"text": instructions(node)}],
+        "note": [
+            *statements.notes(node, [vaccine.get("text")]),
+            {"text": instructions(node)},
+            *statements.details(node),
+        ],
         "reasonCode": statements.reasons(node),
     }
     if node.child("code").peek("code") == "IMMUNIZ":
@@ -183,20 +208,26 @@ def _is_same_product(supply: Node, node: Node) -> bool:
     code = supply.child(f"product/{_MATERIAL}/code")
     if code.peek("code") not in ("", node.child(f"consumable/{_MATERIAL}/code").peek("code")):
         return False
-    if code.peek("code"):
+    if code.peek("code") or codes(code) & codes(node.child(f"consumable/{_MATERIAL}/code")):
         supply.child(f"product/{_MATERIAL}").explain("it repeats the entry's medication", is_clinical=False)
     return True
 
 
-def _status(node: Node, effective_time: Node, statuses: dict[str, str]) -> str:
+def _status(builder: Builder, node: Node, statuses: dict[str, str]) -> str:
     """Return the status, preferring a status observation.
 
-    Before C-CDA 2, many systems wrote `completed` on every entry. It is believed only if the medication has an end.
+    Before C-CDA 2, many systems wrote `completed` on every entry. It is believed only if the medication has ended.
     """
+    effective_time = span(node)
     if node.child("statusCode").peek("code") != "nullified" and (
         observed_status := statements.observed_status(node, _OBSERVED_STATUSES)
     ):
         return observed_status
+    if node.child("statusCode").peek("code") == "completed" and builder.times.ends_later(effective_time):
+        node.child("statusCode").explain(
+            "the entry is complete, but the medication ends later", is_clinical=False
+        )
+        return "active"
     is_open = bool(effective_time.child("low")) and not has_ended(effective_time)
     is_recent = any(template_id.peek("extension") for template_id in node.children("templateId"))
     if node.child("statusCode").peek("code") == "completed" and is_open and not is_recent:
@@ -216,11 +247,3 @@ def _dispense_request(builder: Builder, order: Node) -> Json:
         "numberOfRepeatsAllowed": None if fills is None else max(fills - 1, 0),
         "quantity": quantities.quantity(order.child("quantity")),
     }
-
-
-def _describe_order(order: Node) -> None:
-    order.explain(
-        "a MedicationStatement has no place for the prescription's quantity and refills", is_clinical=False
-    )
-    for instruction in statements.inner_statements(order):
-        instruction.explain("a MedicationStatement has no place for the prescription's instructions")

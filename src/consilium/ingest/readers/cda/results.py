@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from decimal import Decimal
 from typing import Final
 
+import msgspec
+
+from consilium.formats.fhir import display
 from consilium.ingest.readers.cda import quantities, statements
 from consilium.ingest.readers.cda.builder import Builder, NotConvertedError
 from consilium.ingest.readers.cda.concepts import (
@@ -30,6 +34,8 @@ _STATUSES: Final = {
     "cancelled": "cancelled",
     "nullified": "entered-in-error",
 }
+_LIMIT_SIGNS: Final = (("from", "low"), ("up to", "high"))
+_decoder: Final = msgspec.json.Decoder(float_hook=Decimal)
 
 
 def observation(builder: Builder, node: Node, category: str | None, organizer: Node) -> Json:
@@ -68,10 +74,11 @@ def observation(builder: Builder, node: Node, category: str | None, organizer: N
         "method": concept(node.child("methodCode")),
         "specimen": _specimen(node) or _specimen(organizer),
         "referenceRange": [
-            _range(range_node) for range_node in node.children("referenceRange/observationRange")
+            _range(builder, range_node) for range_node in node.children("referenceRange/observationRange")
         ],
         "component": components + _components(builder, node),
     }
+    resource["note"] += statements.details(node)
     # If an observation has neither an id nor a value, only its text tells it from others.
     identifying_text = entry_text if is_empty and not resource["identifier"] else None
     return builder.add(resource, code.get("coding") or code, stated_start(time_node), identifying_text)
@@ -144,9 +151,21 @@ def _specimen(node: Node) -> Json:
     }
 
 
-def _range(node: Node) -> Json:
+def _range_text(builder: Builder, value: Node) -> str:
+    """Return a reference range that has no numeric limits as text, whatever its data type."""
+    if value.child("low").peek("code") or value.child("high").peek("code"):
+        limits = ((sign, display.concept_text(concept(value.child(end)))) for sign, end in _LIMIT_SIGNS)
+        return " ".join(f"{sign} {name}" for sign, name in limits if name)
+    if value.type in ("", "ST", "ED") and not (value.peek("code") or value.peek("value")):
+        return text(value)
+    fields = _decoder.decode(msgspec.json.encode(quantities.observed_value(value, builder.times)))
+    return next(map(display.value_text, fields, fields.values()), "") or text(value)
+
+
+def _range(builder: Builder, node: Node) -> Json:
     value = node.child("value")
-    limits = quantities.exclusive_bounds(value) if value.type.startswith("IVL") else text(value)
+    limits = quantities.exclusive_bounds(value) if value.type.startswith("IVL") else ""
+    limits = limits or ("" if quantities.bounds(value) else _range_text(builder, value))
     texts = [text(node.child("text")), limits]
     reference_range = {**quantities.bounds(value), "text": "; ".join(dict.fromkeys(filter(None, texts)))}
     meaning = node.child("interpretationCode")

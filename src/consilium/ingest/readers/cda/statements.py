@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from consilium.ingest.readers.cda.builder import NotConvertedError
-from consilium.ingest.readers.cda.concepts import codes, concept, text
+from consilium.ingest.readers.cda.concepts import codes, concept, is_context, text
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.converted import Json
 
@@ -47,6 +47,23 @@ def templates(*, ccda: str = "", ccd: str = "", ihe: str = "") -> frozenset[str]
 _COMMENT: Final = templates(ccda="64", ccd="40", ihe="2")
 _STATUS: Final = templates(ccda="6 28", ccd="39 47 50 57", ihe="1.1")
 _INDICATION: Final = templates(ccda="19")
+_HEALTH_STATUS: Final = templates(ccda="5", ccd="51", ihe="1.2")
+_STATUS_WORDS: Final = {
+    **dict.fromkeys(("active", "ordered"), "55561003"),
+    **dict.fromkeys(("inactive", "no longer active"), "73425007"),
+    "resolved": "413322009",
+}
+"""The SNOMED CT code for each status that senders write without one."""
+_DETAILS: Final = {
+    "administrationUnitCode": "Form",
+    "priorityCode": "Priority",
+    "interpretationCode": "Interpretation",
+    "targetSiteCode": "Site",
+    "methodCode": "Method",
+    "specimen/specimenRole/specimenPlayingEntity/code": "Specimen",
+}
+"""The label of each coded detail that becomes a note if the resource has no element for it."""
+_VEHICLE: Final = "412307009"
 
 
 def inner_statements(node: Node) -> list[Node]:
@@ -96,6 +113,8 @@ def take_frame(node: Node) -> None:
 def approximate(code_node: Node) -> None:
     """Note that a code was replaced by the nearest one in a short list that FHIR prescribes."""
     code_node.explain("the resource has FHIR's nearest equivalent instead", is_clinical=False)
+    for qualifier in filter(is_context, code_node.children("qualifier")):
+        qualifier.explain("the qualifier may change the meaning of its code")
 
 
 def is_negated(node: Node) -> bool:
@@ -127,11 +146,13 @@ def observed_status(node: Node, statuses: Mapping[str, str]) -> str | None:
     """Return the FHIR status for the value of a status observation, which older templates use."""
     for observation in related(node, _STATUS, "33999-4"):
         value_node = observation.child("value")
-        fhir_status = next((statuses[code] for code in sorted(codes(value_node)) if code in statuses), None)
+        status_codes = sorted(codes(value_node)) or [_STATUS_WORDS.get(value_node.peek_text().lower(), "")]
+        fhir_status = next((statuses[code] for code in status_codes if code in statuses), None)
         if fhir_status is not None:
             take_frame(observation)
             approximate(value_node)
             observation.child("text").take_all()
+            observation.child("effectiveTime").explain("this is the date of the status", is_clinical=False)
             return fhir_status
     return None
 
@@ -149,11 +170,43 @@ def notes(node: Node, known_texts: Collection[object] = (), *, own_text: bool = 
     ]
 
 
+def details(node: Node) -> list[Json]:
+    """Return a note for each coded detail that the resource's own elements have not used."""
+    labelled_nodes = [(label, part) for path, label in _DETAILS.items() for part in node.children(path)]
+    for observation in related(node, _HEALTH_STATUS, "11323-3"):
+        take_frame(observation)
+        observation.child("text").explain("the note names the health status", is_clinical=False)
+        labelled_nodes.append(("Health status", observation.child("value")))
+    texts = []
+    for label, part in labelled_nodes:
+        is_used = (part.element, "code") in node.source.used or (
+            part.element,
+            "displayName",
+        ) in node.source.used
+        if part.peek("displayName") and not is_used and not part.child("qualifier"):
+            part.explain("the record's note has its name", is_clinical=False)
+            texts.append(f"{label}: {part.take('displayName')}")
+    for role in node.children("participant/participantRole"):
+        if _VEHICLE in codes(role.child("code")):
+            name = (
+                role.child("playingEntity/code").peek("displayName")
+                or role.child("playingEntity/name").peek_text()
+            )
+            if name:
+                role.explain("the record's note has its name", is_clinical=False)
+                texts.append(f"Vehicle: {name}")
+    return [{"text": detail_text} for detail_text in texts]
+
+
 def reasons(node: Node) -> list[Json]:
     """Return the concepts of the statement's indications."""
     concepts = []
     for indication in related(node, _INDICATION):
         if reason := concept(indication.child("value")):
             take_frame(indication)
-        concepts.append(reason or concept(indication.child("code")))
+            indication.child("text").explain("the record has the indication's name", is_clinical=False)
+            concepts.append(reason)
+        else:
+            concepts += [concept(indication.child("code")), {"text": text(indication.child("text"))}]
+        indication.child("effectiveTime").explain("these are the dates of the indication", is_clinical=False)
     return concepts

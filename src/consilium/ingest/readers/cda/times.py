@@ -18,6 +18,7 @@ _TIME: Final = re.compile(
 )
 _OFFSET_MAX: Final = timedelta(hours=14)
 _DATE_CHARS: Final = 10
+_DAY_DIGITS: Final = 8
 
 
 class Times:
@@ -30,6 +31,7 @@ class Times:
         timestamp's offset.
         """
         self._zone = local_zone
+        self._document_day = document_time.peek("value")[:_DAY_DIGITS]
         parsed_time = _parse(document_time.peek("value"))
         if parsed_time is not None and (moment := parsed_time[1]).tzinfo is not None:
             is_local = (
@@ -56,6 +58,21 @@ class Times:
         node.take("value")
         offset = (moment if moment.tzinfo else moment.replace(tzinfo=self._zone)).strftime("%z")
         return f"{day}T{moment:%H:%M:%S}{parts[7] or ''}{offset[:3]}:{offset[3:5]}"
+
+    def ends_later(self, interval: Node) -> bool:
+        """Return whether an interval ends after the day on which the document was written."""
+        parsed_end = _parse(interval.child("high").peek("value"))
+        if parsed_end is None or _parse(self._document_day) is None:
+            return False
+        # An end without a day or a month includes its whole month or year.
+        return (
+            "".join(filter(None, parsed_end[0].group(1, 2, 3))).ljust(_DAY_DIGITS, "9") > self._document_day
+        )
+
+    def clock_time(self, node: Node) -> str | None:
+        """Return the local time of day of a point in time, without marking it as converted."""
+        parsed_time = _parse(node.peek("value"))
+        return None if parsed_time is None or parsed_time[0][4] is None else f"{parsed_time[1]:%H:%M:%S}"
 
     def instant(self, node: Node) -> str | None:
         """Return a time with its time of day, or None."""

@@ -14,10 +14,12 @@ from consilium.ingest.readers.hl7v2.conversion import Conversion
 from consilium.ingest.readers.hl7v2.drafts import Draft
 from consilium.ingest.readers.hl7v2.identity import ResourceKey
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
+from consilium.ingest.readers.hl7v2.record_sources import RecordSources
 from consilium.ingest.readers.hl7v2.syntax.datatypes import identifier, without_empty
 from consilium.ingest.readers.hl7v2.syntax.parser import malformed
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 from consilium.ingest.readers.hl7v2.versions import resource_version
+from consilium.ingest.readers.marking import marked
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import check
 
@@ -73,6 +75,7 @@ class ResourceBuilder:
         self._labels = message.labels()
         self._issued_ms = message.issued_ms
         self._pv1 = message.first("PV1")
+        self._sources = RecordSources(message)
         self._encounter: str | None = None
         self._key_counts: Counter[tuple[str, ResourceKey]] = Counter()
 
@@ -116,9 +119,10 @@ class ResourceBuilder:
             return f"its resource would be invalid: {validated.faults[0].path} {validated.faults[0].reason}"
         if resource_type == "Encounter":
             self._encounter = full_url
-        return replace(
+        built_resource = replace(
             built_resource, checked=validated, version=resource_version(self._message, resource_type, key)
         )
+        return marked(built_resource, self._sources.quotations(draft.value, full_url, draft.sources))
 
     def _with_patient(self, resource_json: Json) -> Json:
         element = _PATIENT_ELEMENTS.get(resource_json["resourceType"], "subject")

@@ -34,7 +34,7 @@ class ResultConverter:
         self._message = message
         self._visit_key = identity.visit(message.segments)
         self._isolates = Isolates(message.all("OBX"))
-        self._specimens: dict[Segment, str | None] = {}
+        self._specimens: dict[Segment, Json | None] = {}
         self._parent_codes = {obr.peek(26, part=1) for obr in message.all("OBR")}
 
     @cached_property
@@ -90,14 +90,15 @@ class ResultConverter:
                 key = replace(report_key, name=name, series=(), former=None)
                 draft = Draft(resource, key, [segment], labels)
                 yield draft
-                self._specimens[segment] = draft.reference
+                self._specimens[segment] = (
+                    specimens.reference_to(resource, draft.reference) if draft.reference else None
+                )
 
     def specimen_references(self, order: Order) -> list[Json]:
         """Return References to an order's specimens, after `specimens` has yielded them."""
-        specimen_urls = (
-            self._specimens.get(segment) for segment in order.specimens or present(order.request)
+        return present(
+            *(self._specimens.get(segment) for segment in order.specimens or present(order.request))
         )
-        return [{"reference": reference} for reference in specimen_urls if reference]
 
     def _observations(
         self,

@@ -324,8 +324,8 @@ def test_references_to_too_much_narrative_are_reported():
     resources, missing = read(
         text.replace("see the entries", f'<content ID="long">{"a" * 100_000}</content>')
     )
-    noted = ["note" in one for one in resources if one["resourceType"] == "Observation"]
-    assert noted == [True] * 4 + [False] * 6
+    observations = [resource for resource in resources if resource["resourceType"] == "Observation"]
+    assert ["modifierExtension" in observation for observation in observations] == [False] * 4 + [True] * 6
     assert [one.value for one in missing] == ['reference(value="#long")'] * 6
 
 

@@ -24,6 +24,7 @@ NUMERIC = ("value", "doseQuantity", "rateQuantity", "quantity", "period", "low",
 AGE = ("445518008", "397659008")
 NONE_KNOWN = {"160245001", "716186003", "409137002", "429625007", "428607008"}
 CLINICAL_SYSTEMS = re.compile(r"snomed|loinc|rxnorm|icd|cvx|cpt|ndc|urn:oid|nci")
+STATEMENT = re.compile(r"/(act|observation|organizer|substanceAdministration)$")
 COUNTED = {
     "4.2": {"Observation"},
     "4.7": {"AllergyIntolerance"},
@@ -119,7 +120,9 @@ def check(raw):
 
     entries, made = Counter(), Counter(one["resourceType"] for one in resources)
     omitted = [
-        one.location for one in found.unconverted if "no mapping for it" not in one.reason and one.is_clinical
+        part.location
+        for part in found.unconverted
+        if "no mapping for it" not in part.reason and (part.is_clinical or STATEMENT.search(part.location))
     ]
     for path, one in walk(root, "/ClinicalDocument"):
         roots = {template.get("root") for template in one.findall(f"{V3}templateId")}
@@ -129,6 +132,8 @@ def check(raw):
             entries[template, not any(f"{path}/".startswith(f"{place}/") for place in omitted)] += 1
     for template, kinds in COUNTED.items():
         assert entries[template, True] <= sum(made[kind] for kind in kinds)
+    if any(part.is_clinical for part in found.unconverted):
+        entries["needs review"] = 1
     return entries
 
 
@@ -145,10 +150,11 @@ def test_every_entry_of_a_generated_document_is_converted():
 
 
 @pytest.mark.integration
-def test_at_least_95_percent_of_vendor_entries_are_converted(test_data):
-    entries = Counter()
-    for path in sorted((test_data / "ccda").glob("*.xml")):
+def test_at_least_95_percent_of_vendor_entries_are_converted_and_few_documents_need_review(test_data):
+    entries, paths = Counter(), sorted((test_data / "ccda").glob("*.xml"))
+    for path in paths:
         entries += check(path.read_bytes())
     for template in COUNTED:
         converted, missing = entries[template, True], entries[template, False]
         assert converted >= 0.95 * (converted + missing) > 0, template
+    assert 0 < 5 * entries["needs review"] <= len(paths)

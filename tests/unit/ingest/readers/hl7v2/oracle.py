@@ -112,7 +112,9 @@ def lost(raw: bytes, resources: list[dict], unconverted: list[str]) -> list[str]
                 value = _unescaped(piece).strip()
                 is_time = TIMESTAMP.fullmatch(value) and re.split(r"[+-]", value)[0] in times
                 is_clock = re.fullmatch(r"\d\d:?\d\d(:?\d\d)?", value) and value.replace(":", "") in times
-                is_named = value.upper() in SPELLED_DIFFERENTLY or re.fullmatch(r"HL7\d{4}", value.upper())
+                is_named = value.upper() in SPELLED_DIFFERENTLY or re.fullmatch(
+                    r"HL7\d{4}|S\d\d", value.upper()
+                )
                 if not (
                     _plain(value) in kept or is_time or is_clock or is_named or _names_authority(field, piece)
                 ):

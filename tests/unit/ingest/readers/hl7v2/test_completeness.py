@@ -45,6 +45,14 @@ STRUCTURES = {
 }
 
 
+@pytest.fixture(autouse=True)
+def unmarked(monkeypatch):
+    """Compare the mappings alone. The mark adds words of its own, and `test_partly_converted` checks it."""
+    monkeypatch.setattr(
+        "consilium.ingest.readers.hl7v2.builder.marked", lambda resource, quotations: resource
+    )
+
+
 def assert_faithful(raw: bytes) -> Converted:
     found = Converted(raw)
     assert found.faults == []

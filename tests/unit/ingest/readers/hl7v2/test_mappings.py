@@ -122,7 +122,9 @@ def test_a_medication_order_is_converted():
         ("UNK", "^BID", None, ["RXE[1]-3"]),
         ("1,000", "^BID", None, ["RXE[1]-3"]),
         ("", "2&TAB^BID", {"value": 2, "unit": "TAB"}, []),
-        ("5", "2^BID", {"value": 5, "unit": "mg"}, ["RXE[1]-1"]),
+        ("5", "2^BID", {"value": 10, "unit": "mg"}, []),
+        ("10", "2^BID", None, ["RXE[1]-1"]),
+        ("10", "2&TAB^BID", {"value": 10, "unit": "mg"}, []),
     ],
 )
 def test_a_dose_is_never_guessed(dose, timing, expected, held):

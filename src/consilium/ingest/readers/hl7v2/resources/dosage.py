@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
-from typing import NamedTuple
+from decimal import Decimal
+from itertools import accumulate
+from typing import Final, NamedTuple
+
+import msgspec
 
 from consilium.ingest.readers.converted import Json
-from consilium.ingest.readers.hl7v2.resources.timing import Schedule
+from consilium.ingest.readers.hl7v2.resources.timing import Schedule, is_default
 from consilium.ingest.readers.hl7v2.syntax.datatypes import (
     UCUM,
     concept,
@@ -20,10 +25,15 @@ from consilium.ingest.readers.hl7v2.syntax.groups import Treatment
 from consilium.ingest.readers.hl7v2.syntax.quantities import composite_quantity, quantity
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 
+_STRENGTH: Final = re.compile(
+    r"\D*?(\d{1,9}(?:\.\d{1,9})?) ?(mg|mcg|ug|g)\b(?!/)\D*", re.IGNORECASE | re.ASCII
+)
+"""Matches the name of a product that has one strength, such as `Warfarin 5 MG Oral Tablet`."""
+
 
 class DoseFields(NamedTuple):
     """The field numbers of the dosage in an RXO or RXE segment. The maximum dose and the unit are the two fields after
-    `minimum`.
+    `minimum`, and the product is the field before it.
     """
 
     minimum: int
@@ -50,21 +60,34 @@ def dosages(treatment: Treatment, fields: DoseFields, timings: Sequence[Schedule
     )
     rate = without_empty(rateQuantity=quantity(order, fields.rate, fields.rate + 1))
     instructions = joined(each(wording, order, fields.instructions))
-    return timed_dosages(timings, common_fields, instructions, dose, rate)
+    return timed_dosages(timings, common_fields, instructions, dose, rate, order.peek(fields.minimum - 1, 2))
 
 
 def timed_dosages(
-    timings: Sequence[Schedule], common_fields: Json, instructions: str, dose: Json, rate: Json
+    timings: Sequence[Schedule],
+    common_fields: Json,
+    instructions: str,
+    dose: Json,
+    rate: Json,
+    product: str = "",
 ) -> list[Json]:
     """Combine each timing with the elements that all of an order's Dosages share."""
     if not timings:
         return present(without_empty(text=instructions, **common_fields, doseAndRate=present(dose | rate)))
-    is_sequence = len(timings) > 1 and all(_is_followed(schedule) for schedule in timings[:-1])
+    positions = list(accumulate((schedule.is_followed for schedule in timings[:-1]), initial=1))
+    # The steps of a taper have their own doses, and the order states one of them.
+    is_taper = len(timings) > 1 and any(
+        schedule.amount is None
+        or is_default(schedule.amount)
+        or _is_same(schedule.amount, dose.get("doseQuantity"))
+        for schedule in timings
+    )
+    doses = [_dose_each_time(dose, schedule, product, is_taper=is_taper) for schedule in timings]
     return present(
         *(
             without_empty(
-                sequence=position if is_sequence else None,
-                text=joined((instructions, schedule.text)),
+                sequence=position if positions[-1] > 1 else None,
+                text=joined((instructions, dose_text, schedule.text)),
                 additionalInstruction=present(
                     None if schedule.is_as_needed else without_empty(text=schedule.condition)
                 ),
@@ -74,9 +97,9 @@ def timed_dosages(
                 if schedule.is_as_needed
                 else None,
                 **common_fields,
-                doseAndRate=present(_dose_each_time(dose, schedule) | rate),
+                doseAndRate=present(step_dose | rate),
             )
-            for position, schedule in enumerate(timings, 1)
+            for position, schedule, (step_dose, dose_text) in zip(positions, timings, doses, strict=True)
         )
     )
 
@@ -88,28 +111,40 @@ def _dose(order: Segment, field: int) -> Json:
     return {"doseRange": without_empty(low=low, high=high)}
 
 
-def _dose_each_time(dose: Json, timing: Schedule) -> Json:
-    """Return the dose for one timing of an order. The timing's quantity is used as the dose only if it has a unit and
-    the order has no dose.
+def _value(amount: Json) -> Decimal:
+    return Decimal(bytes(amount["value"]).decode())
+
+
+def _is_same(amount: Json, other: Json | None) -> bool:
+    return other is not None and _value(amount) == _value(other) and amount.get("unit") == other.get("unit")
+
+
+def _dose_each_time(dose: Json, timing: Schedule, product: str, *, is_taper: bool) -> tuple[Json, str]:
+    """Return the dose for one timing of an order, and a text that explains it.
+
+    HL7 defines the timing's quantity as a multiple of the order's dose, but senders also count tablets with it. It is
+    converted only if both readings agree.
     """
-    amount = timing.amount
-    if amount is None or dose == {"doseQuantity": amount}:
-        return dose
-    if "unit" not in amount and bytes(amount["value"]) == b"1":
-        return dose  # This is HL7's default, not a dose.
-    if "unit" in amount and not dose:
-        return {"doseQuantity": amount}
+    amount, ordered = timing.amount, dose.get("doseQuantity")
+    if amount is None or _is_same(amount, ordered) or is_default(amount):
+        return dose, ""
+    if not dose:
+        return {"doseQuantity": amount}, ""
+    if ordered is not None:
+        count, size = _value(amount), _value(ordered)
+        unit, amount_unit = (measure.get("unit", "").lower() for measure in (ordered, amount))
+        name_match = _STRENGTH.fullmatch(product)
+        strength = Decimal(name_match[1]) if name_match and name_match[2].lower() == unit else None
+        if amount_unit and amount_unit == unit and is_taper:
+            return {"doseQuantity": amount}, ""
+        if amount_unit and amount_unit != unit and strength and count * strength == size:
+            return dose, f"{count} {amount['unit']}"
+        if not amount_unit and count > 0 and size == strength:
+            total = msgspec.Raw(f"{count * size:f}".encode())
+            return {
+                "doseQuantity": ordered | {"value": total}
+            }, f"{count} \N{MULTIPLICATION SIGN} {size} {ordered['unit']}"
     timing.segment.report(
         timing.field, "the quantity of the timing may change the dose, and was not converted"
     )
-    return dose
-
-
-def _is_followed(timing: Schedule) -> bool:
-    """Return whether a timing's conjunction field is `S` (sequential), so that the next timing starts after
-    this one.
-    """
-    conjunction_position = (12, 1) if timing.segment.name == "TQ1" else (timing.field, 9)
-    return timing.segment.peek(*conjunction_position).upper() == "S" and bool(
-        timing.segment.text(*conjunction_position)
-    )
+    return dose, ""

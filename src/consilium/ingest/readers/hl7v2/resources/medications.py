@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.resources.dosage import DoseFields, dosages, route, timed_dosages
 from consilium.ingest.readers.hl7v2.resources.orders import authored, order_numbers, order_status
-from consilium.ingest.readers.hl7v2.resources.timing import schedules
+from consilium.ingest.readers.hl7v2.resources.timing import completed, schedules
 from consilium.ingest.readers.hl7v2.syntax.datatypes import (
     concept,
     each,
@@ -176,8 +176,10 @@ def _request(order: Order, treatment: Treatment, contained: list[Json]) -> Json 
     product = _medication(treatment, contained)
     if not product:
         return None
-    own_schedules = schedules(treatment.all("TQ1"), (head if is_encoded else None, 1))
-    timings = own_schedules or schedules(order.timings, (orc, 7))
+    timings = schedules(treatment.all("TQ1"), (head if is_encoded else None, 1))
+    # The order's own timing is the prescriber's (RXO), which the pharmacy may have changed.
+    if not (is_encoded and timings and order.treatments_of("RXO")):
+        timings = completed(completed(timings, schedules(order.timings)), schedules([], (orc, 7)))
     allows_substitution = None if is_encoded else lookup(head, 9, _SUBSTITUTIONS)
     return without_empty(
         resourceType="MedicationRequest",

@@ -40,7 +40,8 @@ _STARTING: Final = dict.fromkeys(("NW", "OK", "AF", "RL", "OE", "OR", "RO", "PY"
 
 def order_status(orc: Segment | None) -> str:
     """Return an order's status as a code of MedicationRequest."""
-    stated_status = lookup(orc, 1, _ENDING) or lookup(orc, 5, _STATUSES)
+    ending_status, current_status = lookup(orc, 1, _ENDING), lookup(orc, 5, _STATUSES)
+    stated_status = ending_status or current_status
     if stated_status is None and orc is not None and orc.peek(5).upper() == "ER":
         orc.report(5, "the sender says that it cannot find the order")
         return "unknown"

@@ -20,6 +20,7 @@ from consilium.ingest.readers.hl7v2.syntax.quantities import composite_quantity
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 from consilium.ingest.readers.hl7v2.syntax.times import moment
 
+DISPLAY_CHARS_MAX: Final = 200
 _AVAILABILITY: Final = {"Y": "available", "N": "unavailable"}
 
 
@@ -27,7 +28,7 @@ def specimen(spm: Segment) -> Json:
     """Convert an SPM."""
     start, end = moment(spm, 17), moment(spm, 17, 2)
     rejections = each(concept, spm, 21)
-    remarks = [spm.lines(14).strip(), *each(wording, spm, 5, 9, 16, 22, 23)]
+    remarks = [spm.lines(14).strip(), *each(wording, spm, 5, 9, 10, 16, 22, 23)]
     return without_empty(
         resourceType="Specimen",
         identifier=[{"value": value} for component in (1, 2) if (value := spm.text(2, component, part=1))],
@@ -45,6 +46,13 @@ def specimen(spm: Segment) -> Json:
         condition=[*rejections, *each(concept, spm, 24)],
         note=present(without_empty(text=joined(remarks)), *notes_of(spm)),
     )
+
+
+def reference_to(resource: Json, url: str) -> Json:
+    """Return a Reference to a Specimen. It names the specimen's condition, which every reader of a result needs."""
+    conditions = joined((condition["text"] for condition in resource.get("condition", ())), ", ")
+    name = joined((resource.get("type", {}).get("text"), f"({conditions})"), " ")
+    return without_empty(reference=url, display=conditions and name[:DISPLAY_CHARS_MAX])
 
 
 def specimen_of_order(obr: Segment) -> Json | None:

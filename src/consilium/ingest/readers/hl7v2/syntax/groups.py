@@ -13,6 +13,8 @@ from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 
 _PHARMACY: Final = frozenset({"RXO", "RXE", "RXD", "RXG", "RXA"})
 _DETAILS: Final = frozenset({"TQ1", "RXR", "RXC"})
+_SEPARATE: Final = frozenset({"AL1", "IAM", "IAR", "PRB", "PR1", "NTE"})
+"""The segments that belong to another record or segment, wherever they occur."""
 
 
 @dataclass(slots=True)
@@ -35,6 +37,7 @@ class Order:
         common: The ORC segment.
         request: The OBR segment.
         timings: The TQ1 segments that precede any treatment.
+        others: The segments that have no mapping, such as TQ2.
     """
 
     common: Segment | None = None
@@ -44,13 +47,14 @@ class Order:
     results: list[Segment] = field(default_factory=list)
     specimens: list[Segment] = field(default_factory=list)
     diagnoses: list[Segment] = field(default_factory=list)
+    others: list[Segment] = field(default_factory=list)
 
     def treatments_of(self, name: str) -> list[Treatment]:
         """Return the treatments whose first segment has this name."""
         return [treatment for treatment in self.treatments if treatment.head.name == name]
 
     def add(self, segment: Segment) -> None:
-        """Add a segment other than ORC and OBR, if orders contain its type."""
+        """Add a segment other than ORC and OBR."""
         name = segment.name
         if name in _PHARMACY:
             self.treatments.append(Treatment(segment))
@@ -68,7 +72,10 @@ class Order:
                 "SPM": self.specimens,
                 "DG1": self.diagnoses,
             }
-            segments_by_name.get(name, []).append(segment)
+            if name in segments_by_name:
+                segments_by_name[name].append(segment)
+            elif name not in _SEPARATE and (self.common or self.request or self.treatments):
+                self.others.append(segment)
 
 
 def medication_orders(order: Order) -> list[Order]:

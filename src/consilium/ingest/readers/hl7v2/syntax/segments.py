@@ -77,6 +77,7 @@ class Segment:
         raw: Its bytes in the message, with those of any ADD segments that continue it.
         notes: The NTE segments that follow it.
         dropped: The reason why none of it was converted and whether that matters clinically, or None.
+        is_of_order: Whether it describes an order or a treatment that has a record.
     """
 
     __slots__ = (
@@ -85,6 +86,7 @@ class Segment:
         "_used",
         "conventions",
         "dropped",
+        "is_of_order",
         "name",
         "notes",
         "number",
@@ -98,6 +100,7 @@ class Segment:
         self.conventions = conventions
         self.notes: tuple[Segment, ...] = ()
         self.dropped: tuple[str, bool] | None = None
+        self.is_of_order = False
         self._used: dict[int, int] = {}
         """A bit for each used subcomponent, by field and repetition."""
         self._problems: tuple[tuple[int, str], ...] = ()
