@@ -351,8 +351,7 @@ def _service(database: Database, reviewer_name: str) -> ReviewService:
     config, wallet, audit = database.config, database.wallet, None
     if config is not None and wallet is not None:
         has_feed, has_log = bool(config.telemetry.audit_address), bool(config.gateway.privacy_officers)
-        if has_feed or has_log:
-            audit = AuditTrail(database, wallet.identity, has_feed=has_feed, has_log=has_log)
+        audit = AuditTrail(database, wallet.identity, has_feed=has_feed, has_log=has_log)
     return ReviewService(
         ReviewQueue(database),
         Reviewer(f"{one_line(reviewer_name)}, as {user}" if reviewer_name else user),

@@ -79,7 +79,7 @@ class Spool:
             self._size_bytes += size_bytes
         if not self._folder.exists():
             self._folder.mkdir(mode=0o700, exist_ok=True)
-            sync_folder(self._folder.parent)
+            sync_folder(self._database.folder)
         for name, content in files.items():
             write_atomically(self._folder / name, content, 0o600)
             self.count += 1
