@@ -74,6 +74,30 @@ def test_clinical_lists_match_the_test_vectors_in_either_record_order(run_node):
         assert set(row["contradictions"]) <= {text for line in lines for text in texts(line["warnings"])}
 
 
+def test_ingredients_from_a_drug_table_match_a_brand_with_its_substance(run_node):
+    order = {
+        "resourceType": "MedicationRequest",
+        "status": "active",
+        "intent": "order",
+        "authoredOn": "2025-01-01",
+    }
+    brand = {
+        "resource": {**order, "medicationCodeableConcept": {"text": "Jantoven 5 mg"}},
+        "ingredients": ["warfarin"],
+    }
+    elements_by_contradiction = {
+        "may contain the same substance": {},
+        "says not to give Warfarin": {"doNotPerform": True},
+        "Stopped": {"status": "stopped", "authoredOn": "2025-02-01"},
+    }
+    charts = [
+        chart(brand, {**order, "medicationCodeableConcept": {"text": "Warfarin"}, **elements})
+        for elements in elements_by_contradiction.values()
+    ]
+    for contradiction, built in zip(elements_by_contradiction, build(run_node, *charts), strict=True):
+        assert contradiction in " ".join(built["medications"]["contradictions"])
+
+
 def test_a_medication_course_that_may_have_ended_gets_a_warning(run_node):
     for row, built in zip(COURSES, build(run_node, *(chart(row["order"]) for row in COURSES)), strict=True):
         [line] = built["medications"]["current"]

@@ -25,6 +25,8 @@ const words = (title: string): string[] => fold(title).match(/\p{L}{4,}/gu) ?? [
 /** Returns the part of a name that precedes its strength or brand: "warfarin" for "Warfarin Sodium 5 MG Oral Tablet". */
 const substanceOf = ({ title }: Described): string =>
   (title.concepts.some(recordedName) ? fold(fold(title.text).replace(NOT_SUBSTANCE, "").split(/(?:^| )[\d(]/)[0]) : "");
+const ingredientsOf = ({ entry }: Described): readonly string[] => entry.record.ingredients ?? [];
+const substancesOf = (item: Described): string[] => [...new Set([substanceOf(item), ...ingredientsOf(item)])].filter(Boolean);
 const strengthOf = ({ title }: Described): string => [...fold(title.text).matchAll(STRENGTH)].map(([, digits]) => Number(digits.replace(",", ".")))[0]?.toString() ?? "";
 
 function isCurrent({ calendar }: Formats, item: Described): boolean {
@@ -68,10 +70,23 @@ interface Listed<R extends ChartRecord> {
   lines: ListItem<R>[];
 }
 
+/** Lists each item under every substance of its record. */
+function groupBySubstance<T>(items: readonly T[], recordOf: (item: T) => Described): Map<string, T[]> {
+  const groups = new Map<string, T[]>();
+  for (const item of items) {
+    for (const substance of substancesOf(recordOf(item))) {
+      const group = groups.get(substance) ?? [];
+      group.push(item);
+      groups.set(substance, group);
+    }
+  }
+  return groups;
+}
+
 /** Reports medications with different codes and the same substance, and orders that a later order replaces. */
 function reportOverlaps<R extends ChartRecord>({ language, references }: Context, builder: ListBuilder<R>, listed: Listed<R>[]): void {
-  for (const [substance, same] of groupBy(listed, ({ shown }) => substanceOf(shown[0]))) {
-    if (!substance || same.length < 2) continue;
+  for (const same of groupBySubstance(listed, ({ shown }) => shown[0]).values()) {
+    if (same.length < 2) continue;
     const titles = join(same.map(({ shown }) => lineOf(shown).title), "; ");
     builder.contradict(language.phrase("conflict.duplicate", { titles }), ...same.flatMap(({ lines }) => lines));
   }
@@ -94,7 +109,7 @@ export function reconcileMedications<R extends ChartRecord>(formats: Context, al
   const { list } = builder;
   const prohibitions: ListItem<R>[] = [];
   const listed: Listed<R>[] = [];
-  const bySubstance = groupBy(builder.records, substanceOf);
+  const bySubstance = groupBySubstance(builder.records, (item) => item);
   const sameMedication = new Map<ListItem<R>, ListItem<R>[]>();
   const prohibited = (title: string, order: ListItem<R>) => language.phrase("conflict.prohibited", { title, date: order.date.day, other: order.entry.title });
 
@@ -120,16 +135,17 @@ export function reconcileMedications<R extends ChartRecord>(formats: Context, al
     if (!shown.length) continue;
     listed.push({ shown, lines });
     // A record without a strength, such as "Warfarin: stopped", is about every strength.
-    const general = (substanceOf(shown[0]) ? bySubstance.get(substanceOf(shown[0])) ?? [] : []).filter((item) => !strengthOf(item));
+    const general = substancesOf(shown[0]).flatMap((substance) => bySubstance.get(substance) ?? []).filter((item) => !strengthOf(item));
     const denial = [...group, ...general].find((item) => denies(formats, item, shown[0]));
     if (denial) for (const line of lines) builder.dispute(line, denial, stopDate(formats, denial));
   }
   reportOverlaps(formats, builder, listed);
 
-  // Another strength or brand has another code, so an order not to give a medication is also matched by its first word.
+  // Another strength or brand has another code, so an order not to give a medication is also matched by its substances.
   for (const order of prohibitions) {
-    const [substance] = words(order.entry.title);
-    for (const line of list.current.filter((other) => sameMedication.get(order)?.includes(other) || words(other.title).includes(substance))) {
+    const substances = [...words(order.entry.title).slice(0, 1), ...(order.entry.record.ingredients ?? [])];
+    const hasSubstance = ({ title, entry }: ListItem<R>) => [...words(title), ...(entry.record.ingredients ?? [])].some((name) => substances.includes(name));
+    for (const line of list.current.filter((other) => sameMedication.get(order)?.includes(other) || hasSubstance(other))) {
       builder.contradict(prohibited(line.title, order), line, order);
     }
   }

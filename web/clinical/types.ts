@@ -19,6 +19,8 @@ export interface ChartRecord {
   fullUrl?: string;
   /** The ledger's ID of the bundle in which it arrived. A `urn:` reference resolves within that bundle first. */
   bundleId?: string;
+  /** A medication's ingredients in lower case, if a drug table lists them. */
+  ingredients?: readonly string[];
   /** Set this on a MedicationRequest from the prescription application. The ledger's state overrides the resource's status. */
   prescription?: { state: "open" | "dispensed" | "cancelled" | "expired"; note?: string };
 }

@@ -25,6 +25,8 @@ interface OpenedChart {
   role_purpose?: string;
   sensitive: string[];
   releasable: string[];
+  /** The ingredients that the institution's drug tables list, by record. */
+  ingredients?: Record<string, string[]>;
   large: { record: string; author: string; recorded_ms: number; confirmed: boolean }[];
 }
 
@@ -134,7 +136,7 @@ export class ClinicianSource extends ChartSource {
       signal.throwIfAborted();
       for (const { fullUrl, resource, search } of bundle.entry ?? []) {
         const record = resource && search?.mode === "match" ? recordOf(resource, fullUrl, sensitive) : null;
-        if (record) found.set(record.recordId, record);
+        if (record) found.set(record.recordId, { ...record, ingredients: status.ingredients?.[record.recordId] });
       }
       return bundle;
     };

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from consilium.formats.terminology import Tables, table_files
 from consilium.gateway.bulk.summary.document import summarize
 from consilium.gateway.bulk.summary.sections import SHOWN_MAX
 from consilium.gateway.core import partial_results
@@ -200,3 +201,28 @@ def test_a_result_shows_its_value(value: dict[str, Any], expected: str):
         "subject": ABOUT_ADA,
     }
     assert f"Test: {expected}" in words(section(a_summary(result | value), RESULTS))
+
+
+@pytest.mark.parametrize(
+    ("name", "elements", "contradiction"),
+    [
+        ("Warfarin 2 mg", {}, "may contain the same substance"),
+        ("Warfarin", {"doNotPerform": True}, "says not to give Warfarin"),
+        ("Warfarin", {"status": "stopped", "authoredOn": "2025-02-01"}, 'says "Stopped"'),
+    ],
+)
+def test_a_drug_table_matches_a_brand_with_its_substance(name, elements, contradiction):
+    drugs = b"rxcui,name,ingredients\n1,warfarin sodium 5 MG Oral Tablet [Jantoven],warfarin;rxnorm|11289\n"
+    order = {
+        "resourceType": "MedicationRequest",
+        "status": "active",
+        "intent": "order",
+        "authoredOn": "2025-01-01",
+    }
+    orders = [
+        {**order, "medicationCodeableConcept": {"text": "Jantoven 5 mg"}},
+        {**order, "medicationCodeableConcept": {"text": name}, **elements},
+    ]
+    assert contradiction not in words(section(a_summary(*orders), MEDICINES))
+    tables = Tables(table_files.read_tables(drugs, "drugs.csv"))
+    assert contradiction in words(section(a_summary(*orders, tables=tables), MEDICINES))

@@ -64,6 +64,7 @@ def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
             base=base_of(request),
             generated_ms=dependencies.clock_ms(),
             names=dependencies.names(),
+            tables=await dependencies.tables.current() if dependencies.tables else None,
             notices=await link_notices(requester, chart),
             may_read=lambda resource_type: may_read(requester, resource_type),
         )

@@ -21,6 +21,7 @@ from uuid import UUID
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names, instant
 from consilium.formats.fhir.builders import coded
 from consilium.formats.fhir.values import references
+from consilium.formats.terminology import Tables
 from consilium.gateway.bulk.summary.ips_rules import disallowed_entries, with_required_elements
 from consilium.gateway.bulk.summary.narrative_text import author_text, content_text, date_text
 from consilium.gateway.bulk.summary.sections import PopulatedSection, Section, populate_sections
@@ -60,12 +61,14 @@ def summarize(
     base: str,
     generated_ms: int,
     names: Names = NO_NAMES,
+    tables: Tables | None = None,
     notices: Sequence[str] = (),
     may_read: Callable[[str], bool] = lambda resource_type: True,
 ) -> dict[str, Any]:
     """Return the IPS document for a chart. The same chart and time always give the same document.
 
-    `base` is the endpoint's base URL, and `names` are institution names. `notices` say what else is missing.
+    `base` is the endpoint's base URL, and `names` are institution names. `notices` say what else is missing. The
+    drug tables in `tables` match brands with their ingredients.
     """
     # The narrative follows references, so it must not see the types that the requester may not read.
     patient = with_required_elements(_patient(chart))
@@ -73,7 +76,7 @@ def summarize(
     caveat = " ".join([*missing_warnings, *notices, _INCOMPLETENESS_WARNING])
     status = "preliminary" if chart.is_incomplete else "final"
     chart = OpenChart(chart.patient, [entry for entry in chart if may_read(entry.type)], chart.until_ms)
-    sections, unconfirmed_section = populate_sections(chart, generated_ms)
+    sections, unconfirmed_section = populate_sections(chart, generated_ms, tables)
     shown_entries = [
         record.entry for section in (*sections, unconfirmed_section) for record in section.entries
     ]

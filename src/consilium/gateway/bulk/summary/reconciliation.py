@@ -133,8 +133,8 @@ def medications(records: Sequence[Record], now: ClinicalDate) -> Reconciled:
     # A record without a strength, such as "Warfarin: stopped", is about every strength.
     generic_by_substance: dict[str, list[Record]] = {}
     for record in records:
-        if _substance(record) and not _strength(record):
-            generic_by_substance.setdefault(_substance(record), []).append(record)
+        for name in () if _strength(record) else _substances(record):
+            generic_by_substance.setdefault(name, []).append(record)
     for group in _group_records(records):
         prohibiting_orders = [record for record in group if record.is_prohibition and is_in_effect(record)]
         active_records = [record for record in group if _is_current_medication(record, now)]
@@ -160,17 +160,24 @@ def medications(records: Sequence[Record], now: ClinicalDate) -> Reconciled:
             reconciled.contradictions.append(
                 f"{_title(shown_records)} has current records with different strengths."
             )
-        related_records = [*group, *generic_by_substance.get(_substance(shown_records[0]), ())]
+        related_records = [
+            *group,
+            *(
+                record
+                for name in _substances(shown_records[0])
+                for record in generic_by_substance.get(name, ())
+            ),
+        ]
         if denial := next((record for record in related_records if _denies(record, shown_records[0])), None):
             reconciled.contradictions.append(_dispute_text(shown_records, denial, _stop_date(denial)))
     reconciled.contradictions += _overlaps(reconciled.lines)
-    # Another strength has another code, so an order not to give a medication is also matched by its first word.
+    # Another strength has another code, so an order not to give a medication is also matched by its substances.
     for order, own_group in prohibitions:
-        substance = set(_words(order.name)[:1])
+        substances = {*_words(order.name)[:1], *order.ingredients}
         matching_groups = (
             group
             for group in reconciled.lines
-            if group is own_group or substance.intersection(_words(_title(group)))
+            if group is own_group or substances.intersection((*_words(_title(group)), *group[0].ingredients))
         )
         reconciled.contradictions += [_prohibition_text(group, order) for group in matching_groups]
     reconciled.lines.sort(key=lambda group: fold(_title(group)))
@@ -270,10 +277,11 @@ def _dosage(record: Record) -> str:
     return dosage_text(dosage_steps(record.resource))
 
 
-def _substance(record: Record) -> str:
-    """Return the part of a name that precedes its strength or brand, such as `warfarin`."""
+def _substances(record: Record) -> list[str]:
+    """Return the part of a name that precedes its strength or brand, such as `warfarin`, and the known ingredients."""
     name = _NOT_SUBSTANCE.sub("", fold(record.name)) if any(map(recorded_name, record.concepts)) else ""
-    return fold(re.split(r"(?:^| )[\d(]", name)[0])
+    leading_name = fold(re.split(r"(?:^| )[\d(]", name)[0])
+    return list(dict.fromkeys(filter(None, (leading_name, *record.ingredients))))
 
 
 def _strength(record: Record) -> float:
@@ -285,9 +293,10 @@ def _overlaps(groups: Sequence[list[Record]]) -> Iterator[str]:
     """Report medications with different codes and the same substance, and orders that a later order replaces."""
     titles_by_substance: dict[str, list[str]] = {}
     for group in groups:
-        titles_by_substance.setdefault(_substance(group[0]), []).append(_title(group))
-    for substance, titles in titles_by_substance.items():
-        if substance and len(titles) > 1:
+        for substance in _substances(group[0]):
+            titles_by_substance.setdefault(substance, []).append(_title(group))
+    for titles in titles_by_substance.values():
+        if len(titles) > 1:
             yield f"These current medications may contain the same substance: {join(titles, '; ')}."
     current_by_resource = {id(record.resource): record for group in groups for record in group}
     for order in current_by_resource.values():

@@ -107,6 +107,7 @@ class Record:
         ended_on: The end of its period, if that has passed.
         starts_on: The start of its period, if that is still to come.
         prior: The order that it replaces.
+        ingredients: A medication's ingredients, if a drug table lists them.
     """
 
     entry: Entry
@@ -117,6 +118,7 @@ class Record:
     ended_on: ClinicalDate | None
     starts_on: ClinicalDate | None
     prior: Resource | None
+    ingredients: tuple[str, ...] = ()
 
     @property
     def resource(self) -> Resource:
@@ -159,7 +161,9 @@ class Record:
         return not {*self.statuses, text(self.resource.get("intent"))}.isdisjoint(status_codes)
 
 
-def read_record(entry: Entry, chart: OpenChart, now: ClinicalDate) -> Record:
+def read_record(
+    entry: Entry, chart: OpenChart, now: ClinicalDate, ingredients: tuple[str, ...] = ()
+) -> Record:
     """Extract the name, clinical date and statuses of a chart entry, as they apply at the time `now`."""
     resource = entry.resource
     name, concepts = _with_substances(resource, *_name_and_concepts(resource, resource, chart, 0))
@@ -177,6 +181,7 @@ def read_record(entry: Entry, chart: OpenChart, now: ClinicalDate) -> Record:
         ended_on=end if end and end.is_before(now) else None,
         starts_on=start if start and now.is_before(start) else None,
         prior=resolve(resource, resource.get("priorPrescription"), chart),
+        ingredients=ingredients,
     )
 
 

@@ -15,11 +15,13 @@ from typing import Final
 
 from consilium.formats.fhir.display import ClinicalDate, date_at
 from consilium.formats.fhir.values import code
+from consilium.formats.terminology import Tables
 from consilium.gateway.bulk.summary import reconciliation
 from consilium.gateway.bulk.summary.directives import is_directive
 from consilium.gateway.bulk.summary.reconciliation import Reconciled, is_in_effect, is_past_problem
 from consilium.gateway.bulk.summary.records import Record, fold, read_record, resolve
 from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.charts.ingredients import ingredients_by_entry
 
 SHOWN_MAX: Final = 100
 """The default limit of entries per section. Allergies, medications, problems and alerts are never truncated."""
@@ -202,10 +204,13 @@ _UNCONFIRMED_SECTION: Final = Section(
 )
 
 
-def populate_sections(chart: OpenChart, now_ms: int) -> tuple[list[PopulatedSection], PopulatedSection]:
+def populate_sections(
+    chart: OpenChart, now_ms: int, tables: Tables | None = None
+) -> tuple[list[PopulatedSection], PopulatedSection]:
     """Return the populated sections, and a separate section of unconfirmed entries."""
     now = date_at(now_ms)
-    records = [read_record(entry, chart, now) for entry in chart.of_types(_TYPES)]
+    ingredients = ingredients_by_entry(chart, tables)
+    records = [read_record(entry, chart, now, ingredients.get(entry, ())) for entry in chart.of_types(_TYPES)]
     records = [
         record
         for record in records
