@@ -16,7 +16,7 @@ from consilium.database import Database
 from consilium.gateway.audit import syslog
 from consilium.gateway.audit.reads import request_reads
 from consilium.gateway.audit.requests import AuditedRequest, audit_events
-from consilium.gateway.audit.trail import AuditTrail, not_logged
+from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.request_facts import RequestFacts
 from consilium.gateway.rest.addresses import base_of, route_of
@@ -109,7 +109,7 @@ class AuditFeed:
         if is_logged or response.prepared or not discloses_data:
             return response
         return web.json_response(
-            outcome(not_logged()),
+            outcome(Refused("gateway.not_logged")),
             status=503,
             content_type="application/fhir+json",
             headers={hdrs.RETRY_AFTER: str(RETRY_AFTER_S)},

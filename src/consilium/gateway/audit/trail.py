@@ -24,7 +24,6 @@ from consilium.gateway.audit.outbox import AuditOutbox
 from consilium.gateway.audit.reads import activity_reads
 from consilium.gateway.audit.requests import without_query
 from consilium.gateway.audit.spool import RECEIPTS, Parcel, Spool
-from consilium.gateway.rest.outcomes import UNAVAILABLE, HttpError
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.rate_limit import RateLimiter
@@ -40,11 +39,6 @@ FILES_PER_COMMIT: Final = 100
 RECEIPT_LIFE_MS: Final = 3_600_000
 
 _log: Final = structlog.get_logger("gateway")
-
-
-def not_logged() -> Refused:
-    """Return the error for a read whose log entry could not be stored."""
-    return HttpError("gateway.not_logged", "", UNAVAILABLE)
 
 
 class AuditTrail:
@@ -83,7 +77,7 @@ class AuditTrail:
             reads=activity_reads(activity, self.institution, now_ms),
         )
         if not is_stored and activity.kind == INSPECTION:
-            raise not_logged()
+            raise Refused("gateway.not_logged")
 
     async def store(
         self,

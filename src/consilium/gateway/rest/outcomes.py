@@ -53,6 +53,7 @@ STATUSES_BY_CODE: Final[Mapping[str, ErrorStatus]] = {
     "gateway.too_large": ErrorStatus(413, "too-long"),
     "gateway.no_format": ErrorStatus(406, "not-supported"),
     "gateway.not_found": ErrorStatus(404, "not-found"),
+    "gateway.not_logged": UNAVAILABLE,
     "gateway.out_of_scope": ErrorStatus(403, "forbidden"),
     "gateway.too_costly": ErrorStatus(400, "too-costly"),
     "gateway.too_often": ErrorStatus(429, "throttled"),
