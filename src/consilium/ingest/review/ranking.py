@@ -38,7 +38,9 @@ class Group:
 def harm_of(review_item: Item) -> Harm:
     """Return an item's rank."""
     description = review_item.description
-    if review_item.kind == items.PARTLY_CONVERTED and not description.code:
+    # An item without an original is a notice that two records contradict each other.
+    is_notice = description.format == items.NO_ORIGINAL
+    if review_item.kind == items.PARTLY_CONVERTED and not (description.code or is_notice):
         return Harm(description.context.get(HARM, Harm.MEDIUM))
     return _LESSER_HARMS.get(review_item.kind, Harm.HIGH)
 
@@ -82,6 +84,6 @@ def _shared_cause(review_item: Item) -> Hashable:
     description = review_item.description
     if review_item.kind == items.IDENTITY_CONFLICT and description.identifiers:
         return description.source, description.code, repr(description.identifiers)
-    if review_item.kind in _GROUPED_KINDS:
+    if review_item.kind in _GROUPED_KINDS and description.format != items.NO_ORIGINAL:
         return description.source, description.code, cause_of(review_item) or description.message
     return review_item.number

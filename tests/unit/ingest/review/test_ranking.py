@@ -1,5 +1,7 @@
 """The review queue shows the most harmful items first, and the repeats of one cause together."""
 
+from dataclasses import replace
+
 from consilium.ingest.readers.unconverted import Harm
 from consilium.ingest.review import findings, items, ranking
 from consilium.ingest.review.items import Description, Finding, Item, State
@@ -23,6 +25,7 @@ def test_items_are_ranked_by_harm_and_grouped_by_cause():
         BASE,
         partly_converted(prescription(WARFARIN, "5", "RF1|P^Pending", "TQ1|1||QD", "TQ1|2||TID~Q3D")),
         BASE,
+        *[replace(BASE, kind=items.PARTLY_CONVERTED, format=items.NO_ORIGINAL)] * 2,
     ]
     review_items = (
         Item(
@@ -32,7 +35,11 @@ def test_items_are_ranked_by_harm_and_grouped_by_cause():
             0,
             0,
             Description(
-                finding.source, "", "", details=tuple(finding.details), context=dict(finding.context)
+                finding.source,
+                "",
+                finding.format,
+                details=tuple(finding.details),
+                context=dict(finding.context),
             ),
         )
         for number, finding in enumerate(held, 1)
@@ -42,6 +49,8 @@ def test_items_are_ranked_by_harm_and_grouped_by_cause():
         (Harm.HIGH, [3, 5]),
         (Harm.HIGH, [4]),
         (Harm.HIGH, [6]),
+        (Harm.HIGH, [7]),
+        (Harm.HIGH, [8]),
         (Harm.MEDIUM, [2]),
         (Harm.LOW, [1]),
     ]

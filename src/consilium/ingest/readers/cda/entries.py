@@ -15,9 +15,13 @@ from consilium.ingest.readers.cda.concepts import codes, text
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.statements import INTENTS, STATEMENTS, inner_statements, templates
 from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.order_kinds import OrderKind, kind_of_order
 
 WRAPPED_MAX: Final = 100
 """The limit on the statements in one concern or list, each of which is compared with the others."""
+TRANSLATIONS_MAX: Final = 10
+NAME_CHARS_MAX: Final = 200
+"""Each result of a panel searches this much of the panel's codes and names for the kind of study."""
 
 _SECTIONS: Final = {
     "problem": ("11450-4", "11348-0"),
@@ -172,7 +176,20 @@ def _observation(
         category = "encounter-diagnosis" if suggested_kind == "diagnosis" else "problem-list-item"
         return concerns.problem(builder, node, concern, category)
     organizer = parent if parent.name == "organizer" else parent.child("absent")
+    if entry_kind == "laboratory" and (
+        study_kind := _study_kind(organizer) or _study_kind(node, by_name=False)
+    ):
+        return results.observation(
+            builder, node, None if study_kind == "pathology" else study_kind, organizer
+        )
     return results.observation(builder, node, entry_kind if entry_kind in _CATEGORIES else None, organizer)
+
+
+def _study_kind(node: Node, *, by_name: bool = True) -> OrderKind | None:
+    """Return the kind of a result that comes from imaging, pathology or a functional test, and not a laboratory."""
+    code_nodes = [node.child("code"), *node.children("code/translation")[:TRANSLATIONS_MAX]]
+    names = [code.peek("displayName")[:NAME_CHARS_MAX] for code in code_nodes] if by_name else []
+    return kind_of_order(((code.peek("code"), code.peek("codeSystem")) for code in code_nodes), names)
 
 
 def _wrapped(builder: Builder, node: Node, suggested_kind: str | None) -> list[Json]:

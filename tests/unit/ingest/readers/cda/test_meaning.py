@@ -400,3 +400,9 @@ def test_a_goals_text_value_becomes_its_description():
     entry = f"""<entry><observation classCode="OBS" moodCode="GOL"><code code="58144-7" {LOINC}/>
         <statusCode code="active"/><value xsi:type="ST">Walk daily</value></observation></entry>"""
     assert only("Goal", entry, "61146-7")["description"]["text"] == "Walk daily"
+
+
+@pytest.mark.parametrize(("name", "expected"), [("Chest X-ray", ["imaging"]), ("Surgical pathology", [])])
+def test_a_study_is_not_filed_as_a_laboratory_result(name, expected):
+    observation = only("Observation", result(5).replace("CBC W Auto Differential panel", name))
+    assert [first_code(category) for category in observation.get("category", ())] == expected
