@@ -1,6 +1,6 @@
 """Decide whether unconverted content of a CDA entry is clinical, and which values of its record it affects.
 
-All content of an entry counts unless a rule here shows that it is harmless. An element that nobody thought of therefore
+All content of an entry counts unless a rule here shows that it is harmless. An unknown element therefore
 marks its record.
 """
 

@@ -1,6 +1,6 @@
 """Decide whether unconverted content of an HL7 v2 message is clinical, and which values of its record it affects.
 
-In a clinical segment, every field counts unless a table here lists it as harmless. A field that nobody thought of
+In a clinical segment, every field counts unless a table here lists it as harmless. An unknown field
 therefore marks its record.
 
 Source: the segment definitions of HL7 v2.5.1 to v2.9, chapters 3, 4, 4A, 6, 7 and 12.
