@@ -48,3 +48,15 @@ def two_nodes(_network_of_two: SharedCluster) -> Iterator[SharedCluster]:
     """Provide two running hospitals, and a new `patient` of the first."""
     with _network_of_two.for_one_test() as cluster:
         yield cluster
+
+
+@pytest.fixture
+def two_private_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]:
+    """Provide a network like `two_nodes` that no other test uses, for a test that moves the clock by weeks."""
+    from consilium.testkit.shared_cluster import SharedCluster
+
+    with (
+        SharedCluster(2, tmp_path_factory.mktemp("consilium") / "cluster") as network,
+        network.for_one_test() as cluster,
+    ):
+        yield cluster

@@ -22,6 +22,7 @@ INTEGRATION_FIXTURES = {
     "consilium_cluster",
     "one_node",
     "two_nodes",
+    "two_private_nodes",
     "browsers",
     "browser_program",
     "node_program",

@@ -20,8 +20,8 @@ PULSE = Payload(
 )
 
 
-async def test_a_block_and_a_death_stop_requests_that_bypass_the_ledger(two_nodes, tmp_path):
-    cluster, ada, desk = two_nodes, two_nodes.patient, Desk(two_nodes, tmp_path)
+async def test_a_block_and_a_death_stop_requests_that_bypass_the_ledger(two_private_nodes, tmp_path):
+    cluster, ada, desk = two_private_nodes, two_private_nodes.patient, Desk(two_private_nodes, tmp_path)
     hospital, father = cluster.session(0), await cluster.new_patient("Bob")
     year = datetime.fromtimestamp(await ada.tip_ms() / 1000, UTC).year
     end_ms = int(datetime(year + 2, 1, 1, tzinfo=UTC).timestamp()) * 1000

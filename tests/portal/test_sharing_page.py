@@ -144,14 +144,14 @@ async def test_a_reloaded_page_reports_the_outcome_of_a_pending_change(
     await page.get_by_text("node-1 may not read anything").wait_for()
 
 
-async def test_a_guardian_manages_her_childs_records(two_nodes: Any, visitor: Visitor) -> None:
-    page, child = visitor.page, two_nodes.patient
-    mother = await two_nodes.new_patient("Grace")
+async def test_a_guardian_manages_her_childs_records(two_private_nodes: Any, visitor: Visitor) -> None:
+    page, child = visitor.page, two_private_nodes.patient
+    mother = await two_private_nodes.new_patient("Grace")
     next_year = datetime.fromtimestamp(await child.tip_ms() / 1000, UTC).year + 1
     ends_ms = int(datetime(next_year + 1, 1, 1, tzinfo=UTC).timestamp()) * 1000
     body = await representation.appointment(child, mother.identity, "guardian", ends_ms)
     await representation.appoint(child, body)
-    ward = two_nodes.session(0)
+    ward = two_private_nodes.session(0)
     named = json.dumps(
         {"resourceType": "Patient", "name": [{"given": ["Adele"], "family": "Hopper"}]}
     ).encode()
@@ -160,8 +160,8 @@ async def test_a_guardian_manages_her_childs_records(two_nodes: Any, visitor: Vi
         for content, kind in ((RECORDS[0], "Condition"), (named, "Patient"))
     ]
     await records.import_records(ward, child.identity, payloads)
-    dora, sam = [await employ(two_nodes, 1, 0, name) for name in ("dora", "sam")]
-    clinician = two_nodes.session(1, dora.wallet)
+    dora, sam = [await employ(two_private_nodes, 1, 0, name) for name in ("dora", "sam")]
+    clinician = two_private_nodes.session(1, dora.wallet)
     await emergency.declare(
         clinician,
         child.identity,
@@ -171,9 +171,9 @@ async def test_a_guardian_manages_her_childs_records(two_nodes: Any, visitor: Vi
         second=sam.wallet,
         second_credential=sam.licence,
     )
-    await sdk.charts.read_chart(clinician, two_nodes.clients, emergency.PURPOSE, child.identity)
+    await sdk.charts.read_chart(clinician, two_private_nodes.clients, emergency.PURPOSE, child.identity)
 
-    await visitor.log_in(two_nodes, mother.wallet, "access")
+    await visitor.log_in(two_private_nodes, mother.wallet, "access")
     await page.get_by_text("No one has asked for them so far.").wait_for()
     await page.get_by_label("Whose records?").select_option(index=1)
     await page.get_by_text("Opened in an emergency").wait_for()
@@ -222,9 +222,9 @@ async def test_a_guardian_manages_her_childs_records(two_nodes: Any, visitor: Vi
     await page.get_by_label("I understand").check()
     await page.get_by_role("button", name="Request the erasure").click()
     await page.get_by_text("Not erased yet: you can object until").wait_for()
-    await two_nodes.pass_time(days=30, minutes=1)
-    await two_nodes.commit(0)
-    await two_nodes.wait_level()
+    await two_private_nodes.pass_time(days=30, minutes=1)
+    await two_private_nodes.commit(0)
+    await two_private_nodes.wait_level()
     await page.get_by_role("button", name="Check again").click()
     await page.get_by_role("button", name="Erase now").click()
     await dialog.get_by_role("button", name="Erase it for ever").click()
