@@ -217,10 +217,10 @@ class RepairPlanner:
         """Return whether a record without a counterpart is wrong. It is not if the converter can no longer read it."""
         if version.kind == "Patient" or version.stage is Stage.RETRACTED:
             return False
+        if self._replay.index.find(version.key, version.name, version.successor):
+            return True  # The replay has withdrawn it, or has a resource that replaces it.
         if version.kind == ALLERGY:
-            return names_no_allergen(self._stored[version.record].resource) or bool(
-                self._replay.index.find(version.key, version.name, version.successor)
-            )
+            return names_no_allergen(self._stored[version.record].resource)
         kinds = GROUPED_KINDS if version.kind in GROUPED_KINDS else (version.kind,)
         return any((version.source, kind) in self._replay.converted_types for kind in kinds)
 

@@ -17,6 +17,7 @@ from consilium.ingest.intake import BundleFile
 from consilium.ingest.matching import legacy_cda
 from consilium.ingest.matching.fingerprints import RecordFingerprint, Stage, stage_of
 from consilium.ingest.matching.reconciliation import read_own_record
+from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ingest.readers.original import original_document
 from consilium.ingest.validation.patient_identifiers import says_who
@@ -191,6 +192,16 @@ async def test_reimporting_the_same_file_corrects_legacy_records_only_once(hospi
     assert await code_of(hospital.file(export())) == "records.imported_before"
     assert await hospital.sdk(export()) == 0
     assert await hospital.chart() == chart
+
+
+async def test_a_repair_corrects_legacy_records_from_the_stored_original(hospital):
+    await hospital.import_as_released(export())
+    await hospital.intake.repair(hospital.ada.identity, NO_PROFILES, apply=True)
+    chart = await hospital.chart()
+    assert_corrected(chart)
+    assert (await hospital.intake.repair(hospital.ada.identity, NO_PROFILES, apply=True)).differences == []
+    await hospital.file(export(2023))
+    assert_corrected(await hospital.chart())
 
 
 async def test_a_later_export_merges_duplicates_from_the_legacy_converter(hospital):
