@@ -83,7 +83,7 @@ def statement_of(resource: Mapping[str, Any]) -> Statement:
     if resource_type in _CONCEPTS:
         return _concept(resource.get(_CONCEPTS[resource_type]))
     if resource_type == "Observation":
-        content = [_value(part) for part in (resource, *values.parts(resource.get("component")))]
+        content: list[Any] = [_value(part) for part in (resource, *values.parts(resource.get("component")))]
     else:
         content = [resource.get(name) for name in _TEXTS.get(resource_type, ())]
     if not any(content):
@@ -151,7 +151,7 @@ def _value(result: Mapping[str, Any]) -> list[Any]:
 
 def _number(value: Any) -> str:
     """Return a decimal as text without its trailing zeros. `as_written` wraps the digits of a decimal in an object."""
-    digits = value.get("") if isinstance(value, Mapping) else value
+    digits: Any = value.get("") if isinstance(value, Mapping) else value
     try:
         return json.dumps(float(digits))
     except (TypeError, ValueError, OverflowError):

@@ -17,8 +17,8 @@ from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure, declare
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import FRESH_MS, LedgerLimits
-from consilium.gateway.rest.app import application
 from consilium.gateway.gate.role_limits import RolePolicy
+from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import authenticate_request
 from consilium.gateway.smart import scopes
 from consilium.ledger.errors import Refused
