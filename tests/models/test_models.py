@@ -56,6 +56,7 @@ def test_no_state_violates_the_model(tmp_path, model, settings):
         ("views", f"{BYZANTINE} FAULTY_VIEWS=2 SEND_BEFORE_SYNC", "decided"),
         ("views", f"{BYZANTINE} FAULTY_VIEWS=2 IGNORE_PREPARED", "decided"),
         ("views", f"{BYZANTINE} FAULTY_VIEWS=2 PROGRESS EXACT_REQUESTS", "next_timer"),
+        ("validators", f"{BYZANTINE} HEIGHTS=3 QUORUM_SHORTFALL=1", "contested_height"),
         # These exceed the faults that the protocol tolerates, as its description says.
         ("restart", f"{BYZANTINE} {LOST_LOG} HEIGHTS=2", "contested_height"),
         ("generations", f"{BYZANTINE} HEIGHTS=1 BYZANTINE_WITNESS", "commits"),

@@ -22,64 +22,89 @@ Votes observed, no_promise;
   && (earlier.prepare == NONE || later.prepare == earlier.prepare) \
   && (earlier.commit == NONE || later.commit == earlier.commit)))
 
-/* The last six fields of most steps are a vote log. `traces.py` describes the other fields. */
+/* Every step has a name, a validator and ten numbers. `_` discards a number that the step does not use. */
+#define VOTE_LOG \
+  observed.view, observed.changed, observed.prepare, observed.commit, observed.prepared_view, observed.prepared_block
+#define NO_VOTE_LOG _, _, _, _, _, _
+
+inline check_may_vote() {
+  assert(height >= floor[me] && known_validators == validators && HAS(validators, me));
+  assert(is_generation_certified && !is_suspended)
+}
+
 active proctype Check() {
-  mtype step;
-  byte me;
-  int field[10], index;
+  byte me, known_validators, approvers, witnesses, holders, answers, current_set, next_set;
+  bool is_suspended, is_reported_lossy, has_lost_log, is_covered;
+  mtype sent_kind;
+  int index, vote_view, vote_block, claim_view, chosen_floor, log_height, top, reported;
   end: do
-  :: steps ? step, me, field[0], field[1], field[2], field[3], field[4], field[5], field[6], field[7], field[8], field[9];
+  /* The steps of another height or generation begin. */
+  :: steps ? Begin, _, height, validators, byzantine, is_generation_certified, NO_VOTE_LOG -> d_step {
+      printf("height %d\n", height);
+      for (index : 0 .. VIEWS * BLOCKS - 1) { prepare_senders[index] = 0; commit_senders[index] = 0 }
+      for (index : 0 .. VIEWS * CLAIMS - 1) { view_change_senders[index] = 0 }
+      for (index : 0 .. N - 1) { copy_votes(promise[index], no_promise); copy_votes(durable[index], no_promise) }
+      skip
+    }
+  :: steps ? Primary, me, vote_view, _, _, _, NO_VOTE_LOG -> primaries[vote_view] = me
+
+  /* recovery.py: a quorum has approved this generation. */
+  :: steps ? Certificate, _, approvers, witnesses, known_validators, is_reported_lossy, NO_VOTE_LOG -> d_step {
+      assert(IS_QUORUM(approvers, known_validators));
+      assert(MAY_HAVE_LOST_BLOCKS(witnesses, known_validators) == is_reported_lossy);
+      is_generation_certified = true
+    }
+
+  /* restart.py: a validator starts from its disk, and stays silent until the answers give it a floor. */
+  :: steps ? Started, me, has_lost_log, _, _, _, VOTE_LOG -> d_step {
+      assert(has_lost_log || covers(observed, durable[me]));
+      copy_votes(promise[me], observed);
+      copy_votes(durable[me], observed);
+      floor[me] = NEVER
+    }
+  :: steps ? Verdict, me, chosen_floor, log_height, is_covered, top, reported, holders, answers, current_set, next_set, _ ->
     d_step {
-      observed.view = (step == Verdict -> 0 : field[4]);
-      observed.changed = (step == Verdict -> 0 : field[5]);
-      observed.prepare = (step == Verdict -> 0 : field[6]);
-      observed.commit = (step == Verdict -> 0 : field[7]);
-      observed.prepared_view = field[8];
-      observed.prepared_block = field[9];
+      answers = (IS_NEW_NETWORK(log_height, top, reported) -> answers : holders); /* Holders have a vote log. */
+      assert(IS_QUORUM(answers, current_set) && IS_QUORUM(answers, next_set));
+      floor[me] = FLOOR(log_height, log_height, is_covered, top, reported);
+      assert(floor[me] == chosen_floor)
+    }
+
+  /* promise.py: a validator asks for a vote to be written to its log. */
+  :: steps ? Prepare, me, known_validators, is_suspended, _, _, VOTE_LOG -> d_step {
+      check_may_vote();
+      check_justification(observed.view, observed.prepare);
+      assert(may_prepare(me, observed.view, observed.prepare) && is_justified);
+      promise_prepare(me, observed.view, observed.prepare);
+      assert(same_votes(promise[me], observed))
+    }
+  :: steps ? Commit, me, known_validators, is_suspended, _, _, VOTE_LOG -> d_step {
+      check_may_vote();
+      assert(may_commit(me));
+      promise_commit(me);
+      assert(same_votes(promise[me], observed))
+    }
+  :: steps ? ViewChange, me, known_validators, is_suspended, _, _, VOTE_LOG -> d_step {
+      check_may_vote();
+      assert(may_change_view(me, observed.view));
+      promise_view_change(me, observed.view);
+      assert(same_votes(promise[me], observed))
+    }
+
+  /* A vote leaves the node. The log on the disk must already contain it. */
+  :: steps ? Broadcast, me, sent_kind, vote_view, claim_view, vote_block, VOTE_LOG -> d_step {
+      copy_votes(durable[me], observed);
+      assert(vote_view == durable[me].view);
       if
-      :: step == Begin ->
-        height = field[0]; validators = field[1]; byzantine = field[2]; is_generation_certified = field[3];
-        printf("height %d\n", height);
-        for (index : 0 .. VIEWS * BLOCKS - 1) { prepare_senders[index] = 0; commit_senders[index] = 0 }
-        for (index : 0 .. VIEWS * CLAIMS - 1) { view_change_senders[index] = 0 }
-        for (index : 0 .. N - 1) { copy_votes(promise[index], no_promise); copy_votes(durable[index], no_promise) }
-      :: step == Primary -> primaries[field[0]] = me
-      :: step == Certificate ->
-        assert(IS_QUORUM(field[0], field[2]) && MAY_HAVE_LOST_BLOCKS(field[1], field[2]) == field[3]);
-        is_generation_certified = true
-      :: step == Started ->
-        assert(field[0] || covers(observed, durable[me]));
-        copy_votes(promise[me], observed);
-        copy_votes(durable[me], observed);
-        floor[me] = NEVER
-      :: step == Verdict ->
-        index = (IS_NEW_NETWORK(field[1], field[3], field[4]) -> field[6] : field[5]);
-        assert(IS_QUORUM(index & 63, field[7] & 63) && IS_QUORUM(index & 63, field[7] >> 6));
-        floor[me] = FLOOR(field[1], field[1], field[2], field[3], field[4]);
-        assert(floor[me] == field[0])
-      :: step == Prepare || step == Commit || step == ViewChange ->
-        assert(height >= floor[me] && field[0] == validators && HAS(validators, me));
-        assert(is_generation_certified && !field[1]);
-        if
-        :: step == Prepare ->
-          check_justification(observed.view, observed.prepare);
-          assert(may_prepare(me, observed.view, observed.prepare) && is_justified);
-          promise_prepare(me, observed.view, observed.prepare)
-        :: step == Commit -> assert(may_commit(me)); promise_commit(me)
-        :: step == ViewChange -> assert(may_change_view(me, observed.view)); promise_view_change(me, observed.view)
-        fi;
-        assert(same_votes(promise[me], observed))
-      :: step == Broadcast ->
-        copy_votes(durable[me], observed);
-        assert(field[1] == durable[me].view);
-        if
-        :: field[0] == 0 -> assert(field[3] == durable[me].prepare && HAS(prepares(field[1], field[3]), me))
-        :: field[0] == 1 -> assert(field[3] == durable[me].commit && HAS(commits(field[1], field[3]), me))
-        :: field[0] == 2 ->
-          assert(durable[me].changed && HAS(view_changes(field[1], CLAIM(field[2], field[3])), me))
-        fi
-      :: step == Decide -> assert(is_certified(field[0], field[1])); check_agreement()
+      :: sent_kind == Prepare -> assert(vote_block == durable[me].prepare && HAS(prepares(vote_view, vote_block), me))
+      :: sent_kind == Commit -> assert(vote_block == durable[me].commit && HAS(commits(vote_view, vote_block), me))
+      :: sent_kind == ViewChange ->
+        assert(durable[me].changed && HAS(view_changes(vote_view, CLAIM(claim_view, vote_block)), me))
       fi
+    }
+  :: steps ? Decide, _, vote_view, vote_block, _, _, NO_VOTE_LOG -> d_step {
+      assert(is_certified(vote_view, vote_block));
+      check_agreement()
     }
   od
 }

@@ -13,7 +13,7 @@ from tests.simulation.host import Host
 from tests.simulation.recovery import RecoveringHost, RecoverySchedule
 from tests.simulation.schedule import Schedule
 
-SET_BITS = 6
+VALIDATORS_MAX = 6
 FIELDS = 10
 
 
@@ -100,7 +100,8 @@ class Traced:
             max((vote.height for vote in votes), default=0),
             mask(key for key, status in statuses.items() if status.has_vote_log),
             mask(statuses),
-            mask(validator_sets[0].keys) | mask(validator_sets[1].keys) << SET_BITS,
+            mask(validator_sets[0].keys),
+            mask(validator_sets[1].keys),
         )
 
     def record_effect(self, effect, context):
@@ -140,11 +141,13 @@ class Traced:
         if not isinstance(message, Decided):
             start = View(first_view(generation_of(message.view)))
             if not isinstance(message, ViewChange):
-                kind, content = int(isinstance(message, Commit)), (start, message.block_hash)
+                kind = "Commit" if isinstance(message, Commit) else "Prepare"
+                content = start, message.block_hash
             elif message.prepared is None:
-                kind, content = 2, (start, None)
+                kind, content = "ViewChange", (start, None)
             else:
-                kind, content = 2, (View(message.prepared.certificate.view), message.prepared.block.hash)
+                kind = "ViewChange"
+                content = View(message.prepared.certificate.view), message.prepared.block.hash
             place, votes = (generation_of(message.view), message.height), self.disk.promises.durable()
             self.record("Broadcast", kind, View(message.view), *content, place=place, votes=votes)
         super().speak(message, body)
@@ -185,7 +188,7 @@ def promela(trace):
             numbers = [_number(value, views, blocks) for value in fields] + [0] * (FIELDS - len(fields))
             lines.append(f"steps ! {name}, {host}, {', '.join(map(str, numbers))};")
     sizes = {"N": len(trace.cluster.hosts), "VIEWS": views_max, "BLOCKS": blocks_max}
-    assert sizes["N"] <= SET_BITS
+    assert sizes["N"] <= VALIDATORS_MAX
     # The last step starts an empty height, and is received only after all others have been checked.
     ending = [f"steps ! Begin, 0{', 0' * FIELDS};", 'printf("all steps checked\\n")', "}"]
     definitions = [f"#define {name} {size}" for name, size in sizes.items()]
@@ -215,6 +218,8 @@ def _fields(step, place):
 
 
 def _number(value, views, blocks):
+    if isinstance(value, str):
+        return value  # The model defines this name.
     if isinstance(value, View):
         return views.index(value)
     return blocks.index(value) if value is None or isinstance(value, bytes) else int(value)
