@@ -363,9 +363,8 @@ def _result(requester: FhirRequester, step: Step, current_version: CurrentVersio
         is_visible and may_read(requester, step.kind) and requester.scopes.covers(current_version.entry)
     )
     entry = current_version.entry
-    if (
-        step.alias
-    ):  # The content is the user's own, but its version number would show that the patient is not new.
+    if step.alias:
+        # The content is the user's own, but its version number would show that the patient is not new.
         resource = {**entry.resource, "meta": {**entry.resource.get("meta", {}), "versionId": "1"}}
         entry = replace(entry, version="1", resource=resource, body=b"")
     return WriteResult(step.status, entry, is_readable, step.warning)

@@ -13,7 +13,6 @@ from dataclasses import replace
 from typing import Any, Final
 
 from consilium.client.session import new_id
-from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import covers_patient, may_read_all
 from consilium.gateway.rest.outcomes import HttpError
@@ -122,8 +121,7 @@ class WritePlanner:
             patient = step.hidden_match.patient
             if not await self._finder.describes(step.value, patient):
                 raise Refused("bundle.person_differs")
-            resource = {"resourceType": "Patient", "id": "", **step.value, "meta": {}} | {"id": patient.hex()}
-            step.before = CurrentVersion(patient, replace(placeholder_patient(patient), resource=resource))
+            step.before = self._finder.as_if_created(requester, patient, step.raw)
         elif step.hidden_match is not None:
             step.before, step.record = step.hidden_match, new_id()
             step.is_account_known = step.before.patient not in await self._finder.accounts_of(step.value)
@@ -355,7 +353,9 @@ class WritePlanner:
         )
         await self._find_by_id(step, resource_id)
         version_by_id, step.before = step.before, version_by_condition or step.before
-        if version_by_condition is None:
+        if step.hidden_match and version_by_id and version_by_id.patient == step.hidden_match.patient:
+            step.hidden_match = None  # The user has an id for this patient already.
+        elif version_by_condition is None:
             if version_by_id is not None and not version_by_id.entry.deleted:
                 raise HttpError(
                     "gateway.stale", "a resource with this id exists, but does not match", CONFLICT

@@ -165,7 +165,11 @@ class ReferenceResolver:
                 )
                 raise _unresolved(step, code, link.path, f"matches no {resource_type}")
             self._searched[key] = matches[0]
-        return self._searched[key]
+        target = self._searched[key]
+        is_stored_patient = isinstance(target, Existing) and resource_type == "Patient"
+        if is_stored_patient and link.is_subject and target.patient and target.id not in link.text:
+            step.names += await self._finder.alias_if_hidden(self._requester, target.patient)
+        return target
 
     async def _matches(self, step: Step, resource_type: str, query: str, token: str) -> list[Step | Existing]:
         requester = self._requester

@@ -34,7 +34,7 @@ from consilium.gateway.search.predicates import remove_escapes, split
 from consilium.gateway.search.query import IGNORED, Query, parse, patients_of, types_of
 from consilium.gateway.writes.pending_writes import LEDGER_ID, CurrentVersion
 from consilium.gateway.writes.sender_ids import SenderIds
-from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, Name, NamedResource
+from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, AcceptedVersion, Name, NamedResource
 from consilium.ingest.validation.demographics import read_traits, something_agrees
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
@@ -124,6 +124,35 @@ class TargetFinder:
     async def is_hidden(self, requester: FhirRequester, patient: bytes) -> bool:
         """Return whether a search would leave this patient out, because they have denied the requester access."""
         return requester.patient is None and bool(await self._gate.hidden_patients(requester, [patient]))
+
+    async def alias_if_hidden(self, requester: FhirRequester, patient: bytes) -> list[Name]:
+        """Return the name that responses must show instead of a patient's id, if the patient has denied the user."""
+        try:
+            is_hidden = await self.is_hidden(requester, patient)
+        except Refused as refusal:
+            if refusal.code != "gateway.unreachable":
+                raise
+            return []  # The queue accepts results while the node is down.
+        return [Name("Patient", OWN_ID, self._sender_ids.alias(requester, patient))] if is_hidden else []
+
+    def as_if_created(self, requester: FhirRequester, patient: bytes, resource: bytes) -> CurrentVersion:
+        """Return a valid Patient as a create would answer with it. Nothing is stored."""
+        writer = requester.session.identity
+        version = AcceptedVersion(
+            patient=patient,
+            kind="Patient",
+            id=patient.hex(),
+            number=1,
+            record=self._database.lookup("writes.alias record", writer, patient),
+            original=resource,
+            served=b"",
+            address="",
+            writer=writer,
+            sender=requester.sender,
+            batch=b"",
+            accepted_ms=self._pending_writes.clock_ms(),
+        )
+        return CurrentVersion(patient, self._pending_writes.entry_of(version))
 
     async def accounts_of(self, patient: Mapping[str, Any]) -> set[bytes]:
         """Return the accounts that have one of a valid Patient's medical record numbers."""

@@ -267,14 +267,29 @@ async def test_a_conditional_write_treats_a_patient_who_denies_the_caller_as_new
         _, observation = await desk.send("POST", "Observation", pulse(f"Patient/{created['id']}"), 201)
         assert desk.who not in json.dumps([dict(headers), created, updated, observation])
         assert updated["id"] == created["id"]
-        return headers["ETag"], sorted(created)
+        await desk.send("PUT", f"Patient?{condition}", {**patient, "id": created["id"], "active": False}, 200)
+        return headers["ETag"], sorted(headers), sorted(created), sorted(created["meta"])
+
+    for client, subject in (
+        ("monitor", f"Patient?identifier={MRN}|81221"),
+        ("scales", {"identifier": {"system": MRN, "value": "81221"}}),
+    ):
+        denied_user = desk.endpoint.askers.one
+        desk.endpoint.askers.one = replace(denied_user, client=client)
+        _, measurement = await desk.send("POST", "Observation", pulse(subject, len(client)), 201)
+        assert desk.who not in json.dumps(measurement)
+        desk.endpoint.askers.one = denied_user
 
     assert await responses({**BEN, **{name: NORA[name] for name in BEN}}) == await responses(BEN)
     await desk.record()
     desk.endpoint.askers.one = colleague
-    (observation,) = await desk.search(f"Observation?patient={desk.who}")
-    assert observation["subject"]["reference"] == f"Patient/{desk.who}"
+    observations = await desk.search(f"Observation?patient={desk.who}")
+    assert [observation["subject"]["reference"] for observation in observations] == [
+        f"Patient/{desk.who}"
+    ] * 3
     assert (await desk.endpoint.get(f"Patient/{desk.who}"))["active"] is False
+    with mock.patch.object(Gate, "hidden_patients", side_effect=Refused("gateway.unreachable")):
+        await desk.send("POST", "Observation", pulse(f"Patient?identifier={MRN}|81221", 90), 201)
 
 
 async def test_a_cached_chart_does_not_reveal_a_patient_who_is_now_hidden(desk, people):
