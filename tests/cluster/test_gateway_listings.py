@@ -32,6 +32,16 @@ async def test_the_running_node_lists_clients_and_staff(monkeypatch):
         expected = [await gateway(name, "list") for name in ("clients", "staff")]
         assert [len(listing) for listing in expected] == [1, 1]
 
+        for arguments in (["lee"], ["--all"]):
+            assert await gateway("staff", "relink", *arguments) == {"subjects": ["lee"]}
+        for arguments, code in ((["kim"], "smart.unknown_person"), ([], "cli.bad_value")):
+            result = await asyncio.to_thread(
+                CliRunner().invoke,
+                app,
+                ["gateway", "staff", "relink", *arguments, "--node", str(folder), "--json"],
+            )
+            assert json.loads(result.stdout)["error"]["code"] == code
+
         change_config(folder / "consilium.toml", {"custodian.passphrase_file": ""})
         await gateway("clients", "remove", "growth", status=2)
         assert [await gateway(name, "list") for name in ("clients", "staff")] == expected

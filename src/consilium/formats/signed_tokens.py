@@ -14,9 +14,13 @@ from typing import Any, Final
 from joserfc import jws, jwt
 from joserfc.errors import InvalidKeyIdError, JoseError
 from joserfc.jwk import JWKRegistry, Key, KeySet
+from joserfc.registry import HeaderParameter
 
 INVALID: Final = (JoseError, ValueError, TypeError, KeyError, RecursionError)
 """The exceptions that a malformed token or key raises."""
+_UNUSED_ADDRESSES: Final = {name: HeaderParameter(name, "str") for name in ("jku", "x5u")}
+"""These headers may hold any URI. Nothing fetches them."""
+_NUMBERS: Final = ("n", "e", "x", "y")
 
 
 class _Registry(jws.JWSRegistry):
@@ -34,16 +38,16 @@ def unverified(token: str) -> jws.CompactSignature:
     return jws.extract_compact(token.encode(), registry=_Registry())
 
 
-def verify(token: str, keys: KeySet, algorithms: Collection[str]) -> jwt.Token:
+def verify(token: str, keys: KeySet, algorithms: Collection[str], *, any_key_id: bool = False) -> jwt.Token:
     """Check a token's signature and return its header and claims. Raises one of `INVALID`.
 
-    Each key with the token's key id is tried, or every key if the token names none.
+    Each key with the token's key id is tried, or every key if the token names none or `any_key_id` is set.
     """
-    registry = _Registry(algorithms=algorithms, strict_check_header=False)
+    registry = _Registry(header_registry=_UNUSED_ADDRESSES, algorithms=algorithms, strict_check_header=False)
     key_id = unverified(token).headers().get("kid")
     failure: Exception = InvalidKeyIdError(f"No key for kid: '{key_id}'")
     for key in keys:
-        if key_id in (None, key.kid):
+        if any_key_id or key_id in (None, key.kid):
             try:
                 return jwt.decode(token, key, registry=registry)
             except INVALID as error:
@@ -57,11 +61,18 @@ def usable_keys(documents: Iterable[Mapping[str, Any]]) -> KeySet:
     reason = "the key set is empty"
     for document in documents:
         try:
-            keys.append(
-                JWKRegistry.import_key({name: value for name, value in document.items() if value is not None})
-            )
+            keys.append(JWKRegistry.import_key(_normalised(document)))
         except INVALID as error:
             reason = f"no key is usable: {error}"
     if not keys:
         raise ValueError(reason)
     return KeySet(keys)
+
+
+def _normalised(document: Mapping[str, Any]) -> dict[str, Any]:
+    """Drop what the library rejects but a verifier can ignore: null members, padding, and other key operations."""
+    members = {name: value for name, value in document.items() if value is not None}
+    members |= {name: members[name].rstrip("=") for name in _NUMBERS if isinstance(members.get(name), str)}
+    if "verify" in members.get("key_ops", ()):
+        members["key_ops"] = ["verify"]
+    return members

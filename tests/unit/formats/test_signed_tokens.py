@@ -54,3 +54,13 @@ def test_a_valid_token_is_verified_among_keys_that_do_not_fit(header):
 def test_an_invalid_token_is_rejected(header, key):
     with pytest.raises(signed_tokens.INVALID):
         verify(token(**header), key)
+
+
+def test_members_that_a_verifier_does_not_need_are_ignored():
+    key = public_key(SIGNER, key_ops=["verify", "attest"])
+    assert verify(token(jku="urn:example:keys"), {**key, "x": key["x"] + "="}) == {"sub": "1"}
+
+
+def test_a_key_without_an_id_verifies_a_token_with_one_if_the_caller_allows_it():
+    keys = signed_tokens.usable_keys([public_key(OTHER), public_key(SIGNER)])
+    assert signed_tokens.verify(token(kid="a"), keys, ["EdDSA"], any_key_id=True).claims == {"sub": "1"}

@@ -333,7 +333,9 @@ class OpenIdProvider:
             with suppress(*signed_tokens.INVALID):
                 return signed_tokens.verify(encoded_token, await self._fetcher.keys(url), ALGORITHMS)
             # The provider may have replaced a key, even under the same id. No key has the empty id.
-            return signed_tokens.verify(encoded_token, await self._fetcher.keys(url, ""), ALGORITHMS)
+            current_keys = await self._fetcher.keys(url, "")
+            # A key id is only a hint, and a published key need not have one.
+            return signed_tokens.verify(encoded_token, current_keys, ALGORITHMS, any_key_id=True)
         except signed_tokens.INVALID as error:
             raise Refused("smart.login_failed", f"the {token_name} is invalid: {error}") from None
 
