@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from consilium.formats import strict
 from consilium.formats.fhir.builders import coded
 from consilium.formats.fhir.values import codes, parts
 from consilium.gateway.charts.chart import Entry, OpenChart
@@ -82,7 +83,8 @@ def _matches_type(concept: Any, types: Sequence[str]) -> bool:
 def _period(document: Entry) -> Interval | None:
     """Return a document's care period, or else its date."""
     context = next(iter(parts(document.resource.get("context"))), {})
-    return data_period(context) or data_period(document.resource)
+    zone = strict.date_zone()
+    return data_period(context, zone) or data_period(document.resource, zone)
 
 
 def _start_ms(document: Entry) -> int:

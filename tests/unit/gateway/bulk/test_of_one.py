@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from zoneinfo import ZoneInfo
+
 import pytest
 
+from consilium.formats import strict
 from consilium.gateway.bulk.routes import patient_documents
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeAskers, FakeCharts, Only, a_chart
 
@@ -124,3 +127,11 @@ async def test_token_scopes_limit_summary_and_docref(serve):
         assert answer.status == 403
     async with client.get(DOCREF, params={"patient": ADA.hex()}) as answer:
         assert (await answer.json())["total"] == 1
+
+
+async def test_docref_reads_a_documents_dates_in_the_same_zone_as_its_parameters(serve):
+    client = await serve(FakeCharts(a_chart(LETTER)), patient_documents.routes)
+    parameters = {"patient": ADA.hex(), "type": "18842-5", "start": "2024-04-29"}
+    with strict.serving_in_zone(ZoneInfo("Europe/Berlin")):
+        async with client.get(DOCREF, params=parameters) as response:
+            assert (await response.json())["total"] == 0
