@@ -31,22 +31,27 @@ _CPT_RANGES: Final[dict[range, OrderKind]] = {
 _CPT_SYSTEMS: Final = frozenset({"C4", "CPT", "CPT4", "CPT-4", "2.16.840.1.113883.6.12"})
 _NAMES: Final[dict[OrderKind, re.Pattern[str]]] = {
     "pathology": re.compile(
-        r"\b(?:(?:histo|cyto)?patholog(?:y|ie)|histolog|(?<!flow )[cz]ytolog|autopsy"
+        r"\b(?:(?<!chemical )(?<!clinical )(?:histo|cyto)?patholog(?:y|ie)|histolog|(?<!flow )[cz]ytolog|autopsy"
         r"|pap (?:smear|test)|surg(?:ical)? path)",
         re.IGNORECASE,
     ),
     # Abbreviations count only in capitals. `CT/NG` is a test for chlamydia, and `US-CRP` one for inflammation.
     "imaging": re.compile(
-        r"(?:^(?:CT|CTA|MR|US|NM|PET)(?= (?!NG\b|GC\b|PCR\b|DNA\b|CRP\b|[Vv]alue|/))"
-        r"|\b(?:MRI|MRA|MRT|XR|CXR|DXA|DEXA|PET/CT|CT [Ss]can)\b|\b(?:[Cc]hest|CHEST|[Hh]ead|HEAD) CT\b)"
+        r"(?:^(?:CT|CTA|MR|US|NM|PET)(?=[ -](?!NG\b|GC\b|CRP\b|(?i:value|pro(?:ADM|ANP|AVP))|[/+&]))"
+        r"|\b(?:MRI|MRA|MRT|XR|CXR|DXA|DEXA|PET/CT|CT [Ss]can)\b|\b(?i:chest|head|brain|abdomen|pelvis|spine) CT\b)"
         r"|(?i:\b(?:x-?ray|radiograph|radiolog|röntgen|ultraso(?:und|nogra)|sonogra|mammogra|fluoroscop|angiogra"
-        r"|scintigra|(?:computer)?tomogra|magnetic resonance|echo[ck]ardiogra|imaging|duplex))"
+        r"|scintigra|(?:computer)?tomogra|magnetic resonance|echo(?:[ck]ardiogra|\b(?! ?virus))|imaging|duplex"
+        r"|doppler|mammo\b|bone density|[1-9] views?\b))"
     ),
     "procedure": re.compile(
         r"\b(?:ECG|EKG|EEG|EMG)\b|(?i:\b(?:ele[ck]tro(?:[ck]ardio|en[cz]ephalo|myo)gra|spirometr|pulmonary function"
-        r"|audiometr|(?:colono|endo|gastro|broncho)scop))"
+        r"|audiometr|holter|(?:colono|endo|gastro|broncho)scop))"
     ),
 }
+_LABORATORY_TEST: Final = re.compile(
+    r"\b(?:PCR|NAAT?|DNA|RNA|antigen|antibod\w+|cytometry|suppression test|creatinine|eGFR)\b", re.IGNORECASE
+)
+"""These words mark a laboratory test, even in a name such as `Creatinine before MRI` or `Duplex PCR`."""
 
 
 def kind_of_order(codings: Iterable[tuple[str, str]], names: Iterable[str]) -> OrderKind | None:
@@ -56,4 +61,5 @@ def kind_of_order(codings: Iterable[tuple[str, str]], names: Iterable[str]) -> O
             return _LOINC_CODES[code]
         if system.upper() in _CPT_SYSTEMS and len(code) == 5 and code.isdecimal():
             return next((kind for codes, kind in _CPT_RANGES.items() if int(code) in codes), None)
+    names = [name for name in names if not _LABORATORY_TEST.search(name)]
     return next((kind for name in names for kind, pattern in _NAMES.items() if pattern.search(name)), None)

@@ -24,6 +24,7 @@ from consilium.ingest.readers.cda.concepts import (
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.times import stated_start
 from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.order_kinds import kind_of_order
 
 _STATUSES: Final = {
     "completed": "final",
@@ -59,7 +60,7 @@ def observation(builder: Builder, node: Node, category: str | None, organizer: N
         "resourceType": "Observation",
         "identifier": identifiers(node),
         "status": statements.status(node, _STATUSES) or "unknown",
-        "category": [coded(f"{HL7}observation-category", category)],
+        "category": [coded(f"{HL7}observation-category", _category(category, node, organizer))],
         "code": code,
         "subject": builder.patient,
         **time_fields,
@@ -100,6 +101,19 @@ def report(builder: Builder, node: Node, results: Sequence[Json]) -> Json:
         "conclusion": "\n".join(note["text"] for note in statements.notes(node)),
     }
     return builder.add(resource, code.get("coding") or code, stated_start(node.child("effectiveTime")))
+
+
+def _category(category: str | None, node: Node, organizer: Node) -> str | None:
+    """Return an observation's category. A results section also holds imaging, pathology and functional tests."""
+    if category != "laboratory":
+        return category
+    code = organizer.child("code") if organizer.child("code").peek("code") else node.child("code")
+    codings = [code, *code.children("translation")]
+    order_kind = kind_of_order(
+        [(coding.peek("code"), coding.peek("codeSystem")) for coding in codings],
+        [coding.peek("displayName") for coding in codings],
+    )
+    return None if order_kind == "pathology" else order_kind or category
 
 
 def _values(builder: Builder, node: Node) -> list[Json]:

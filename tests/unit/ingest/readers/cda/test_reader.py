@@ -15,7 +15,7 @@ from consilium.ingest.readers.content import in_memory
 from consilium.ingest.readers.input_files import Reader, read_chart
 from consilium.ingest.readers.reader import Document
 from consilium.ledger.errors import Refused
-from tests.unit.ingest.readers.cda.documents import SECTIONS, document, problem, section
+from tests.unit.ingest.readers.cda.documents import SECTIONS, document, problem, result, section
 
 GENERAL = (0,)
 
@@ -195,3 +195,13 @@ def test_the_number_of_elements_is_limited(monkeypatch):
     monkeypatch.setattr("consilium.ingest.readers.cda.scan.NODES_MAX", 50)
     with pytest.raises(Refused, match="more than 50 elements"):
         read(document())
+
+
+@pytest.mark.parametrize(
+    ("code", "name", "categories"),
+    [("24627-2", "CT Chest", ["imaging"]), ("11524-6", "Study", ["procedure"]), ("11529-5", "Study", [])],
+)
+def test_a_result_that_is_no_laboratory_test_has_its_orders_category(code, name, categories):
+    organizer = result(5).replace("57021-8", code).replace("CBC W Auto Differential panel", name)
+    observation = of("Observation", read(document([section("2.3.1", "30954-2", "Results", organizer)])))
+    assert [concept["coding"][0]["code"] for concept in observation.get("category", ())] == categories

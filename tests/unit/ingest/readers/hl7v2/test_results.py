@@ -293,6 +293,18 @@ def test_the_time_zone_comes_from_the_timestamp_profile_header_or_institution(
         ("P1^Surgical Pathology^L", None),
         ("M1^CT/NG by PCR^L", "laboratory"),
         ("71260^Potassium^L", "laboratory"),
+        *(
+            (f"R^{name}^L", "imaging")
+            for name in ("CT-Thorax", "Abdomen CT", "ECHO", "CHEST 2 VIEWS", "Carotid Doppler")
+        ),
+        *(
+            (f"L^{name}^L", "laboratory")
+            for name in ("Creatinine before MRI", "HSV duplex PCR", "CT NAAT", "MR-proADM")
+        ),
+        *(
+            (f"L^{name}^L", "laboratory")
+            for name in ("DEXA suppression test", "Chemical pathology", "Echo virus IgM")
+        ),
         ("MG^Magnesium^L", "laboratory"),
         ("B1^Blood smear, pathologist review^L", "laboratory"),
     ],
