@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from joserfc import jws, jwt
 from joserfc.errors import InvalidKeyIdError, JoseError
+from joserfc.jwa import JWSAlgModel
 from joserfc.jwk import JWKRegistry, Key, KeySet
 from joserfc.registry import HeaderParameter
 
@@ -27,7 +28,7 @@ class _Registry(jws.JWSRegistry):
     max_header_length = 32_768
     max_signature_length = 2_048  # An RSA key of 8,192 bits needs 1,366 characters.
 
-    def get_alg(self, name: str) -> jws.JWSAlgModel:
+    def get_alg(self, name: str) -> JWSAlgModel:
         # The library warns that RFC 9864 deprecates this name, but the signer chooses it.
         is_allowed_eddsa = name == "EdDSA" and name in (self.allowed or ())
         return self.algorithms[name] if is_allowed_eddsa else super().get_alg(name)
