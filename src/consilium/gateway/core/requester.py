@@ -96,6 +96,7 @@ class FhirRequester:
         is_service: Whether it is a registered backend service. `session` then signs as its responsible person.
         strict_search: Whether searches follow PDQm's rules, and FHIR's rule for unsupported modifiers.
         access: What the practitioner's roles allow for this purpose. The gate sets it.
+        registered_scopes: The scopes that the application's tokens can have.
     """
 
     session: Session
@@ -112,6 +113,7 @@ class FhirRequester:
     is_service: bool = False
     strict_search: bool = False
     access: Access = UNLIMITED
+    registered_scopes: Scopes = field(default_factory=UnrestrictedScopes)
 
     @property
     def is_development_token(self) -> bool:

@@ -65,6 +65,7 @@ class TokenAskers:
             session=await self._session(grant),
             purpose=granted_scopes.purpose or TREATMENT,
             scopes=granted_scopes,
+            registered_scopes=scopes.read(client.scope),
             patient=grant.patient,
             application=bytes.fromhex(client.application) if client.application else None,
             automated=not grant.subject,

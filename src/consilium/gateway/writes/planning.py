@@ -200,14 +200,13 @@ class WritePlanner:
             step.record = new_id()
 
     def _refuse_edit_into_scope(self, step: Step, previous_version: CurrentVersion) -> None:
-        """Refuse an update that would let the token read a resource that its granular scopes hide."""
-        scopes, entry = self._requester.scopes, previous_version.entry
-        if (
-            not entry.deleted
-            and not scopes.covers(entry)
-            and scopes.covers(replace(entry, resource=step.value))
-        ):
-            raise Refused("gateway.out_of_scope", f"{step.kind}.r for the version that the update replaces")
+        """Refuse an update that would show a hidden resource to this token, or to the application's other tokens."""
+        entry, requester = previous_version.entry, self._requester
+        for scopes in () if entry.deleted else (requester.scopes, requester.registered_scopes):
+            if not scopes.covers(entry) and scopes.covers(replace(entry, resource=step.value)):
+                raise Refused(
+                    "gateway.out_of_scope", f"{step.kind}.r for the version that the update replaces"
+                )
 
     async def _place_shared(self, step: Step) -> None:
         """Choose the patient's chart for a resource that has no subject.

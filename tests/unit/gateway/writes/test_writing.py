@@ -295,6 +295,12 @@ async def test_an_app_cannot_edit_a_hidden_resource_into_its_scope(desk: Desk) -
         "PATCH", path, [{"op": "replace", "path": "/category", "value": laboratory}], 403, patch_type
     )
     await desk.send("PUT", path, {**hidden, "category": laboratory}, 403)
+    # Nor can it edit with one token, and read with another.
+    requester = desk.endpoint.askers.one
+    desk.endpoint.askers.one = replace(
+        requester, scopes=scopes.read("user/Observation.u"), registered_scopes=requester.scopes
+    )
+    await desk.send("PUT", path, {**hidden, "category": laboratory}, 403)
     await desk.send(
         "PATCH", path, [{"op": "replace", "path": "/status", "value": "amended"}], 200, patch_type
     )
