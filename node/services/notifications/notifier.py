@@ -93,7 +93,7 @@ class Notifier:
         store.enqueue(transaction, urgency_by_person, now_ms)
 
     def _remove_lost_devices(self, transaction: DatabaseTransaction, person_id: bytes) -> int:
-        """Remove the push subscriptions of a person's lost keys, and return when those were replaced, or 0.
+        """Remove the channels that a person's lost keys added, and return when those were replaced, or 0.
 
         This follows the state and not an event, because a restore can bring a subscription back.
         """

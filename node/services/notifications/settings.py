@@ -62,7 +62,9 @@ class Settings:
                     if existing_channel.kind == "push" and endpoint in ("", existing_channel.address):
                         store.remove(transaction, key)
             case calls.SetEmail():
-                self._set_email(transaction, person, change, channels.get(email_key), now_ms)
+                self._set_email(
+                    transaction, person, change, channels.get(email_key), now_ms, keys_replaced_ms
+                )
             case calls.ConfirmEmail(code):
                 return _confirm(transaction, person, channels.get(email_key), code, now_ms)
             case calls.RemoveEmail():
@@ -76,6 +78,7 @@ class Settings:
         change: calls.SetEmail,
         existing_channel: Channel | None,
         now_ms: int,
+        keys_replaced_ms: int,
     ) -> None:
         if not self._section.smtp_host:
             raise Refused("notifications.not_allowed", "this institution sends no email")
@@ -90,7 +93,14 @@ class Settings:
             raise Refused("notifications.too_many_codes", f"the limit is {CODES_PER_DAY_MAX} a day")
         code = f"{secrets.randbelow(10**CODE_DIGITS):0{CODE_DIGITS}}"
         key, patient_ref = store.key_of(transaction, person), transaction.database.patient_ref(person)
-        channel = Channel("email", address, change.language, code=code, code_until_ms=now_ms + CODE_VALID_MS)
+        channel = Channel(
+            "email",
+            address,
+            change.language,
+            code=code,
+            code_until_ms=now_ms + CODE_VALID_MS,
+            keys_replaced_ms=keys_replaced_ms,
+        )
         store.put(transaction, person, key, channel)
         store.schedule(transaction, key, patient_ref, "email", now_ms, is_urgent=True)
 
@@ -132,5 +142,7 @@ def _confirm(
         )
         return Refused("notifications.wrong_code")
     store.remove(transaction, key)  # This also drops a queued copy of the code.
-    store.put(transaction, person, key, Channel("email", channel.address, channel.language))
+    store.put(
+        transaction, person, key, msgspec.structs.replace(channel, code="", code_until_ms=0, wrong_codes=0)
+    )
     return None

@@ -60,7 +60,7 @@ KEYS: Final = SCHEMA.table(
 class Channel(msgspec.Struct, frozen=True):
     """A push subscription or an email address. An address is unconfirmed while it has a `code`.
 
-    `keys_replaced_ms` is when the person had last replaced lost keys, at the time of the subscription.
+    `keys_replaced_ms` is when the person had last replaced lost keys, at the time when they added the channel.
     """
 
     kind: Kind
@@ -111,9 +111,9 @@ def remove(transaction: DatabaseTransaction, key: bytes) -> None:
 
 
 def remove_lost_devices(transaction: DatabaseTransaction, person: bytes, keys_replaced_ms: int) -> None:
-    """Delete the push subscriptions that a person made before they replaced lost keys at this time."""
+    """Delete the channels that a person added before they replaced lost keys at this time."""
     for key, channel in channels_of(transaction, person).items():
-        if channel.kind == "push" and channel.keys_replaced_ms < keys_replaced_ms:
+        if channel.keys_replaced_ms < keys_replaced_ms:
             remove(transaction, key)
 
 

@@ -60,7 +60,7 @@ export default {
   "device.lost.why": "Entfernen Sie es, damit niemand, der es findet, Ihre Daten öffnen kann.",
   "device.remove": "Verlorenes Gerät entfernen",
   "device.remove.keys": "Dieses Gerät erhält neue Schlüssel. Ihre 24 Wörter und gespeicherte Schlüsseldateien gelten dann nicht mehr. Sichern Sie danach neue.",
-  "device.remove.devices": "Alle anderen Geräte funktionieren erst wieder, wenn Sie sie neu hinzufügen. Push-Benachrichtigungen werden ausgeschaltet.",
+  "device.remove.devices": "Alle anderen Geräte funktionieren erst wieder, wenn Sie sie neu hinzufügen. Push- und E-Mail-Benachrichtigungen werden ausgeschaltet.",
   "device.remove.sharing": "Ihre Freigaben, Links und Vertretungen ruhen, bis Sie sie einzeln bestätigen. Sperren gelten weiter.",
   "device.remove.yes": "Meine Schlüssel ersetzen",
   "device.removed": "Nur dieses Gerät kann Ihre Daten jetzt öffnen. Fügen Sie Ihre anderen Geräte neu hinzu und schreiben Sie Ihre neuen 24 Wörter auf.",

@@ -60,7 +60,7 @@ export default {
   "device.lost.why": "Remove it, so that whoever finds it cannot open your records.",
   "device.remove": "Remove a lost device",
   "device.remove.keys": "This device gets new keys. Your 24 words and any saved key file stop working, so save new ones afterwards.",
-  "device.remove.devices": "All your other devices stop working until you add them again, and push notifications are turned off.",
+  "device.remove.devices": "All your other devices stop working until you add them again, and push and email notifications are turned off.",
   "device.remove.sharing": "Your permissions, links and representatives are paused until you confirm each. Blocks stay in force.",
   "device.remove.yes": "Replace my keys",
   "device.removed": "Only this device can open your records now. Add your other devices again, and write down your new 24 words.",

@@ -206,6 +206,16 @@ async def test_replacing_lost_keys_removes_the_earlier_push_subscriptions(instit
     assert len(await institution.run(0)) == 1
 
 
+async def test_replacing_lost_keys_removes_the_earlier_email_address(institution):
+    institution.configure(PETRA.id, ConfirmEmail(await institution.ask_for_code()))
+    institution.record(replacing(institution.world), PETRA)
+    assert await institution.run(HOUR_MS) == []
+    assert institution.configure(PETRA.id, ShowSettings()).email == ""
+    institution.configure(PETRA.id, ConfirmEmail(await institution.ask_for_code()))
+    institution.notifier.notify(PETRA.id)
+    assert len(await institution.run(HOUR_MS)) == 1
+
+
 async def test_an_email_address_gets_notifications_only_after_it_is_confirmed(institution):
     code = await institution.ask_for_code("de")
     institution.configure(PETRA.id, SetEmail(ADDRESS, "de"))
