@@ -8,7 +8,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 from consilium.appkit import StoreLocation
-from consilium.database import staff_reads
+from consilium.database import StoreSchema, staff_reads
 from consilium.gateway.audit import feed, log, outbox, spool, trail
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
@@ -106,12 +106,13 @@ async def test_entries_survive_an_outage_and_a_restart_exactly_once(database, mo
     assert outbox.AuditOutbox(database).count_pending() == 1
 
 
-async def test_an_erasure_reaches_the_spool_of_this_gateway_and_of_others(database, monkeypatch):
+@pytest.mark.parametrize("retained", [(), (StoreSchema("retained"),)])
+async def test_an_erasure_reaches_the_spool_of_this_gateway_and_of_others(database, monkeypatch, retained):
     async with gateway(database, monkeypatch, has_log=True) as (get, audit):
         with outage(database, monkeypatch):
             assert [await get(ADA), await get(BEN)] == [200, 200]
         files = {path: path.read_bytes() for path in audit.spool.waiting_files()}
-        database.erase(ADA, SCHEMAS)
+        database.erase(ADA, SCHEMAS, retained)
         assert len(audit.spool.waiting_files()) == 1
         for path, content in files.items():  # Another gateway's folder would still have both.
             path.write_bytes(content)

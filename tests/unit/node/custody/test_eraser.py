@@ -7,6 +7,7 @@ from contextlib import nullcontext
 
 import pytest
 
+from consilium.appkit import PrivacyHooks, plugins
 from consilium.cli.node import database as database_commands
 from consilium.client.crypto.envelope import envelope_digest
 from consilium.config.layout import wallet_path
@@ -304,6 +305,21 @@ def test_erasures_are_applied_again_to_a_restored_database(chain: Chain, databas
     chain.erase(of_patient())
     assert [reapply_erasures(database, chain, b"i" * 16) for _ in range(2)] == [1, 1]
     assert (journal.person(PATIENT), journal.person(other)) == (None, other.hex())
+
+
+def test_a_restore_erases_the_copies_of_erased_records_again(chain: Chain, database, monkeypatch) -> None:
+    calls = []
+
+    def erase_copies(transaction, patient, is_erased):
+        calls.append((patient, [is_erased(number.to_bytes(16, "big")) for number in (1, 2)]))
+
+    hooks = PrivacyHooks(erase=None, export=None, account=None, erase_copies=erase_copies)
+    monkeypatch.setattr(plugins, "privacy_hooks", lambda: {"messages": hooks})
+    for number in (1, 2):
+        chain.anchor(number, b"envelope")
+    chain.erase(of_record(1, b"envelope"))
+    assert reapply_erasures(database, chain, b"i" * 16) == 0
+    assert calls == [(PATIENT, [True, False])]
 
 
 def test_a_migration_erases_the_patients_that_an_earlier_release_kept(chain, database, monkeypatch):
