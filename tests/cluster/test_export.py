@@ -53,6 +53,7 @@ async def test_an_export_outlives_its_network_and_another_network_imports_it(tmp
     assert [one["purposes"] for one in load(whole, layout.CONSENTS_FILE)] == [["HPAYMT"]]
     (coverage,) = load(whole, layout.APPLICATIONS_FILE)
     assert (coverage["institution"], coverage["section"]) == (ids[INSURER], "coverages")
+    assert isinstance(load(whole, layout.STAFF_READS_FILE), list)
     (sold,) = load(whole, layout.DISCLOSURES_FILE)
     assert (sold["institution"], sold["disclosure"]["recipient"]) == (ids[LABORATORY], ids[INSURER])
     assert b"PATRQT" in (whole / layout.ACCOUNTING_TABLE_FILE).read_bytes()

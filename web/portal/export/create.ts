@@ -15,7 +15,7 @@ import type { ChartSource } from "../records/source.ts";
 import { conditionsOf } from "./conditions.ts";
 import { Draft, INCOMPLETE, type Omission } from "./draft.ts";
 import { Receipts } from "./facts.ts";
-import { NO_LOG, applicationData, disclosures } from "./members.ts";
+import { NO_LOG, applicationData, disclosures, staffReads } from "./members.ts";
 import { indexPage } from "./page.ts";
 import { type Progress, addRecords } from "./records.ts";
 
@@ -47,7 +47,7 @@ export async function createExport(source: ChartSource, folder: string, progress
     consents: await addConsents(draft),
     accounting: await addAccounting(draft, genesis),
     // Members answer these requests only for the patient.
-    ...(isOwn ? { applications: await addApplications(draft), reads: await addLocalReads(draft), disclosures: await addDisclosures(draft) } : {}),
+    ...(isOwn ? { applications: await addApplications(draft), reads: await addLocalReads(draft), disclosures: await addDisclosures(draft), staffReads: await addStaffReads(draft) } : {}),
   };
   await draft.addJson("data/evidence/receipts.json", receipts.kept);
   await draft.addJson("data/export.json", { format: FORMAT, network: chainId, patient, height, as_of_ms: timeMs, records, omissions, scope: isOwn ? "whole" : "general" });
@@ -113,6 +113,12 @@ async function addDisclosures(draft: Draft): Promise<object[]> {
   const found = await disclosures(draft);
   await draft.addJson("data/accounting/disclosures.json", found);
   return found;
+}
+
+async function addStaffReads(draft: Draft): Promise<object[]> {
+  const reads = await staffReads(draft, draft.patient);
+  await draft.addJson("data/accounting/staff_reads.json", reads);
+  return reads;
 }
 
 async function addApplications(draft: Draft): Promise<object[]> {

@@ -35,6 +35,8 @@ export class Draft {
   /** Lists an omission. An error that is not a refusal is a defect, so it ends the export. */
   omit(part: Part, subject: string, error: unknown): void {
     if (!(error instanceof Refused)) throw error;
+    // A member that is down fails both requests of this part.
+    if (part === "applications" && this.omissions.some((omission) => omission.part === part && omission.subject === subject)) return;
     this.omissions.push({ part, subject, code: error.code, reason: String(error.detail || error.code).toWellFormed() });
   }
 

@@ -163,6 +163,7 @@ export default {
   "export.section.accounting": "Anfragen nach Ihrer Akte",
   "export.section.reads": "Zugriffe einer Einrichtung auf ihre eigenen Einträge",
   "export.section.disclosures": "Weitergaben durch Dienste",
+  "export.section.staffReads": "Zugriffe des Personals",
 
   "erase.nav": "Löschen",
   "erase.title": "Einträge löschen lassen",

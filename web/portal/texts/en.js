@@ -163,6 +163,7 @@ export default {
   "export.section.accounting": "Requests for your records",
   "export.section.reads": "Reads of an institution's own records",
   "export.section.disclosures": "Disclosures by services",
+  "export.section.staffReads": "Reads by staff",
 
   "erase.nav": "Erase",
   "erase.title": "Have records erased",

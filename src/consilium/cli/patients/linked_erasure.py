@@ -7,7 +7,7 @@ from typing import Any
 
 from consilium.appkit.cli.output import Report
 from consilium.client.linking.accounts import as_patient
-from consilium.client.linking.person import accounts_of, describe_unreached
+from consilium.client.linking.person import describe_unreached
 from consilium.client.operations.charts import charts
 from consilium.client.operations.records import erasure
 from consilium.client.session import Session
@@ -18,18 +18,12 @@ from consilium.ledger.errors import Refused
 
 async def linked_accounts(session: Session, other_wallet: Wallet | None, report: Report) -> list[bytes]:
     """Return the signer's other accounts. Raises Refused `links.unknown` if `other_wallet` belongs to none of them."""
-    wallets = {wallet.identity: wallet for wallet in (session.wallet, other_wallet) if wallet is not None}
-
-    async def links_in(account: bytes) -> list[bytes] | None:
-        if account not in wallets:
-            return None
-        try:
-            return [link.account for link in await charts.links_in(session, wallets[account], [session.rpc])]
-        except Refused as refusal:
-            report.note(f"the linked accounts of {account.hex()} could not be looked up: {refusal.words}")
-            return None
-
-    accounts = list((await accounts_of(session.identity, links_in)).accounts[1:])
+    other_wallets = [] if other_wallet is None else [other_wallet]
+    person = await charts.person_of(session, *other_wallets)
+    for wallet in (session.wallet, *other_wallets):
+        if wallet.identity in person.unreached:
+            report.note(f"the linked accounts of {wallet.identity.hex()} could not be looked up")
+    accounts = list(person.accounts[1:])
     if other_wallet is not None and other_wallet.identity not in accounts:
         raise Refused(
             "links.unknown",

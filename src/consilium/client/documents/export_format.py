@@ -35,6 +35,7 @@ RECEIPTS_FILE: Final = "data/evidence/receipts.json"
 ACCOUNTING_PROOF_FILE: Final = "data/accounting/accounting.proof.json"
 ACCOUNTING_TABLE_FILE: Final = "data/accounting/accounting.csv"
 DISCLOSURES_FILE: Final = "data/accounting/disclosures.json"
+STAFF_READS_FILE: Final = "data/accounting/staff_reads.json"
 LOCAL_READS_FILE: Final = "data/accounting/local_reads.json"
 SIGNATURE_FILE: Final = "signature.json"
 TAG_FILES: Final = (

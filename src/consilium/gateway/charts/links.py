@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from consilium.client.linking import document
@@ -39,19 +40,44 @@ async def readable_links(requester: FhirRequester, *charts: OpenChart) -> list[b
     return sorted(accounts - {chart.patient for chart in charts})
 
 
+class LinkedAccounts:
+    """Collects the linked accounts of charts that are opened in batches."""
+
+    def __init__(self, requester: FhirRequester) -> None:
+        self._requester = requester
+        self._linked: set[bytes] = set()
+        self._opened: set[bytes] = set()
+
+    async def add(self, charts: Sequence[OpenChart]) -> None:
+        """Add a batch of opened charts."""
+        self._linked.update(await readable_links(self._requester, *charts))
+        self._opened.update(chart.patient for chart in charts)
+
+    def unopened(self) -> list[bytes]:
+        """Return the linked accounts that were in no batch."""
+        return sorted(self._linked - self._opened)
+
+
+def notices_of(accounts: Iterable[bytes]) -> list[str]:
+    """Return a sentence for each linked account whose records a result lacks."""
+    return [describe_unreached(account, "this result does not include") for account in accounts]
+
+
+def warnings_of(accounts: Iterable[bytes]) -> list[dict[str, Any]]:
+    """Return `notices_of` as the outcome entry of a searchset Bundle, or an empty list."""
+    issues = [
+        {"severity": "warning", "code": "incomplete", "details": {"text": notice}}
+        for notice in notices_of(accounts)
+    ]
+    outcome = {"resourceType": "OperationOutcome", "id": "linked", "issue": issues}
+    return [{"resource": outcome, "search": {"mode": "outcome"}}] if issues else []
+
+
 async def link_notices(requester: FhirRequester, *charts: OpenChart) -> list[str]:
     """Return a sentence for each linked account whose records a result from these charts lacks."""
-    return [
-        describe_unreached(account, "this result does not include")
-        for account in await readable_links(requester, *charts)
-    ]
+    return notices_of(await readable_links(requester, *charts))
 
 
 async def link_warnings(requester: FhirRequester, *charts: OpenChart) -> list[dict[str, Any]]:
     """Return `link_notices` as the outcome entry of a searchset Bundle, or an empty list."""
-    issues = [
-        {"severity": "warning", "code": "incomplete", "details": {"text": notice}}
-        for notice in await link_notices(requester, *charts)
-    ]
-    outcome = {"resourceType": "OperationOutcome", "id": "linked", "issue": issues}
-    return [{"resource": outcome, "search": {"mode": "outcome"}}] if issues else []
+    return warnings_of(await readable_links(requester, *charts))

@@ -44,6 +44,7 @@ _LISTS: Final = {
     layout.APPLICATIONS_FILE: "items of application data",
     layout.DISCLOSURES_FILE: "disclosures by applications",
     layout.LOCAL_READS_FILE: "reads of an institution's own records",
+    layout.STAFF_READS_FILE: "reads by staff",
 }
 _CODES: Final = {name: code for code, name in NAMES.items()}
 

@@ -424,6 +424,30 @@ async def _read_account(
         raise reading.withheld_refusal(Fetched(slice_.opened, slice_.withheld))
 
 
+async def person_of(session: Session, *other_wallets: Wallet) -> linking.Person:
+    """Return the accounts of the session's patient. An erasure or a denial reaches only the account that signs it.
+
+    Call this before an erasure, because the erasure also removes the account's links.
+
+    Args:
+        other_wallets: The wallets of linked accounts, whose own links are then followed too.
+
+    Returns:
+        The accounts. `unreached` has those without a wallet here, and those whose links could not be read.
+    """
+    wallets = {wallet.identity: wallet for wallet in (session.wallet, *other_wallets)}
+
+    async def linked_accounts(account: bytes) -> list[bytes] | None:
+        if account not in wallets:
+            return None
+        try:
+            return [link.account for link in await links_in(session, wallets[account], [session.rpc])]
+        except Refused:
+            return None
+
+    return await linking.accounts_of(session.identity, linked_accounts)
+
+
 async def links_in(
     session: Session, wallet: Wallet, custodians: Sequence[RpcClient], asker: Asker = BY_HAND
 ) -> list[linking.LinkedAccount]:

@@ -150,6 +150,7 @@ class _Exporter:
         self._files = Folder(folder)
         self._class_map = class_map
         self._omissions: list[Omission] = []
+        self._linked_accounts: list[bytes] = []
         self._headers: dict[bytes, SignedHeader] = {}
         self._evidence: dict[str, Evidence | None] = {}
 
@@ -174,6 +175,8 @@ class _Exporter:
         await self._fetch(
             [record_id for record_id, record_facts in facts.items() if record_facts.is_readable], progress
         )
+        for linked_account in (await linking.accounts_of(patient, self._links_in)).unreached:
+            self._omit("account", linked_account, _LINKED)
         entries = await asyncio.to_thread(self._entries, facts)
         sections = {} if account is None else await self._sections(account, death)
         scope: layout.Scope = (
@@ -212,6 +215,7 @@ class _Exporter:
                 ("Data in applications", layout.APPLICATIONS_FILE, self._applications),
                 ("Reads of an institution's own records", layout.LOCAL_READS_FILE, self._local_reads),
                 ("Disclosures by applications", layout.DISCLOSURES_FILE, self._disclosures),
+                ("Reads by staff", layout.STAFF_READS_FILE, self._staff_reads),
             ):
                 sections[heading] = await self._save(name, await collect())
         return sections
@@ -228,9 +232,11 @@ class _Exporter:
         bag.finish(folder, digests, {layout.SIGNATURE_FILE: signature_json})
 
     def _omit(self, part: layout.Part, subject: bytes, refusal: Refused) -> None:
-        omission = Omission(part, subject.hex(), refusal.code, refusal.words)
-        if part != "account" or omission not in self._omissions:
-            self._omissions.append(omission)
+        # A member that is down fails both requests of the part `applications`.
+        if part != "applications" or not any(
+            (omission.part, omission.subject) == (part, subject.hex()) for omission in self._omissions
+        ):
+            self._omissions.append(Omission(part, subject.hex(), refusal.code, refusal.words))
 
     async def _write(self, name: str, raw: bytes) -> None:
         await asyncio.to_thread(bag.write, self._folder, name, (raw,))
@@ -307,9 +313,9 @@ class _Exporter:
                         opened_record.header,
                         opened_record.evidence,
                     )
-                for link in await linking.found(session, slice_.opened) if self._is_own else ():
-                    if link.stands:
-                        self._omit("account", link.other, _LINKED)
+                if self._is_own:
+                    links = await linking.found(session, slice_.opened)
+                    self._linked_accounts += [link.other for link in links if link.stands]
                 for record_id in slice_.files:
                     try:
                         await self._download(record_id, slice_)
@@ -321,6 +327,10 @@ class _Exporter:
         missing_ids = [record_id for record_id in record_ids if record_id not in self._headers]
         for record_id in missing_ids:
             self._omit("record", record_id, reasons.get(record_id, default_error))
+
+    async def _links_in(self, account: bytes) -> list[bytes] | None:
+        """Return the links of the exported account. An export opens no other account."""
+        return self._linked_accounts if account == self._patient else None
 
     async def _download(self, record_id: bytes, slice_: charts.Slice) -> None:
         target = self._folder / _DOWNLOADS / record_id.hex()
@@ -402,6 +412,16 @@ class _Exporter:
             _with_proof(disclosure)
             for institution_disclosures in responses.items.values()
             for disclosure in institution_disclosures
+        ]
+
+    async def _staff_reads(self) -> list[object]:
+        responses = await patient_data.staff_reads_of(self._session)
+        for institution, refusal in responses.errors.items():
+            self._omit("applications", institution, refusal)
+        return [
+            {"institution": institution.hex(), **msgspec.structs.asdict(read)}
+            for institution, reads in responses.items.items()
+            for read in reads
         ]
 
     async def _local_reads(self) -> list[object]:

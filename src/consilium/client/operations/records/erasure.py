@@ -59,7 +59,8 @@ async def request(
     """Request the erasure of records, of a compartment, or (if neither is given) of the whole patient.
 
     The erasure of a record covers all its versions. If they fill several chains on the ledger, each further chain
-    gets an erasure of its own, which `contest` and `carry_out` include.
+    gets an erasure of its own, which `contest` and `carry_out` include. It reaches no linked account, so call
+    `charts.person_of` first to list those.
 
     Args:
         session: The requester's session.

@@ -33,6 +33,7 @@ from consilium.gateway.bulk.export.tables import format_of
 from consilium.gateway.bulk.export.writing import DELETED, Files
 from consilium.gateway.bulk.wards.list_charts import OPENED_AT_ONCE, open_readable_charts
 from consilium.gateway.charts.chart import Charts, OpenChart
+from consilium.gateway.charts.links import LinkedAccounts
 from consilium.gateway.charts.provenance import Institutions
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.gate import Gate
@@ -301,6 +302,7 @@ class Exports:
             ),
         )
         processed_count, is_incomplete = 0, False
+        linked_accounts = LinkedAccounts(run.requester)
         unopened_patients = dict.fromkeys(covered_patients(run.requester, run.export_request.patients))
         async for chart_batch in open_readable_charts(
             self._charts, run.requester, run.export_request.patients
@@ -320,6 +322,7 @@ class Exports:
                     *await reader.read(chart.patient, chart, with_others=not run.is_external_revoked),
                 )
             is_incomplete |= any(chart.is_incomplete for chart in chart_batch)
+            await linked_accounts.add(chart_batch)
             processed_count += OPENED_AT_ONCE
         for patient in unopened_patients:
             await self._append(run, files, patient, *await reader.read(patient, None))
@@ -331,6 +334,7 @@ class Exports:
             files.files_by_name,
             others_ended=run.is_external_revoked,
             is_incomplete=is_incomplete,
+            linked_accounts=linked_accounts.unopened(),
         )
 
     async def _append(

@@ -69,6 +69,7 @@ class Export(msgspec.Struct):
         others_ended: Whether other institutions' records have been removed.
         is_incomplete: Whether an allowed record of one of the charts could not be retrieved.
         limits: The gate's fingerprint of the erasures and denials that applied when it began.
+        linked_accounts: The accounts that are linked to exported charts, but were not exported.
     """
 
     id: str
@@ -91,6 +92,7 @@ class Export(msgspec.Struct):
     is_incomplete: bool = False
     limits: bytes = b""
     warnings: list[str] = []
+    linked_accounts: list[bytes] = []
 
     @property
     def has_others(self) -> bool:
@@ -232,13 +234,20 @@ class ExportStore:
                     transaction.insert(CHUNKS, row)
 
     def finish(
-        self, run_id: str, files: dict[str, File], *, others_ended: bool, is_incomplete: bool = False
+        self,
+        run_id: str,
+        files: dict[str, File],
+        *,
+        others_ended: bool,
+        is_incomplete: bool = False,
+        linked_accounts: Collection[bytes] = (),
     ) -> None:
         """Mark a job as finished, and publish its files."""
         with self._database.write() as transaction:
             export = _export_of_run(transaction, run_id)
             export.files, export.done_ms = files, self._clock_ms()
             export.ends_ms, export.is_incomplete = export.done_ms + RETENTION_MS, is_incomplete
+            export.linked_accounts = list(linked_accounts)
             if others_ended or export.others_ended:
                 _remove_external_records(transaction, export)
             elif not any(file.others for file in files.values()):
@@ -377,6 +386,7 @@ def _save(transaction: DatabaseTransaction, export: Export) -> None:
 
 def _remove_external_records(transaction: DatabaseTransaction, export: Export) -> None:
     export.others_ended = True
+    export.linked_accounts = []  # The links may be among those records.
     export.files = {name: file for name, file in export.files.items() if not file.others}
     transaction.insert_new(DISCARDED, {"run": export.run, "only_others": True})
     _save(transaction, export)

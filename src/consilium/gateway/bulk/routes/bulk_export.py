@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from aiohttp import hdrs, web
+from msgspec.structs import replace
 
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.gateway.bulk.export.jobs import Exports
@@ -19,9 +20,12 @@ from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.routes.kick_off import read_kick_off
 from consilium.gateway.bulk.routes.patient_lists import LIST_ID, patients_on
 from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.charts.links import LINK_TYPE, notices_of
 from consilium.gateway.core import partial_results, request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import declare
+from consilium.gateway.gate.token_limits import may_read
 from consilium.gateway.rest.addresses import ROOT, base_of
 from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.files import FileDownload
@@ -59,11 +63,12 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore, exports: Ex
         )
 
     async def find(request: web.Request) -> Export:
-        return await exports.find(
-            await dependencies.authenticate(request, "r", "Group"),
-            request.match_info["export"],
-            request.app[GATE],
-        )
+        return await find_for(request, await dependencies.authenticate(request, "r", "Group"))
+
+    async def find_for(request: web.Request, requester: FhirRequester) -> Export:
+        export = await exports.find(requester, request.match_info["export"], request.app[GATE])
+        # This token may be narrower than the one that started the export.
+        return export if may_read(requester, LINK_TYPE) else replace(export, linked_accounts=[])
 
     async def poll(request: web.Request) -> web.StreamResponse:
         export = await find(request)
@@ -84,7 +89,7 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore, exports: Ex
             await dependencies.authenticate(request, "r", "Group"),
             request.match_info["file"],
         )
-        export = await exports.find(requester, request.match_info["export"], request.app[GATE])
+        export = await find_for(request, requester)
         if export.done_ms is None or export.error is not None:
             raise Refused("gateway.not_found", "the export has no files yet")
         if file_name == NOTES:
@@ -131,6 +136,7 @@ def _notes(export: Export) -> list[dict[str, Any]]:
         partial_results.outcome(),
         *([partial_results.missing_outcome()] if export.is_incomplete else []),
         *([outcome_of("warning", "expired", ACCESS_ENDED_WARNING)] if export.others_ended else []),
+        *(outcome_of("warning", "incomplete", notice) for notice in notices_of(export.linked_accounts)),
         *(
             outcome_of("warning", "not-supported", f"{warning}, and was ignored.")
             for warning in export.warnings

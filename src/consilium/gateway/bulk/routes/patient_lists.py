@@ -15,6 +15,7 @@ from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.bulk.wards.list_charts import entries_of
 from consilium.gateway.bulk.wards.list_store import PatientListStore
 from consilium.gateway.bulk.wards.members import KINDS, accounts_of, members, require_list, without_members
+from consilium.gateway.charts.links import warnings_of
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.gate.disclosures import declare
 from consilium.gateway.gate.token_limits import (
@@ -106,7 +107,7 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
             types, since = parameters.resource_types("_type"), parameters.time("_since")
             since_ms = 0 if since is None else since.start_ms or 0
             patients = await patients_on(dependencies, lists, list_type, request.match_info["id"])
-            chart_entries, is_incomplete = await entries_of(
+            chart_entries, is_incomplete, linked_accounts = await entries_of(
                 dependencies.charts,
                 requester,
                 patients,
@@ -117,7 +118,7 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
                 ),
             )
             entries = [bundle_entry(chart_entry, base_of(request)) for chart_entry in chart_entries]
-            entries += ignored_entries(parameters.ignored)
+            entries += ignored_entries(parameters.ignored) + warnings_of(linked_accounts)
             bundle = searchset(entries, self_of(request), len(chart_entries), is_incomplete=is_incomplete)
             return await fhir_response(request, bundle)
 

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Final
 
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.charts.links import LinkedAccounts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import (
     covered_patients,
@@ -37,22 +38,25 @@ async def open_readable_charts(
 
 async def entries_of(
     charts: Charts, requester: FhirRequester, patients: Sequence[bytes], predicate: Callable[[Entry], bool]
-) -> tuple[list[Entry], bool]:
-    """Return the entries of these charts that `predicate` accepts, and whether any chart is incomplete.
+) -> tuple[list[Entry], bool, list[bytes]]:
+    """Return the entries of these charts that `predicate` accepts, whether any chart is incomplete, and the
+    linked accounts that were not opened.
 
     Raises Refused `gateway.too_costly`.
     """
     entries: list[Entry] = []
     size_bytes, is_incomplete = 0, False
+    linked_accounts = LinkedAccounts(requester)
     async for chart_batch in open_readable_charts(charts, requester, patients):
         batch_entries = [
             chart_entry for chart in chart_batch for chart_entry in chart if predicate(chart_entry)
         ]
         entries += batch_entries
+        await linked_accounts.add(chart_batch)
         is_incomplete |= any(chart.is_incomplete for chart in chart_batch)
         size_bytes += sum(len(chart_entry.body or chart_entry.original) for chart_entry in batch_entries)
         if len(entries) > ENTRIES_MAX or size_bytes > BYTES_MAX:
             raise Refused(
                 "gateway.too_costly", f"the response exceeds {ENTRIES_MAX} resources or {BYTES_MAX} bytes"
             )
-    return entries, is_incomplete
+    return entries, is_incomplete, linked_accounts.unopened()
