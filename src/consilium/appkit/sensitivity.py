@@ -20,6 +20,7 @@ from consilium.contracts.kernel import classes
 
 if TYPE_CHECKING:
     from consilium.appkit.route_context import Context
+    from consilium.appkit.staff_actions import Desk
 
 UNCLASSIFIED: Final = frozenset(classes.SENSITIVE)
 """The categories of data that could be about anything. A denial of any category hides it."""
@@ -74,7 +75,7 @@ def security_labels(categories: Collection[int]) -> list[dict[str, str]]:
 
 
 async def readable(
-    context: Context,
+    context: Context | Desk,
     items: Sequence[_T],
     patient_of: Callable[[_T], bytes | None],
     categorize: Callable[[_T], Collection[int]],

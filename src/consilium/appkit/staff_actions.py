@@ -10,7 +10,7 @@ Each action receives the JSON request decoded as the given type, and returns a J
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -23,6 +23,12 @@ if TYPE_CHECKING:
     from consilium.database import Database
 
 
+async def _nothing_withheld(
+    patients: Collection[bytes], resource_type: str | None
+) -> dict[bytes, frozenset[int]]:
+    return {}
+
+
 @dataclass(frozen=True, slots=True)
 class Desk:
     """The context of a staff action.
@@ -33,6 +39,8 @@ class Desk:
         folder: The gateway's folder. Keep no state in it, because several gateways may serve one institution.
         database: The institution's database, which a gateway always provides.
         log_read: Takes the accounts of the patients whose data the result contains, for their access logs.
+        log_refusal: Takes the accounts of the patients whose data was refused to the user.
+        withheld_categories: Returns the categories that the user may not see. `sensitivity.readable` calls it.
     """
 
     session: Session
@@ -40,6 +48,10 @@ class Desk:
     folder: Path
     database: Database | None = None
     log_read: Callable[[Iterable[bytes]], None] = lambda patients: None
+    log_refusal: Callable[[Iterable[bytes]], None] = lambda patients: None
+    withheld_categories: Callable[[Collection[bytes], str | None], Awaitable[dict[bytes, frozenset[int]]]] = (
+        _nothing_withheld
+    )
 
 
 class Act(NamedTuple):

@@ -289,7 +289,13 @@ async def serve(
         ),
         StaffWorkspace(smart.at_portal, session, database, smart.staff.everybody).routes() if smart else (),
         desks.routes(
-            smart.at_portal, session, context.folder, context.desks, database, applications.permissions_of
+            smart.at_portal,
+            session,
+            context.folder,
+            context.desks,
+            database,
+            applications.permissions_of,
+            applications.withheld_categories,
         )
         if smart
         else (),

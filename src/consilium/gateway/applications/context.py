@@ -132,7 +132,15 @@ class RouteContext(ApplicationContext):
     @property
     def desk(self) -> Desk:
         """This request's session, user, folder and database, in the form that a staff action handler expects."""
-        return Desk(self.session, self.caller.person, self.folder, self.database, request_facts.report_read)
+        return Desk(
+            self.session,
+            self.caller.person,
+            self.folder,
+            self.database,
+            request_facts.report_read,
+            request_facts.report_refusal,
+            self.withheld_categories,
+        )
 
     @property
     def idempotency_key(self) -> str:

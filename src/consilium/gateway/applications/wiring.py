@@ -18,6 +18,7 @@ from consilium.appkit.routes import PUBLIC, FhirOperation, Job, Routes, operatio
 from consilium.client.certified_state import CertifiedState
 from consilium.contracts.network import rules
 from consilium.gateway.applications import access, openapi
+from consilium.gateway.applications.categories import withheld_categories
 from consilium.gateway.applications.context import APPS, ApplicationContext, Services
 from consilium.gateway.applications.idempotency import IdempotentRequests
 from consilium.gateway.applications.roles import StaffRoles, declared_roles
@@ -112,6 +113,18 @@ class ApplicationRoutes:
             return frozenset()
         roles = await self._shared.roles_of(requester)
         return access.permissions(requester, roles, application, self._applications[application])
+
+    async def withheld_categories(
+        self,
+        requester: FhirRequester,
+        application: str,
+        patients: Collection[bytes],
+        resource_type: str | None,
+    ) -> dict[bytes, frozenset[int]]:
+        """Return the sensitivity categories that a staff action withholds, for each patient who has any."""
+        services = self._shared.services
+        context = ApplicationContext(services, application, fhir_url="", settings=None, state={})
+        return await withheld_categories(context, services.gate, requester, patients, resource_type)
 
     async def run_jobs(self, fhir_url: str) -> None:
         """Run the applications' background jobs until cancelled."""

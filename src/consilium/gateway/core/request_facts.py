@@ -80,6 +80,11 @@ def report_access(
         facts.hidden.update(hidden)
 
 
+def report_refusal(patients: Iterable[bytes]) -> None:
+    """Report that these patients' data was refused to the requester."""
+    report_access(refused=set(patients))
+
+
 def report_read(patients: Iterable[bytes]) -> None:
     """Report that the response contains these patients' data."""
     report_access(read=patients)

@@ -6,6 +6,7 @@ POST   /staff/desk/APPLICATION/ACT       run the action and return its result
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -24,6 +25,11 @@ from consilium.gateway.staff.routes import ROOT, person
 
 DESK: Final = f"{ROOT}/desk"
 
+WithheldCategories = Callable[
+    [FhirRequester, str, Collection[bytes], str | None], Awaitable[dict[bytes, frozenset[int]]]
+]
+"""Returns the categories of patients' data that a requester may not see in an application."""
+
 
 def routes(
     token_resolver: TokenResolver,
@@ -32,6 +38,7 @@ def routes(
     staff_actions: StaffActionsByApplication,
     database: Database,
     permissions_of: Callable[[FhirRequester, str], Awaitable[Collection[str]]] | None = None,
+    withheld_categories: WithheldCategories | None = None,
 ) -> list[web.RouteDef]:
     """Return a route for each staff action. `folder` is the gateway's folder, and `permissions_of` returns a
     requester's permissions in an application.
@@ -45,7 +52,16 @@ def routes(
         ):
             requester.access.require(OperationClass.STAFF_ACTION)
         body = await read_value(request, action.asked)
-        desk = Desk(institution, requester.session.identity, folder, database, request_facts.report_read)
+        desk = Desk(
+            institution,
+            requester.session.identity,
+            folder,
+            database,
+            request_facts.report_read,
+            request_facts.report_refusal,
+        )
+        if withheld_categories is not None:
+            desk = replace(desk, withheld_categories=partial(withheld_categories, requester, application))
         return private_json_response(await action.perform(desk, body))
 
     return [

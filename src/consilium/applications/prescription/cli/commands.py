@@ -606,6 +606,9 @@ async def list_(
     """
     dispensing_point = dispensing_point_for(session, chosen, report, slips)
     medications = await medication_list.of_slips(dispensing_point, doctor)
+    await StoreLocation.of(session, chosen, FOLDER, slips).log_read(
+        session, "prescription", "TREAT", await medication_list.accounts_of(dispensing_point, doctor)
+    )
     if chart is not None:
         medications = medication_list.with_chart(medications, chart)
     interaction_check = (

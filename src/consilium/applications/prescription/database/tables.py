@@ -22,12 +22,14 @@ class _Row(msgspec.Struct, frozen=True):
     Attributes:
         names: The slip's local names, of which the first is shown. The full code and the read-only code each give one.
         queued: Further outbox entries. An earlier release could have one in each of two files for the same slip.
+        account: The patient's id, if the prescription names it. An earlier release's row gets it when it is next saved.
     """
 
     names: tuple[str, ...]
     kept: Kept
     changed_s: float
     queued: tuple[bytes, ...] = ()
+    account: bytes | None = None
 
 
 class SlipTables:
@@ -59,8 +61,16 @@ class SlipTables:
                 queued_entries[1:],
             )
         patient_ref = patient_ref if patient is None else self._database.patient_ref(patient)
-        self._write(slip, _Row(names, stored_slip, utc_now().timestamp(), queued_entries), patient_ref)
+        account = patient or (None if previous_row is None else previous_row.account)
+        self._write(
+            slip, _Row(names, stored_slip, utc_now().timestamp(), queued_entries, account), patient_ref
+        )
         return names[0]
+
+    def account_of(self, slip: View) -> bytes | None:
+        """Return the id of a saved slip's patient, if it is known."""
+        row, _ = self._load_row(slip)
+        return None if row is None else row.account
 
     def delete(self, slip: View) -> None:
         """Delete a saved slip, unless it has another outbox entry."""

@@ -78,6 +78,10 @@ class SlipFiles:
         self._paths_by_view[slip.view] = path
         return path.stem
 
+    def account_of(self, slip: View) -> bytes | None:
+        """Return None, because a file does not store the patient's id."""
+        return None
+
     def delete(self, slip: View) -> None:
         """Delete a saved slip."""
         self._path_of(slip).unlink()

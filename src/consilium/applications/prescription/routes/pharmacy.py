@@ -21,7 +21,12 @@ from consilium.applications.prescription.formats import typed_orders
 from consilium.applications.prescription.model.document import Dispense, Note, Text, account_of
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes import messages, prescriber
-from consilium.applications.prescription.routes.shared import exclusive, file_in_chart, find_account
+from consilium.applications.prescription.routes.shared import (
+    exclusive,
+    file_in_chart,
+    find_account,
+    require_readable,
+)
 from consilium.applications.prescription.workflows import chart_entries
 from consilium.applications.prescription.workflows.dispensing import DispenseInput, pack_sale
 from consilium.applications.prescription.workflows.dispensing_point import (
@@ -46,10 +51,8 @@ async def fetch(context: Context, request: Request) -> Response:
     """Return a prescription without reserving it."""
     slip = messages.Parameters(request, _TOKEN).slip()
     dispensing_point = await portal_dispensing_point(context.desk, "dispense")
-    return await _respond(
-        dispensing_point,
-        await client.show(dispensing_point.session, await dispensing_point.slips.find(slip.code)),
-    )
+    status = await client.show(dispensing_point.session, await dispensing_point.slips.find(slip.code))
+    return await _respond(dispensing_point, await require_readable(context.desk, status))
 
 
 async def accept(context: Context, request: Request) -> Response:
@@ -180,7 +183,8 @@ async def _locked_status(
         slip = await dispensing_point.slips.find(slip.code)
         while await dispensing_point.resume(slip) is not None:
             pass
-        yield await dispensing_point.with_text(await client.look(dispensing_point.session, slip))
+        status = await dispensing_point.with_text(await client.look(dispensing_point.session, slip))
+        yield await require_readable(context.desk, status)
 
 
 async def _respond(dispensing_point: DispensingPoint, status: SlipStatus) -> Response:

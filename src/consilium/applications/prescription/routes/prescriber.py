@@ -33,7 +33,12 @@ from consilium.applications.prescription.model import document, slip as slips
 from consilium.applications.prescription.model.document import Limits, Prescription, Text
 from consilium.applications.prescription.model.draft import Draft
 from consilium.applications.prescription.routes import messages
-from consilium.applications.prescription.routes.shared import exclusive, file_in_chart, find_account
+from consilium.applications.prescription.routes.shared import (
+    categories_of,
+    exclusive,
+    file_in_chart,
+    find_account,
+)
 from consilium.applications.prescription.workflows import chart_entries, prescribing
 from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
@@ -338,7 +343,7 @@ async def _readable(context: Context, stored_drafts: Sequence[Draft]) -> list[Dr
         context,
         stored_drafts,
         lambda draft: draft.patient,
-        lambda draft: sensitivity.categories_of(draft.text.prescription.bundle),
+        lambda draft: categories_of(draft.text.prescription),
     )
 
 

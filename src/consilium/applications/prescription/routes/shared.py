@@ -7,9 +7,11 @@ from contextlib import AbstractAsyncContextManager
 from functools import wraps
 from typing import Any, Final
 
-from consilium.appkit import Context, Request
-from consilium.applications.prescription.model.document import account_of
+from consilium.appkit import Context, Desk, Request, sensitivity
+from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.model.document import Prescription, account_of
 from consilium.applications.prescription.model.slip import View
+from consilium.client import is_erased
 from consilium.formats import strict
 from consilium.ledger.api import Refused
 
@@ -36,6 +38,30 @@ def exclusive(context: Context, slip: View) -> AbstractAsyncContextManager[None]
     """Return a context in which no other request of this institution changes the prescription."""
     lock_number = context.database.lookup("prescription.lock", slip.view.secret)[0] % LOCKS
     return context.database.exclusive(f"prescription-{lock_number}", LOCK_TIMEOUT_S)
+
+
+def categories_of(prescription: Prescription) -> frozenset[int]:
+    """Return a prescription's sensitive categories. This blocks."""
+    return sensitivity.categories_of(prescription.bundle)
+
+
+async def is_readable(desk: Desk, status: SlipStatus) -> bool:
+    """Return whether the account that a prescription names, if any, lets the user see it. Log a refusal."""
+    if status.text is None or (account := account_of(status.text.prescription.patient)) is None:
+        return True
+    if await sensitivity.readable(desk, [status.text.prescription], lambda _: account, categories_of):
+        return True
+    if await is_erased(desk.session, account):  # The slip stays valid after its patient's erasure.
+        return True
+    desk.log_refusal([account])
+    return False
+
+
+async def require_readable(desk: Desk, status: SlipStatus) -> SlipStatus:
+    """Return a status with its text. Raises Refused `gateway.denied` unless the user may see the prescription."""
+    if not await is_readable(desk, status):
+        raise Refused("gateway.denied", "the patient has restricted your access, so ask a colleague")
+    return status
 
 
 async def find_account(context: Context, identifiers: Sequence[str], *, are_own_ids: bool) -> bytes | None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import msgspec
 
 from consilium.appkit import Act, Desk, terminology_of
-from consilium.applications.prescription import client
+from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.client.submission import Keep
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
@@ -22,6 +22,7 @@ from consilium.applications.prescription.model import permits, slip as slips
 from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
+from consilium.applications.prescription.routes.shared import is_readable, require_readable
 from consilium.applications.prescription.workflows import prescribing
 from consilium.applications.prescription.workflows.dispensing import DispenseInput, pack_sale
 from consilium.applications.prescription.workflows.dispensing_point import (
@@ -134,6 +135,7 @@ async def fill(desk: Desk, request: Filling) -> Shown:
             dispensing_point, _database(desk), request.packs, status, outbox_store
         )
 
+    await require_readable(desk, await _status(dispensing_point, slip))
     await dispensing_point.act(slip.code, dispense)
     with suppress(Refused):  # it is fully dispensed, or this pharmacy still holds it and the page shows that
         await client.release(dispensing_point.session, slip)
@@ -155,6 +157,7 @@ async def reverse(desk: Desk, request: On) -> Shown:
         _require_newest(status, request.number)
         return await client.reverse(dispensing_point.session, status, keep=outbox_store)
 
+    await require_readable(desk, await _status(dispensing_point, slip))
     await dispensing_point.act(slip.code, reverse_last)
     return await _portal_view(desk, dispensing_point, slip)
 
@@ -162,6 +165,7 @@ async def reverse(desk: Desk, request: On) -> Shown:
 async def release(desk: Desk, request: Look) -> Shown:
     """Release a prescription that was ordered but not collected."""
     dispensing_point, slip = await _dispensing_point(desk), slips.read(request.slip)
+    await require_readable(desk, await _status(dispensing_point, slip))
     await dispensing_point.act(
         slip.code, lambda status, keep: client.release(dispensing_point.session, status)
     )
@@ -171,6 +175,7 @@ async def release(desk: Desk, request: Look) -> Shown:
 async def order(desk: Desk, request: Order) -> Shown:
     """Claim a prescription that a patient ordered remotely with a permit."""
     dispensing_point, permit = await _dispensing_point(desk), permits.read(request.permit.encode())
+    await require_readable(desk, await _status(dispensing_point, permit.view))
     await dispensing_point.act(
         permit.view.code, lambda status, keep: client.claim(dispensing_point.session, permit, keep=keep)
     )
@@ -181,11 +186,15 @@ async def held(desk: Desk, request: Nothing) -> list[Waiting]:
     """List the prescriptions that this pharmacy holds, sorted by patient name."""
     dispensing_point = await _dispensing_point(desk)
     claimed_slips = await dispensing_point.slips.held_by(dispensing_point.session.identity)
-    held_prescriptions = [
-        Waiting(stored_slip.code, stored_slip.seen)
-        for stored_slip in claimed_slips
-        if stored_slip.seen is not None
-    ]
+    accounts = await dispensing_point.slips.accounts_of(claimed_slips)
+    limited_patients = await desk.withheld_categories(set(filter(None, accounts)), None)
+    held_prescriptions = []
+    for stored_slip, account in zip(claimed_slips, accounts, strict=True):
+        if stored_slip.seen is not None and (
+            account not in limited_patients or await _is_listed(desk, dispensing_point, stored_slip.slip())
+        ):
+            held_prescriptions.append(Waiting(stored_slip.code, stored_slip.seen))
+            desk.log_read([account] if account else [])
     return sorted(
         held_prescriptions, key=lambda prescription: (prescription.seen.patient, prescription.seen.medicine)
     )[:HELD_MAX]
@@ -207,6 +216,21 @@ async def _dispensing_point(desk: Desk) -> DispensingPoint:
     return await portal_dispensing_point(desk, "dispense")
 
 
+async def _status(dispensing_point: DispensingPoint, slip: View) -> SlipStatus:
+    return await dispensing_point.with_text(await client.look(dispensing_point.session, slip))
+
+
+async def _is_listed(desk: Desk, dispensing_point: DispensingPoint, slip: View) -> bool:
+    """Return whether to list the slip of a patient who has restricted the user. That needs the prescription's text."""
+    try:
+        status = await _status(dispensing_point, slip)
+    except Refused as refusal:
+        if refusal.code != contract.UNKNOWN.code:
+            raise
+        return False
+    return status.text is not None and await is_readable(desk, status)
+
+
 def _database(context: Desk) -> Database:
     if context.database is None:
         raise Refused("application.not_offered", "packs cannot be sold without the institution's database")
@@ -220,7 +244,7 @@ def _require_newest(status: SlipStatus, shown_version: int) -> None:
 
 async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View) -> Shown:
     status = await client.show(dispensing_point.session, await client.look(dispensing_point.session, slip))
-    _, summary = await dispensing_point.save(status)
+    _, summary = await dispensing_point.save(await require_readable(desk, status))
     if status.text is not None and (account := account_of(status.text.prescription.patient)):
         desk.log_read([account])
     pharmacy_id, last_dispensing = dispensing_point.session.identity, status.state.last

@@ -44,6 +44,15 @@ class Medicine(NamedTuple):
 # --- sources ----------------------------------------------------------------------------------------------------------
 
 
+async def accounts_of(dispensing_point: DispensingPoint, doctor: bytes | None) -> list[bytes | None]:
+    """Return the accounts of the patients whose slips `of_slips` has listed."""
+    return await dispensing_point.slips.accounts_of(
+        stored_slip
+        for _, stored_slip in await dispensing_point.slips.all_slips()
+        if stored_slip.seen is not None and (doctor is None or stored_slip.seen.doctor == doctor.hex())
+    )
+
+
 async def of_slips(dispensing_point: DispensingPoint, doctor: bytes | None = None) -> list[Medicine]:
     """Return the current status of all saved slips, or of those that one doctor prescribed."""
 

@@ -57,6 +57,9 @@ class SlipRecords(Protocol):
     def put(self, slip: View, stored_slip: Kept, patient: bytes | None = None) -> str:
         """Save a slip, and return its local name. `patient` is the patient's id on the ledger, if it is known."""
 
+    def account_of(self, slip: View) -> bytes | None:
+        """Return the id of a saved slip's patient, if it is known."""
+
     def delete(self, slip: View) -> None:
         """Delete a saved slip."""
 
@@ -113,6 +116,12 @@ class SlipStore:
     async def held_by(self, pharmacy: bytes) -> list[Kept]:
         """Return the slips that a pharmacy had claimed when they were last seen."""
         return await self._run(lambda records: records.held_by(pharmacy.hex()))
+
+    async def accounts_of(self, stored_slips: Iterable[Kept]) -> list[bytes | None]:
+        """Return the id of each slip's patient, or None where it is unknown."""
+        return await self._run(
+            lambda records: [records.account_of(stored_slip.slip()) for stored_slip in stored_slips]
+        )
 
     async def undispensed_for(self, prescription: Prescription) -> list[View]:
         """Return the newest saved slips whose patient has the same name as the prescription's, and that were

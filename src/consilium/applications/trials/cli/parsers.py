@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Annotated, Final
@@ -56,6 +56,16 @@ def site_log_of(session: Session, node: Node, trial_id: bytes, path: Path | None
 async def log_read(session: Session, node: Node, accounts: Sequence[bytes]) -> None:
     """Log that a command shows the trial data of the participants who are linked to these accounts."""
     await StoreLocation.of(session, node, FOLDER).log_read(session, "trials", "CLINTRCH", accounts)
+
+
+async def log_data_read(
+    session: Session, node: Node, trial_id: bytes, site: bytes, participant_ids: Iterable[bytes]
+) -> None:
+    """Log that a site reads its own submitted data. A sponsor or a monitor knows no participant's account."""
+    if site == session.identity and StoreLocation.of(session, node, FOLDER).is_in_node_folder:
+        async with site_log_of(session, node, trial_id, None) as site_log:
+            accounts = site_log.accounts_of(participant_ids)
+        await log_read(session, node, accounts)
 
 
 def participant_id(site_log: SiteLog, name_or_id: str) -> bytes:

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 from consilium.appkit import (
     Answer,
+    Node,
     anybody,
     argument,
     committed,
@@ -22,7 +23,7 @@ from consilium.appkit import (
     variant,
     when,
 )
-from consilium.applications.trials.cli import output
+from consilium.applications.trials.cli import output, parsers
 from consilium.applications.trials.cli.parsers import CodeArgument, FormOption, TrialArgument
 from consilium.applications.trials.client import (
     data_entry,
@@ -57,12 +58,14 @@ async def show(session: Session, trial: TrialArgument) -> Answer:
 @signed(by=anybody)
 async def data(
     session: Session,
+    chosen: Node,
     trial: TrialArgument,
     site: Annotated[bytes, argument("SITE", "The site whose data to read.", parser=identity_id)],
     history: Annotated[bool, option("--history", "Include the earlier values that were corrected.")] = False,
 ) -> Answer:
     """Read a site's data as sponsor, monitor or the site itself, verified as complete against the ledger."""
     entries = await data_entry.read(session, trial, site)
+    await parsers.log_data_read(session, chosen, trial, site, {entry.participant for entry in entries})
     shown_entries = entries if history else audit_trail.current(entries)
     json_output = [
         {

@@ -453,6 +453,7 @@ async def import_(
 @signed(by=anybody)
 async def export(
     session: Session,
+    chosen: Node,
     trial: TrialArgument,
     out: options.OutFile,
     site: Annotated[
@@ -463,6 +464,7 @@ async def export(
     """Export a site's submitted data and full audit trail as CDISC ODM, verified against the ledger."""
     site_id = site or session.identity
     entries = await data_entry.read(session, trial, site_id)
+    await parsers.log_data_read(session, chosen, trial, site_id, {entry.participant for entry in entries})
     protocol_version = str((await queries.course(session, trial)).protocol or "")
     odm_xml = odm.write(trial.hex(), protocol_version, site_id.hex(), entries, await session.tip_ms())
     write_new(out, odm_xml, SECRET_MODE)

@@ -6,13 +6,15 @@ clinic submits them. Each clinician can see and change only their own offers and
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from typing import Annotated, Final
 
 import msgspec
 
-from consilium.appkit import Desk, staff_actions
+from consilium.appkit import Desk, sensitive_terms, staff_actions
 from consilium.applications.visit import client, contract
+from consilium.contracts.api import classes
 from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, codec
 
 NOTES_MAX: Final = contract.PLACES_MAX
@@ -55,6 +57,8 @@ class Ending(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 class Comes(msgspec.Struct, frozen=True):
     """A patient's booking details, which are empty if the note has not arrived or cannot be decrypted.
+
+    They are also empty if the patient has blocked the clinician, and `reason` is if it names a denied category.
 
     `patient` is their account id in hexadecimal, if they want notes in their chart.
     """
@@ -116,8 +120,7 @@ async def booking_details(desk: Desk, request: OfVisits) -> list[Comes]:
     )
     for details in visits:
         _require_own(desk, details.offer)
-    notes_by_visit = await client.letters_of(desk.session, visits)
-    desk.log_read([note.patient for note in notes_by_visit.values() if note and note.patient])
+    notes_by_visit = await _readable_notes(desk, await client.letters_of(desk.session, visits))
     return [_note_response(details.id, notes_by_visit.get(details.id)) for details in visits]
 
 
@@ -128,6 +131,33 @@ ACTS: Final[Mapping[str, staff_actions.Act]] = {
     "end": staff_actions.Act(Ending, end, "conduct"),
     "cancel": staff_actions.Act(OfVisit, cancel, "conduct"),
 }
+
+
+async def _readable_notes(
+    desk: Desk, notes_by_visit: Mapping[bytes, client.Letter]
+) -> dict[bytes, client.Letter]:
+    """Apply the denials of the patients who gave their accounts, and log the reads."""
+    patients = {note.patient for note in notes_by_visit.values() if note.patient}
+    withheld_by_patient = await desk.withheld_categories(patients, None)
+    hidden_patients = {
+        patient for patient, withheld in withheld_by_patient.items() if classes.GENERAL in withheld
+    }
+    desk.log_read(patients - hidden_patients)
+    desk.log_refusal(hidden_patients)
+
+    def redact(note: client.Letter) -> client.Letter:
+        withheld = withheld_by_patient.get(note.patient or b"")
+        if withheld and not withheld.isdisjoint(sensitive_terms.categories_in(note.reason)):
+            return msgspec.structs.replace(note, reason="")
+        return note
+
+    return await asyncio.to_thread(
+        lambda: {
+            visit_id: redact(note)
+            for visit_id, note in notes_by_visit.items()
+            if note.patient not in hidden_patients
+        }
+    )
 
 
 def _note_response(visit_id: bytes, note: client.Letter | None) -> Comes:

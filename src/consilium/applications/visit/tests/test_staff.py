@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from consilium.applications.visit import client, contract
 from consilium.applications.visit.routes import staff
 from consilium.applications.visit.tests.clinic import FEE, LETTER, SLIP, Clinic, clinic
 from consilium.client.operations.identity import carried
+from consilium.contracts.api import classes
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
@@ -59,3 +61,19 @@ async def test_staff_cannot_act_on_another_clinicians_offers_or_visits() -> None
         await staff.cancel(at_desk(here), staff.OfVisit(VISIT))
         assert (await client.show(here.north, SLIP.visit)).visit.state == "cancelled"
         await staff.withdraw(at_desk(here), staff.OfOffer(here.hours.id.hex()))
+
+
+async def test_a_denial_hides_a_sensitive_reason_and_a_block_hides_the_whole_note() -> None:
+    patient, visit_id = b"a" * 16, b"v" * 16
+    note = client.Letter("Ada Example", reason="My HIV test was positive", patient=patient)
+    for category, expected_notes in (
+        (classes.PSYCHIATRY, [note]),
+        (classes.HIV, [client.Letter("Ada Example", patient=patient)]),
+        (classes.GENERAL, []),
+    ):
+        reads: list[bytes] = []
+        refusals: list[bytes] = []
+        withheld = AsyncMock(return_value={patient: frozenset({category})})
+        desk = Desk(Mock(), bytes(16), Path(), None, reads.extend, refusals.extend, withheld)
+        assert list((await staff._readable_notes(desk, {visit_id: note})).values()) == expected_notes
+        assert (reads, refusals) == (([patient], []) if expected_notes else ([], [patient]))

@@ -63,7 +63,7 @@ export default {
   "messages.readers.theirs": "Auch die vertretene Person kann diese Unterhaltung lesen.",
   "messages.readers.sharedTheirs": "Auch die vertretene Person und alle ihre gesetzlichen Vertreter können diese Unterhaltung lesen.",
   "messages.hide": "Niemanden mehr mitlesen lassen",
-  "messages.hiddenButFiled": "Die Unterhaltung ist jetzt privat. Einige Nachrichten stehen bereits in Ihrer Akte, wo Sorgeberechtigte sie lesen können. Sie können sie dort löschen.",
+  "messages.hiddenButFiled": "Die Unterhaltung ist jetzt privat. Einige Nachrichten stehen bereits in Ihrer Akte, wo Sorgeberechtigte sie lesen können. Bitten Sie das Team, sie in eine geschützte Kategorie zu verschieben, oder löschen Sie sie dort. Dann werden sie auch hier gelöscht.",
   "messages.hidden": "Jetzt können nur noch Sie und das Team diese Unterhaltung lesen.",
   "tips.nav": "Gesundheitstipps",
   "tips.title": "Gesundheitstipps",

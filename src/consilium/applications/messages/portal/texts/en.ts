@@ -63,7 +63,7 @@ export default {
   "messages.readers.theirs": "The patient can also read this conversation.",
   "messages.readers.sharedTheirs": "The patient and all their legal guardians can also read this conversation.",
   "messages.hide": "Make this conversation private",
-  "messages.hiddenButFiled": "The conversation is now private. Some messages were already filed in your health record, where a guardian may read them. You can erase them under “My records”.",
+  "messages.hiddenButFiled": "The conversation is now private. Some messages were already filed in your health record, where a guardian may read them. Ask the team to move them to a restricted category, or erase them under “My records”, which also erases them here.",
   "messages.hidden": "Now only you and the team can read this conversation.",
   "tips.nav": "Health tips",
   "tips.title": "Health tips",
