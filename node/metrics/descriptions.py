@@ -27,7 +27,7 @@ SERIES: Final[dict[str, str]] = {
     "consilium_ending_soon": "Certificates, credentials and governance deadlines that expire within 30 days and "
     "are in the last quarter of their lifetime. `ending` in `consilium node status` lists them.",
     "consilium_ends_in_seconds": "Time until the next expiry, by `what`: `certificate`, `credential` of the "
-    "institution or its staff, `candidate`, `proposal`, `vote`.",
+    "institution or its staff, `candidate`, `erasure`, `proposal`, `vote`.",
     "consilium_view": "Consensus view of the current height. Above 0, a primary failed to get a block decided.",
     "consilium_view_changes": "View changes that this node requested.",
     "consilium_peers_connected": "Peers with both channels open.",

@@ -2,7 +2,8 @@
 
 Each needs action before it expires. A warning starts AHEAD_MS before expiry or at the last quarter of its lifetime,
 whichever is later, so that short-lived items do not warn from their first day. Sessions and logins are excluded,
-because they last at most half a day and are renewed at the next login.
+because they last at most half a day and are renewed at the next login. The time to contest a guardian's erasure of the
+institution's records warns from its first day.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ from typing import Any, Final
 from cryptography import x509
 
 from consilium.config.loader import Config
+from consilium.contracts.custody.guardian_erasure import may_contest_as_holder
+from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.kernel import keys
 from consilium.contracts.network import ballot
 from consilium.contracts.people import credentials, identity
@@ -38,6 +41,7 @@ SEARCH_EVERY_S: Final = 3_600.0
 """The interval between credential searches, which scan the whole state."""
 LISTED_MAX: Final = 32
 CERTIFICATE: Final = "certificate"
+ERASURE: Final = "erasure"
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +59,8 @@ class ExpiringItem:
 
     def is_near(self, now_ms: int) -> bool:
         """Return whether the item is close enough to expiry for a warning."""
+        if self.kind == ERASURE:
+            return True
         return self.ends_ms - now_ms <= min(AHEAD_MS, (self.ends_ms - self.begins_ms) // LIFE_PARTS)
 
     def describe(self, now_ms: int) -> str:
@@ -120,12 +126,29 @@ def of_governance(
 async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> list[ExpiringItem]:
     """Return the latest credential of each kind and holder for the institution and its staff.
 
-    Scans the whole state.
+    This scans the whole state, so it also returns the pending erasures that the institution may contest.
     """
-    keyed_credentials = await search(
-        chain, lambda rows: _credentials_in(rows, chain.state, institution, tip_ms)
-    )
-    return list(dict(sorted(keyed_credentials, key=lambda pair: pair[1].ends_ms)).values())
+
+    def select(rows: Iterator[Row]) -> Iterator[tuple[object, ExpiringItem]]:
+        page = list(rows)
+        yield from _credentials_in(iter(page), chain.state, institution, tip_ms)
+        for _, key, _ in page:
+            if key[:1] == keys.ERASURE and (item := of_erasure(chain.state, key[1:], institution, tip_ms)):
+                yield key, item
+
+    keyed_items = await search(chain, select)
+    return list(dict(sorted(keyed_items, key=lambda pair: pair[1].ends_ms)).values())
+
+
+def of_erasure(state: StateReader, erasure_id: bytes, institution: bytes, tip_ms: int) -> ExpiringItem | None:
+    """Return the deadline for contesting an erasure, or None if the institution has nothing to contest."""
+    erasure = ERASURES.get(state, erasure_id)
+    if erasure is None or erasure.outcome != "pending" or erasure.due_ms <= tip_ms:
+        return None
+    if not may_contest_as_holder(state, institution, erasure):
+        return None
+    detail = f"the time to contest a guardian's erasure {erasure_id.hex()}"
+    return ExpiringItem(ERASURE, erasure_id.hex(), detail, erasure.requested_ms, erasure.due_ms)
 
 
 def _credentials_in(
@@ -241,7 +264,10 @@ class ExpiryWatch:
             tip_ms = self._chain.tip.time_ms
             governance_items = of_governance(self._chain.state, self._validators(), self._institution, tip_ms)
             timed_items += [
-                (expiring_item, tip_ms) for expiring_item in (*governance_items, *(credential_items or ()))
+                (expiring_item, tip_ms)
+                for expiring_item in (*governance_items, *(credential_items or ()))
+                if expiring_item.kind != ERASURE
+                or of_erasure(self._chain.state, bytes.fromhex(expiring_item.name), self._institution, tip_ms)
             ]
         self._timed_items = sorted(timed_items, key=lambda pair: pair[0].ends_ms - pair[1])
         if credential_items is not None:

@@ -94,6 +94,11 @@ AREAS: Final = {
             "then be rejected: for example, break-glass access needs a valid licence.",
             "Ask its issuer for a new one before it expires (`consilium credentials issue`).",
         ),
+        "ending.erasure": CatalogueEntry(
+            "A guardian has asked to erase records that this institution wrote or holds.",
+            "Tell the privacy officer. `consilium erasure pending` shows the request, and "
+            "`consilium erasure contest` stops it.",
+        ),
         "ending.proposal": CatalogueEntry(
             "A governance proposal of this institution expires soon and does not have enough approvals.",
             "Remind the other members. `consilium governance list` shows who has voted.",

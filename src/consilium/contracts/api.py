@@ -63,6 +63,7 @@ from consilium.contracts.people.attestation import (
 from consilium.contracts.people.carried import CarriedAct
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.people.licences import LICENCES
+from consilium.contracts.people.suspensions import predates_loss
 from consilium.contracts.people.vital_status import has_died
 from consilium.contracts.records.reassignment import compartments_of, custody_of, replace_class_commitments
 from consilium.contracts.records.takeover import check_new_key
@@ -133,6 +134,7 @@ __all__ = [
     "meant_for",
     "payment",
     "pledge",
+    "predates_loss",
     "programme_of",
     "protocol_version",
     "replace_class_commitments",

@@ -25,6 +25,7 @@ SELF_SIGNED_DAYS: Final = 365
 EXPIRY_CODES: Final = {
     "candidate": "ending.candidate",
     "credential": "ending.credential",
+    "erasure": "ending.erasure",
     "proposal": "ending.proposal",
     "vote": "ending.vote",
 }
@@ -122,7 +123,7 @@ def certificate_expiry(node: ExaminedNode) -> Iterator[Finding]:
 
 @check(after=(configuration,))
 def other_deadlines(node: ExaminedNode) -> Iterator[Finding]:
-    """No credential of the institution or its staff expires soon, and no vote that it has yet to cast closes soon."""
+    """No credential expires soon, no vote closes soon without the institution, and no guardian's erasure waits."""
     for expiry in ((node.status or {}).get("ending") or {}).get("soon", ()):
         if expiry["what"] == CERTIFICATE:
             continue

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+import msgspec
+
 from consilium.contracts.access import (
     consent,
     death,
@@ -159,12 +161,18 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
     institution = employer_id or reader
     reader_ids = [reader] if employer_id is None else [reader, employer_id]
     parties = (*reader_ids, *teams.teams_of(state, reader), EVERYBODY)
+    applicable_consents = _consents(state, patient, parties, allow_permits=True)
+    if employer_id is not None:
+        applicable_consents = tuple(
+            (consent_id, _within_own_rights(state, patient_consent, reader, time_ms))
+            for consent_id, patient_consent in applicable_consents
+        )
     return Facts(
         patient=patient,
         reader=reader,
         is_in_good_standing=is_in_good_standing,
         parties=parties,
-        consents=_consents(state, patient, parties, allow_permits=True),
+        consents=applicable_consents,
         mandates=tuple(
             (mandate_id, mandate)
             for party in reader_ids
@@ -184,6 +192,30 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
         unlicensed=employer_id is not None and licences.has_lapsed(state, reader, time_ms),
         erased=tombstones.patient_erased(state, patient),
     )
+
+
+def _within_own_rights(
+    state: StateReader, patient_consent: Consent, practitioner: bytes, time_ms: int
+) -> Consent:
+    """Return a consent as it applies to a practitioner who may have signed it as the patient's representative.
+
+    For example, a doctor is her nephew's guardian, and permits her own hospital. From protocol version 7, that permit
+    opens only the general records to her, and only while she has a guardian's powers. Her colleagues are unaffected.
+    """
+    is_own = patient_consent.granted_by == practitioner and patient_consent.parent is None
+    if not is_own or not has_strict_powers(state, time_ms):
+        return patient_consent
+    expired_consent = consent.without_permits(patient_consent)
+    capacity = representation.capacity_of(state, practitioner, patient_consent.patient, time_ms)
+    if capacity != representation.GUARDIAN:
+        return expired_consent
+    provisions = [
+        expired_provision if consent.reaches_beyond_general(state, provision) else provision
+        for provision, expired_provision in zip(
+            patient_consent.provisions, expired_consent.provisions, strict=True
+        )
+    ]
+    return msgspec.structs.replace(patient_consent, provisions=provisions)
 
 
 def _consents(

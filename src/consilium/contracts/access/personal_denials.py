@@ -23,6 +23,18 @@ NO_CHART: Final = bytes(16)
 """A placeholder for the compartments of a patient who has none. Only a denial of everything covers it."""
 
 
+def denials_naming(state: StateReader, reader: bytes, patient: bytes) -> list[consent.Consent]:
+    """Return the patient's consents in force that deny this person something by name."""
+    # A consent is indexed only under EVERYBODY if one of its provisions names no actor.
+    return [
+        denial
+        for actor in (reader, consent.EVERYBODY)
+        for _, denial in consent.consents_between(state, patient, actor)
+        if any(_denies_by_name(provision, reader) for provision in denial.provisions)
+        and consent.stands(state, denial)
+    ]
+
+
 def denied_compartments(
     state: StateReader,
     reader: bytes,
@@ -38,10 +50,10 @@ def denied_compartments(
     With `even_without_chart`, the result can be `NO_CHART`, because applications hold data about such patients too.
     """
     denials = [
-        _keep_personal_denials(denial, reader)
-        for _, denial in consent.consents_between(state, patient, reader)
-        if any(_denies_by_name(provision, reader) for provision in denial.provisions)
-        and consent.stands(state, denial)
+        _keep_personal_denials(
+            denial if consent.opens(state, denial) else consent.without_permits(denial), reader
+        )
+        for denial in denials_naming(state, reader, patient)
     ]
     if not denials:
         return frozenset()

@@ -9,10 +9,21 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Annotated, Final
 
+import msgspec
+
 from consilium.contracts.kernel import fields, keys
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.operation import ID_BYTES, EventKind, OperationSpec, Quota, Rank, Slot
-from consilium.contracts.people import identity, representation
+from consilium.contracts.kernel.operation import (
+    ID_BYTES,
+    EventKind,
+    OperationSpec,
+    Quota,
+    Rank,
+    Slot,
+    amended,
+)
+from consilium.contracts.kernel.switches import has_strict_powers
+from consilium.contracts.people import blocks, identity, representation, suspensions
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
@@ -66,7 +77,9 @@ def _end(body: EndGuardianship, context: OperationContext) -> EndOutcome:
         raise Refused("attestation.not_independent", "a guardian resigns with `representation.dismiss`")
     account = representation.account_of(state, body.patient)
     guardians = representation.current(account, representation.GUARDIAN, context.time_ms)
-    if all(guardian.identity != body.guardian for guardian in guardians):
+    is_appointed = any(guardian.identity == body.guardian for guardian in guardians)
+    remaining_suspension = _suspension_without_guardian(body, account, context)
+    if not is_appointed and remaining_suspension is None:
         raise Refused("representation.not_appointed", body.guardian.hex())
     first_request = pending_request(state, body.patient, body.guardian, context.time_ms)
     if first_request is None or first_request.institution == sender:
@@ -75,14 +88,51 @@ def _end(body: EndGuardianship, context: OperationContext) -> EndOutcome:
         END_REQUESTED.emit(context, [body.patient, sender], request)
         return EndOutcome(has_ended=False)
     state.delete(END_REQUESTS.key(body.patient, body.guardian))
-    representation.remove(representation.Dismiss(body.patient, body.guardian), context)
+    if remaining_suspension is not None:
+        suspensions.SUSPENSIONS.put(state, remaining_suspension, body.patient)
+    if is_appointed:
+        representation.remove(representation.Dismiss(body.patient, body.guardian), context)
+    else:
+        event = representation.RepresentationChanged(body.guardian, representation.GUARDIAN, context.time_ms)
+        representation.DISMISSED.emit(context, [body.patient, body.guardian], event)
     return EndOutcome(has_ended=True)
+
+
+def _suspension_without_guardian(
+    body: EndGuardianship, account: representation.Account, context: OperationContext
+) -> suspensions.Suspension | None:
+    """Return the patient's suspension without this guardian, or None if the guardian does not await confirmation."""
+    suspension = suspensions.SUSPENSIONS.get(context.state, body.patient)
+    if suspension is None or suspension.generation != account.generation:
+        return None
+    others = [
+        appointee
+        for appointee in suspension.representatives
+        if (appointee.identity, appointee.capacity) != (body.guardian, representation.GUARDIAN)
+    ]
+    return (
+        None
+        if others == suspension.representatives
+        else msgspec.structs.replace(suspension, representatives=others)
+    )
+
+
+def _appoint(body: representation.Appoint, context: OperationContext) -> None:
+    representation.appoint(body, context)
+    state, time_ms = context.state, context.time_ms
+    is_manager = context.sender != body.patient
+    if (
+        is_manager
+        and has_strict_powers(state, time_ms)
+        and blocks.is_blocked(state, context.sender, body.patient, time_ms)
+    ):
+        raise Refused("representation.not_the_patient", "the patient has blocked this institution")
 
 
 REPRESENTATION: Final = replace(
     representation.CONTRACT,
     operations=(
-        *representation.CONTRACT.operations,
+        *amended(representation.CONTRACT, {"representation.appoint": _appoint}).operations,
         OperationSpec(
             "representation.end", EndGuardianship, _end, EndOutcome, rank=Rank.TAKES_RIGHTS, quota=Quota.CARE
         ),

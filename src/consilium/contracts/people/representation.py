@@ -249,7 +249,8 @@ def _appoint_released(body: Appoint, context: OperationContext) -> None:
     _appoint_unless(body, context, account_of(context.state, body.patient).manager)
 
 
-def _appoint(body: Appoint, context: OperationContext) -> None:
+def appoint(body: Appoint, context: OperationContext) -> None:
+    """Execute `representation.appoint` as in protocol version 3."""
     manager = account_of(context.state, body.patient).manager
     _appoint_unless(body, context, None if body.capacity == DELEGATE else manager)
 
@@ -353,7 +354,7 @@ RELEASED_CONTRACT: Final = Contract(
 CONTRACT: Final = replace(
     RELEASED_CONTRACT,
     operations=(
-        OperationSpec("representation.appoint", Appoint, _appoint),
+        OperationSpec("representation.appoint", Appoint, appoint),
         *RELEASED_CONTRACT.operations[1:],
     ),
 )

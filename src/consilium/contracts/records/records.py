@@ -92,8 +92,8 @@ class NewCompartment(codec.Wire, frozen=True):
 
 
 class OpenCompartments(codec.Wire, frozen=True):
-    """`records.open_compartments`: the patient, a guardian or the managing organisation creates a patient's
-    compartments, once. `compartments` has one per sensitivity category, sorted by id.
+    """`records.open_compartments`: the patient, the managing organisation or (before protocol version 7) a guardian
+    creates a patient's compartments, once. `compartments` has one per sensitivity category, sorted by id.
 
     Each has Feldman `commitments`, starting with the public point, whose count is the decryption threshold. For a
     sensitive category that must be at least the network's `sensitive_threshold_min`. `custodians` are the share
@@ -293,7 +293,9 @@ def patient_of(state: StateReader, record: Record) -> bytes:
 
 def _open_compartments(body: OpenCompartments, context: OperationContext) -> None:
     state = context.state
-    _require_acts_for_patient(body.patient, context)
+    capacity = _require_acts_for_patient(body.patient, context)
+    if capacity == representation.GUARDIAN and has_strict_powers(state, context.time_ms):
+        raise Refused("records.not_yours", "a guardian cannot generate the keys of sensitive categories")
     if PATIENTS.get(state, body.patient) is not None:
         raise Refused("records.already_open", body.patient.hex())
     _require_every_class(body.compartments)

@@ -20,7 +20,7 @@ from consilium.client.certified_state import CertifiedState
 from consilium.client.events import wait_until_visible
 from consilium.client.linking.document import VerifiedLink
 from consilium.client.session import Session
-from consilium.contracts.access.consent import GRANTS
+from consilium.contracts.access.consent import EVERYBODY, GRANTS
 from consilium.contracts.access.personal_denials import NO_CHART, denied_compartments
 from consilium.contracts.people import identity, licences
 from consilium.contracts.records import records, tombstones
@@ -162,7 +162,11 @@ class LedgerLimits:
         keys = [
             key
             for patient in patients
-            for key in (tombstones.ERASED_PATIENTS.key(patient), GRANTS.key(patient, reader))
+            for key in (
+                tombstones.ERASED_PATIENTS.key(patient),
+                GRANTS.key(patient, reader),
+                GRANTS.key(patient, EVERYBODY),
+            )
         ]
         state_values = await self._rpc.states(keys)
         state, time_ms = (

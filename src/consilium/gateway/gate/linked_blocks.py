@@ -11,10 +11,14 @@ from typing import Final
 
 from consilium.client.linking import document
 from consilium.client.linking.document import Link, VerifiedLink
-from consilium.contracts.access import consent
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
-from consilium.contracts.access.personal_denials import NO_CHART, OVERRIDING_BASES, denied_compartments
+from consilium.contracts.access.personal_denials import (
+    NO_CHART,
+    OVERRIDING_BASES,
+    denials_naming,
+    denied_compartments,
+)
 from consilium.contracts.records import records
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.state import StateReader
@@ -64,10 +68,7 @@ def _blocks(state: StateReader, link: Link, account: bytes, requester: FhirReque
     """
     reader = requester.session.identity
     has_new_denial = any(
-        stored_consent.granted_ms > link.time_ms
-        and consent.stands(state, stored_consent)
-        and any(provision.effect == consent.DENY for provision in stored_consent.provisions)
-        for _, stored_consent in consent.consents_between(state, account, reader)
+        denial.granted_ms > link.time_ms for denial in denials_naming(state, reader, account)
     )
     if not has_new_denial or not document.is_active(state, link):
         return False

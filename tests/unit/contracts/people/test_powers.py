@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.contracts.access import consent, death, disclosures
+from consilium.contracts.access import consent, death, disclosures, lost_keys
+from consilium.contracts.access.personal_denials import denied_compartments
 from consilium.contracts.erasure.erasure import CONTEST_MS
 from consilium.contracts.erasure.erasure_types import ERASURES, CarryOutErasure, ContestErasure
 from consilium.contracts.people import guardianship, representation
@@ -15,6 +16,7 @@ from tests.tables import for_each
 from tests.unit.contracts import care
 from tests.unit.contracts.access.death_fixtures import GENERAL, SENSITIVE, SISTER, basis
 from tests.unit.contracts.golden_erasure_cases import RECORD, erasing, erasure
+from tests.unit.contracts.golden_lost_key_cases import replacing
 from tests.unit.contracts.people.representation_fixtures import activate
 
 MOTHER = w.actor("mother")
@@ -157,6 +159,66 @@ def test_two_institutions_end_a_guardianship_within_the_period() -> None:
     world.ok(NORTH, END)
     assert (powers(world), powers(world, MOTHER)) == (Powers(None), GUARDIAN)
     assert world.refused(SOUTH, END) == "representation.not_appointed"
+
+
+def test_a_practitioner_gains_no_rights_through_a_permit_for_their_employer() -> None:
+    world = family()
+    world.ok(PETRA, care.appointing(DORA, changes=2))
+    world.ok(DORA, w.granting("general", SOUTH, compartments=[GENERAL]))
+    sensitive_permit = w.granting("sensitive", SOUTH, compartments=[SENSITIVE])
+    world.ok(DORA, w.attested(world, DORA, sensitive_permit, "countersignature", WEST))
+
+    def readable(reader: Actor) -> list[bool]:
+        verdicts = world.ask(reader, compartments=[GENERAL, SENSITIVE], purpose="TREAT").verdicts
+        return [verdict.allow for verdict in verdicts]
+
+    assert readable(DORA) == [True, False]
+    world.ok(PETRA, care.appointing(DORA, capacity="delegate", changes=3))
+    assert (readable(DORA), readable(SOUTH)) == ([False, False], [True, True])
+
+
+def test_a_blocked_managing_organisation_cannot_appoint_a_guardian() -> None:
+    world = family()
+    appointment = w.attested(world, NORTH, care.appointing(SISTER, changes=2), "countersignature", WEST)
+    world.ok(PETRA, signing(denial(NORTH)))
+    assert world.refused(NORTH, appointment) == "representation.not_the_patient"
+    world.ok(PETRA, w.revoking("denial"))
+    world.ok(NORTH, appointment)
+
+
+def test_a_guardian_cannot_generate_the_first_keys_from_the_vote() -> None:
+    world = family(6)
+    for child in (SISTER, MOTHER):
+        world.ok(child, care.appointing(PAUL, patient=child))
+    world.ok(PAUL, w.opening(MOTHER))
+    assert activate(world, 7).refused(PAUL, w.opening(SISTER)) == "records.not_yours"
+    world.ok(NORTH, w.opening(SISTER))
+
+
+def test_two_institutions_end_a_suspended_guardianship() -> None:
+    world = family()
+    world.ok(PETRA, replacing(world))
+    for institution in (NORTH, WEST):
+        world.ok(institution, END)
+    father, mother = (lost_keys.ReviewGrant("representative", parent.id, True) for parent in (PAUL, MOTHER))
+    assert world.refused(care.FRESH, father, sender=PETRA.id) == "representation.not_appointed"
+    world.ok(care.FRESH, mother, sender=PETRA.id)
+
+
+def test_a_named_denial_binds_the_authors_staff_in_a_consent_for_everybody() -> None:
+    world = family()
+    exception = w.provision(DAN, depth=2, compartments=[GENERAL])
+    world.ok(PETRA, signing(w.provision(None), denial(DAN, depth=1), exception))
+
+    def denied(reader: Actor) -> frozenset[bytes]:
+        return denied_compartments(world.state, reader.id, PETRA.id, "TREAT", world.time_ms) & {
+            GENERAL,
+            SENSITIVE,
+        }
+
+    assert (denied(DAN), denied(DORA)) == ({SENSITIVE}, set())
+    world.ok(PETRA, replacing(world))
+    assert denied(DAN) == {GENERAL, SENSITIVE}
 
 
 def test_the_key_of_the_deceased_can_only_read_and_veto() -> None:

@@ -36,7 +36,7 @@ class Clinic:
     team: str
     time_ms: int = 1_800_000_000_000
 
-    def call(self, name, value=None, data=b"", *, by=ADA, patient=None, is_registered=True):
+    def call(self, name, value=None, data=b"", *, by=ADA, patient=None, is_registered=True, death_ms=None):
         declared = calls.CALLS[name]
         request = PatientRequest(
             patient=patient or (ADA if by in CAPACITIES else by),
@@ -46,6 +46,7 @@ class Clinic:
             time_ms=self.time_ms,
             value=msgspec.json.decode(msgspec.json.encode(value), type=declared.arguments),
             data=data,
+            death_ms=death_ms,
         )
         with self.database.write() if declared.is_write else self.database.read() as transaction:
             return declared.handler(transaction, request)
@@ -255,6 +256,8 @@ def test_tips_reach_only_those_who_have_opted_in(clinic):
         [],
     ]
     assert [one.patient for one in clinic.run(notifications.due, clinic.time_ms, 9)] == [ADA]
+    assert clinic.call("overview", death_ms=clinic.time_ms).tips == []  # Tips stop with a death.
+    assert len(clinic.call("overview", death_ms=clinic.time_ms + 1).tips) == 1
     clinic.call("subscribe", {"is_on": False, "version": 1})
     assert clinic.call("subscribe", opt_in) == Subscription(False, 2)  # A replay does not opt her in again.
     assert (sent.recipients, send("After").recipients, clinic.call("overview").tips) == (1, 0, [])

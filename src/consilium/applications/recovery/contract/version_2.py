@@ -46,6 +46,7 @@ from consilium.contracts.api import (
     has_strict_powers,
     identity,
     institution_of,
+    predates_loss,
     replace_class_commitments,
     replace_keys,
     representation,
@@ -145,13 +146,17 @@ class Participants:
         )
 
     def proposals(self) -> list[Recovery]:
-        """Return the open proposals of current participants, with only current participants' approvals."""
+        """Return the open proposals of current participants, with only current participants' approvals.
+
+        A proposal ends if the patient removes a lost device afterwards, because the patient evidently has a key.
+        """
         return [
             msgspec.structs.replace(
                 proposal, approved_by=list(filter(self.may_approve, proposal.approved_by))
             )
             for proposal in contract.open_proposals(self._state, self._patient, self._time_ms)
             if self.may_propose(proposal.proposer)
+            and not predates_loss(self._state, self._patient, proposal.proposed_ms + 1)
         ]
 
     def _enrols_patients(self, party: bytes) -> bool:

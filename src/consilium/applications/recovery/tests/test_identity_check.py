@@ -6,7 +6,7 @@ from consilium.applications.recovery import contract
 from consilium.applications.recovery.contract import version_2
 from consilium.applications.recovery.tests import cases
 from consilium.applications.recovery.tests.contract_fixtures import WAIT_MS
-from consilium.contracts.access import consent
+from consilium.contracts.access import consent, lost_keys
 from consilium.contracts.kernel import switches
 from consilium.contracts.people import representation
 from consilium.contracts.people.suspensions import SUSPENSIONS
@@ -15,6 +15,7 @@ from consilium.ledger import codec
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
 from tests.unit.contracts import care
+from tests.unit.contracts.golden_lost_key_cases import replacing
 
 
 def activate(world, protocol_version, recovery=version_2.CONTRACT):
@@ -69,6 +70,16 @@ def test_a_blocked_guardian_takes_no_part():
     world.ok(NORTH, cases.proposing(world))
     assert PAUL.id not in world.events[0].subjects
     assert world.refused(PAUL, cases.approving()) == "recovery.not_a_guardian"
+
+
+def test_removing_a_lost_device_ends_an_earlier_proposal():
+    world, phone = family(7, PAUL), w.actor("remaining phone")
+    world.ok(PAUL, cases.proposing(world))
+    world.ok(NORTH, cases.approving())
+    world.time_ms += WAIT_MS
+    world.ok(PETRA, replacing(world, fresh=phone))
+    world.ok(phone, lost_keys.ReviewGrant("representative", PAUL.id, True), sender=PETRA.id)
+    assert world.refused(PAUL, cases.completing()) == "recovery.unknown"
 
 
 def test_version_1_cannot_record_an_identity_check_and_so_completes_nothing():

@@ -19,6 +19,7 @@ from consilium.node.membership.keys.expiry import ExpiringItem, ExpiryWatch
 from consilium.storage.chain import ChainStore
 from consilium.testkit import contracts as w
 from tests.unit.contracts.network.governance_fixtures import NEW_NODE, A, B, C, Council
+from tests.unit.contracts.people.test_powers import CONTEST, ERASE_RECORD, family
 
 DAY_MS = 24 * 60 * 60 * 1000
 YEAR = ExpiringItem("certificate", "rpc", "it", 0, 365 * DAY_MS)
@@ -77,6 +78,17 @@ def credential(subject: w.Actor, days: int, **more: Any) -> credentials.Credenti
         not_after=w.START_MS + days * DAY_MS,
         **given,
     )
+
+
+async def test_an_author_is_warned_of_a_guardians_erasure_until_someone_contests_it() -> None:
+    world = family()
+    world.ok(w.PAUL, ERASE_RECORD)
+    chain = cast(ChainStore, Chain(world))
+    (deadline,) = await expiry.of_credentials(chain, w.NORTH.id, world.time_ms)
+    assert (deadline.name, deadline.is_near(world.time_ms)) == (CONTEST.erasure.hex(), True)
+    assert await expiry.of_credentials(chain, w.WEST.id, world.time_ms) == []
+    world.ok(w.NORTH, CONTEST)
+    assert await expiry.of_credentials(chain, w.NORTH.id, world.time_ms) == []
 
 
 async def test_only_the_latest_credential_of_each_kind_counts() -> None:
