@@ -69,17 +69,22 @@ def pending_request(state: StateReader, patient: bytes, guardian: bytes, time_ms
     return request if identity.standing(state, request.institution) is None else None
 
 
+def is_guardian(state: StateReader, patient: bytes, person: bytes, time_ms: int) -> bool:
+    """Return whether a person has a guardianship that institutions can end, even if it is blocked or suspended."""
+    guardians = representation.current(
+        representation.account_of(state, patient), representation.GUARDIAN, time_ms
+    )
+    is_appointed = any(guardian.identity == person for guardian in guardians)
+    return is_appointed or _suspension_without(state, patient, person) is not None
+
+
 def _end(body: EndGuardianship, context: OperationContext) -> EndOutcome:
     state, sender = context.state, context.sender
     if identity.require(state, sender).kind != identity.INSTITUTION:
         raise Refused("identity.not_an_institution", sender.hex())
     if sender == body.guardian:
         raise Refused("attestation.not_independent", "a guardian resigns with `representation.dismiss`")
-    account = representation.account_of(state, body.patient)
-    guardians = representation.current(account, representation.GUARDIAN, context.time_ms)
-    is_appointed = any(guardian.identity == body.guardian for guardian in guardians)
-    remaining_suspension = _suspension_without_guardian(body, account, context)
-    if not is_appointed and remaining_suspension is None:
+    if not is_guardian(state, body.patient, body.guardian, context.time_ms):
         raise Refused("representation.not_appointed", body.guardian.hex())
     first_request = pending_request(state, body.patient, body.guardian, context.time_ms)
     if first_request is None or first_request.institution == sender:
@@ -88,9 +93,9 @@ def _end(body: EndGuardianship, context: OperationContext) -> EndOutcome:
         END_REQUESTED.emit(context, [body.patient, sender], request)
         return EndOutcome(has_ended=False)
     state.delete(END_REQUESTS.key(body.patient, body.guardian))
-    if remaining_suspension is not None:
+    if (remaining_suspension := _suspension_without(state, body.patient, body.guardian)) is not None:
         suspensions.SUSPENSIONS.put(state, remaining_suspension, body.patient)
-    if is_appointed:
+    if is_guardian(state, body.patient, body.guardian, context.time_ms):
         representation.remove(representation.Dismiss(body.patient, body.guardian), context)
     else:
         event = representation.RepresentationChanged(body.guardian, representation.GUARDIAN, context.time_ms)
@@ -98,17 +103,15 @@ def _end(body: EndGuardianship, context: OperationContext) -> EndOutcome:
     return EndOutcome(has_ended=True)
 
 
-def _suspension_without_guardian(
-    body: EndGuardianship, account: representation.Account, context: OperationContext
-) -> suspensions.Suspension | None:
+def _suspension_without(state: StateReader, patient: bytes, guardian: bytes) -> suspensions.Suspension | None:
     """Return the patient's suspension without this guardian, or None if the guardian does not await confirmation."""
-    suspension = suspensions.SUSPENSIONS.get(context.state, body.patient)
-    if suspension is None or suspension.generation != account.generation:
+    suspension = suspensions.SUSPENSIONS.get(state, patient)
+    if suspension is None or suspension.generation != representation.account_of(state, patient).generation:
         return None
     others = [
         appointee
         for appointee in suspension.representatives
-        if (appointee.identity, appointee.capacity) != (body.guardian, representation.GUARDIAN)
+        if (appointee.identity, appointee.capacity) != (guardian, representation.GUARDIAN)
     ]
     return (
         None

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 
 from consilium.appkit import Context, Request, Response
-from consilium.applications.recovery.routes.patients import Id, account_of, require_own_patient
+from consilium.applications.recovery.routes.patients import Id, require_own_patient
 from consilium.client import CertifiedState, Session, events_of
-from consilium.contracts.api import guardianship, representation
+from consilium.contracts.api import guardianship
 from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, codec
 
 
@@ -86,6 +86,7 @@ async def _requester(session: Session, patient: bytes, guardian: bytes) -> bytes
 
 
 async def _is_guardian(session: Session, patient: bytes, guardian: bytes) -> bool:
-    account = await account_of(session, patient)
-    appointments = representation.current(account, representation.GUARDIAN, await session.tip_ms())
-    return any(appointment.identity == guardian for appointment in appointments)
+    now_ms = await session.tip_ms()
+    return await CertifiedState(session.rpc).judge(
+        lambda state: guardianship.is_guardian(state, patient, guardian, now_ms)
+    )
