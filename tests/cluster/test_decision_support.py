@@ -8,6 +8,7 @@ import subprocess
 import time
 import uuid
 from dataclasses import dataclass
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -25,15 +26,17 @@ from consilium.cli.main import app
 from consilium.client.operations.records import corrections
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.gateway.core.purpose import PURPOSE_HEADER
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL, RECORD_NUMBERS, Caller, gateway_of
+from tests.cluster.emergencies import employ
 from tests.conformance import tools
 from tests.unit.formats.decision_support import examples
 from tests.unit.formats.decision_support.examples import allergy, order, phenotype, status, taken
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), pytest.mark.timeout(300)]
 
-NORTH, SOUTH = 0, 1
+NORTH, SOUTH, ISSUER_NODE = 0, 1, 2
 ISSUER = "https://ehr.example"
 SIGN = "/cds-services/order-sign"
 POOR = phenotype("CYP2C19", "Poor Metabolizer")
@@ -262,6 +265,19 @@ async def test_a_cds_hooks_jwt_acts_as_its_user_and_a_card_override_is_saved_in_
     assert not any(text in raw for raw in files for text in (b"penicillin", b"CYP2C19", b"Desensitised"))
 
 
+async def assert_lists_name_the_linked_account(south, listed_id, linked_id):
+    service, path = await south.gateway.service(scope="system/*.cruds"), "/fhir/Group/linked"
+    member = {"entity": {"reference": f"Patient/{listed_id}"}}
+    group = {"resourceType": "Group", "type": "person", "actual": True, "member": [member]}
+    assert (await service.request("PUT", path, group)).status == 201
+    notice = f"linked account {linked_id}, which this result does not include"
+    assert notice in (await service.get(f"{path}/$everything")).text
+    started = await service.get(f"{path}/$export", headers={"Prefer": "respond-async"})
+    status_path = started.headers["Content-Location"]
+    await LOCAL_POLL.poll(lambda: service.get(status_path), lambda reply: reply.status != 202)
+    assert notice in (await service.get(f"{status_path}/notes.ndjson")).text
+
+
 async def test_linked_accounts_share_their_alerts_and_blocks(south):
     first, second = await Patient.new(south.cluster), await Patient.new(south.cluster, allergy())
     north, request = south.cluster.session(NORTH), hook(first.id, ORDERS[0])
@@ -281,6 +297,13 @@ async def test_linked_accounts_share_their_alerts_and_blocks(south):
     assert "in a linked account" in json.dumps(card)
     assert [card.kind for card in await advise(doctor, first.wallet.identity, ORDERS[:1])] == ["allergy"]
 
+    person = await sdk.charts.person_of(first.session)
+    assert (person.accounts, person.unreached) == (
+        (first.wallet.identity, second.wallet.identity),
+        (second.wallet.identity,),
+    )
+    await assert_lists_name_the_linked_account(south, first.id, second.id)
+
     # A token that may not read the link learns only that the check is incomplete.
     narrow_token = await south.gateway.service(scope="system/AllergyIntolerance.rs system/Patient.rs")
     cards_json = json.dumps(await settled(narrow_token, request, ["not-checked"]))
@@ -293,6 +316,25 @@ async def test_linked_accounts_share_their_alerts_and_blocks(south):
         await LOCAL_POLL.poll(lambda: south.doctor.get(path), lambda reply: reply.status != 200)
     ).status == 403
     assert (await south.service.get(path)).status == 200
+
+    # An emergency overrides the block that the link carried.
+    licence_end_ms = await north.tip_ms() + DAY_MS
+    colleague = await employ(south.cluster, SOUTH, ISSUER_NODE, "sam")
+    licence, _ = await sdk.credentials.issue(
+        south.cluster.session(ISSUER_NODE), doctor.identity, "licence", licence_end_ms, holder=doctor.wallet
+    )
+    await south.cluster.wait_level()
+    await sdk.emergency.declare(
+        doctor,
+        second.wallet.identity,
+        "danger-to-life",
+        licence,
+        await doctor.tip_ms() + DAY_MS // 24,
+        second=colleague.wallet,
+        second_credential=colleague.licence,
+    )
+    urgent_read = partial(south.doctor.get, path, headers={PURPOSE_HEADER: sdk.emergency.PURPOSE})
+    assert (await LOCAL_POLL.poll(urgent_read, lambda reply: reply.status == 200)).status == 200
 
 
 async def test_invalid_tokens_and_requests_are_refused(south):
