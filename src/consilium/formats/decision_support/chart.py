@@ -15,6 +15,7 @@ from consilium.formats.decision_support.substances import (
     IdentifiedDrug,
     concept_fact,
     identify,
+    identify_allergen,
     identify_medication,
     name_parts,
     product_fact,
@@ -114,7 +115,7 @@ class Chart:
             if certainty is Truth.NO and not _is_past_reaction(resource):
                 continue
             for concept in concepts:
-                allergen = identify(concept_fact(concept, self.rules.tables))
+                allergen = identify_allergen(concept_fact(concept, self.rules.tables))
                 may_be_drug = _may_be_drug(resource, allergen)
                 if may_be_drug or resource.get("resourceType") != "Condition":
                     is_certain = certainty is Truth.YES and record.is_confirmed

@@ -56,6 +56,7 @@ _VITAMINS: Final = {
     "k1": "phytonadione",
 }
 """The vitamins' substances. `words` drops digits, so it cannot tell these names apart."""
+_FLUOROURACIL: Final = re.compile(r"\b5[ -]?FU\b", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,11 +100,13 @@ class _Part(NamedTuple):
     Attributes:
         unknown_name: If it mentions nothing known, its first word that could be the name of a substance.
         is_explained: False if it may name a further substance, as `Diovan HCT` does if only `HCT` is known.
+        has_unknown_words: Whether any word is unknown, including those after the strength.
     """
 
     entries: set[Substance | DrugClass]
     unknown_name: str
     is_explained: bool
+    has_unknown_words: bool
 
 
 def name_parts(name: str) -> list[str]:
@@ -114,7 +117,7 @@ def name_parts(name: str) -> list[str]:
         lambda vitamin: _VITAMINS.get(re.sub("[ -]", "", vitamin[1].lower()), vitamin[0]),
         name[:TEXT_CHARS_MAX],
     )
-    separated_name = _NEXT_INGREDIENT.sub(r"\1/", name)
+    separated_name = _NEXT_INGREDIENT.sub(r"\1/", _FLUOROURACIL.sub("fluorouracil", name))
     return _PART_SEPARATOR.split(re.sub("(?i)(?=allergie)", " ", separated_name))
 
 
@@ -206,6 +209,18 @@ def identify_medication(fact: Fact) -> IdentifiedDrug:
     return drug if is_specific else replace(drug, is_identified=False)
 
 
+def identify_allergen(fact: Fact) -> IdentifiedDrug:
+    """Identify an allergen. Free text may name a further substance after a number, as in `penicillin 1998 also X`,
+    whereas an order continues with its dosage there.
+    """
+    drug = identify(fact)
+    is_free_text = not (fact.concept.codes or fact.ingredients)
+    parts = (part for name in fact.concept.names for part in _read_name(name))
+    if is_free_text and any(part.has_unknown_words for part in parts):
+        return replace(drug, is_identified=False)
+    return drug
+
+
 def _has_listed_code(ingredient: Concept) -> bool:
     """Return whether all codes of an ingredient are those of built-in substances, so that its name does not matter."""
     entries_by_code = [vocabulary().entries.get(code, set()) for code in ingredient.codes]
@@ -286,7 +301,9 @@ def _read_part(text: str) -> _Part:
     ]
     if not matched_entries:
         is_explained = not (unknown_words or _MINERAL.match(folded_text))
-        return _Part(matched_entries, unknown_words[0][0] if unknown_words else "", is_explained)
+        return _Part(
+            matched_entries, unknown_words[0][0] if unknown_words else "", is_explained, bool(unknown_words)
+        )
     # The name ends at the strength. What follows describes the form and the dosage.
     first_known_end = next(
         (word_match.end() for word, word_match in word_matches if word in recognised_words), len(folded_text)
@@ -299,4 +316,4 @@ def _read_part(text: str) -> _Part:
         folded_text[: name_end + 3]
     )
     is_explained = not (combination_marker or any(start < name_end for _, start in unknown_words))
-    return _Part(matched_entries, "", is_explained)
+    return _Part(matched_entries, "", is_explained, bool(unknown_words))
