@@ -28,13 +28,13 @@ from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED, SENSITIVE
 from consilium.contracts.records import records
 from consilium.contracts.writing.corrections import VERSIONS, VERSIONS_MAX
-from consilium.ingest.classification.classifier import classify
+from consilium.ingest.classification.classifier import classify, is_withheld_by_label
 from consilium.ingest.classification.links import SourcedResource, links_of
 from consilium.ingest.classification.table import Table
 from consilium.ingest.matching.deduplication import DeduplicationResult, RecordCopy, UnresolvedChange
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Withdrawal, parse
 from consilium.ingest.matching.order_status import with_status
-from consilium.ingest.matching.reconciliation import read_own_record
+from consilium.ingest.matching.reconciliation import OwnRecord, read_own_record
 from consilium.ingest.payloads import FHIR_JSON
 from consilium.ingest.validation.sender_addresses import base_in
 from consilium.ingest.withdrawn_versions import RESTRICTED_LABEL, withdrawn
@@ -233,30 +233,20 @@ class RevisionResolver:
             set(payload.classes) - {GENERAL},
             set(_categories(predecessor, class_map)) - {GENERAL},
         )
-        is_exact = class_map is not None and 1 + len(predecessor.record.also) < len(SENSITIVE)
         if inherited_categories <= own_categories:
             return payload
         if (
             not keeps_content
             and (previous_record := await read_own_record(self._session, predecessor.identifier)) is not None
         ):
-            resource = previous_record.resource
-            if fingerprint.essence or "meta" not in parse(payload.raw):
-                # This source cannot say that a label is removed, so the old labels still apply.
-                resource = {name: part for name, part in resource.items() if name != "meta"}
-            (standalone_classification,) = await asyncio.to_thread(
-                classify, [SourcedResource(None, resource)], self._table
+            inherited_categories -= await asyncio.to_thread(
+                self._categories_from_content,
+                payload,
+                fingerprint,
+                previous_record,
+                predecessor.record,
+                class_map,
             )
-            has_reason = (
-                standalone_classification.classes != (GENERAL,)
-                and RESTRICTED_LABEL in previous_record.header.labels
-            )
-            # If the compartments do not reveal the categories, any link may have been the reason for one.
-            may_be_linked = fingerprint.kind != "DocumentReference" and links_of(resource, self._table)
-            if is_exact:
-                inherited_categories -= set(standalone_classification.classes)
-            elif (has_reason or own_categories) and not may_be_linked:
-                inherited_categories = set()
         if inherited_categories <= own_categories:
             return payload
         classes = tuple(sorted(own_categories | inherited_categories))
@@ -269,6 +259,37 @@ class RevisionResolver:
         is_cut = payload.header.is_cut or len(labels) > LABELS_MAX
         header = msgspec.structs.replace(payload.header, labels=tuple(labels[:LABELS_MAX]), is_cut=is_cut)
         return replace(payload, classes=classes, header=header)
+
+    def _categories_from_content(
+        self,
+        payload: Payload,
+        fingerprint: RecordFingerprint,
+        previous_version: OwnRecord,
+        ledger_record: records.Record,
+        class_map: ClassMap | None,
+    ) -> set[int]:
+        """Return the categories that the previous version owed only to its content, so that the new version in
+        `payload` need not inherit them. This blocks.
+        """
+        resource = previous_version.resource
+        if fingerprint.essence or "meta" not in parse(payload.raw):
+            # This source cannot say that a label is removed, so the old labels still apply.
+            if is_withheld_by_label(resource, self._table):
+                return set()
+            resource = {name: part for name, part in resource.items() if name != "meta"}
+        (classification,) = classify([SourcedResource(None, resource)], self._table)
+        content_categories = set(classification.classes) - {GENERAL}
+        compartment_count = 1 + len(ledger_record.also)
+        is_sorted = compartment_count < len(SENSITIVE)
+        if class_map is not None and is_sorted:
+            return content_categories
+        # The categories are unknown and count as restricted, unless the content is the only possible reason for them.
+        has_reason = content_categories and (
+            RESTRICTED_LABEL in previous_version.header.labels or payload.classes != (GENERAL,)
+        )
+        has_further_category = is_sorted and compartment_count > len(content_categories)
+        may_be_linked = fingerprint.kind != "DocumentReference" and links_of(resource, self._table)
+        return {RESTRICTED} if has_reason and not (has_further_category or may_be_linked) else set()
 
     def _final_version(
         self, patient: bytes, withdrawal: RecordFingerprint, classes: tuple[int, ...], *, is_deleted: bool
@@ -305,9 +326,8 @@ def categories_of(record: records.Record | RecordLine, class_map: ClassMap | Non
     compartments = {record.compartment, *record.also}
     if class_map is None or len(compartments) == len(SENSITIVE):
         return (RESTRICTED,)
-    return tuple(
-        sorted(code for compartment in compartments if (code := class_map.class_of(compartment)) is not None)
-    )
+    codes = map(class_map.class_of, compartments)
+    return tuple(sorted({RESTRICTED if code is None else code for code in codes}))
 
 
 def _categories(predecessor: _Predecessor, class_map: ClassMap | None) -> tuple[int, ...]:

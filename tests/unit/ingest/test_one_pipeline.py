@@ -297,6 +297,37 @@ async def test_an_update_keeps_a_linked_category_that_the_compartments_do_not_re
     assert await categories(sources, line) == {RESTRICTED}
 
 
+@pytest.mark.parametrize(("has_wallet", "expected"), [(True, HIV), (False, RESTRICTED)])
+async def test_an_update_without_meta_keeps_a_label_that_the_old_content_also_explained(
+    sources, monkeypatch, has_wallet, expected
+):
+    labelled = observation("a", 1, 1, meta=HIV_LABEL, note=[{"text": "HIV positive"}])
+    await sources.connector(NORA)
+    await sources.drain()
+    with monkeypatch.context() as patch:
+        if not has_wallet:
+            patch.setattr(Intake, "_prepare_account", AsyncMock(return_value=None))
+        await sources.file(export(NORA, labelled))
+    await sources.drain()
+    forget_records(sources)
+    await sources.file(export(NORA, observation("a", 2)))
+    assert await sources.values() == [2]
+    ((line, _),) = await sources.chart("Observation")
+    assert await categories(sources, line) == {expected}
+
+
+async def test_an_update_without_the_wallet_keeps_the_category_from_the_patients_age(sources, monkeypatch):
+    young, day = person(born="2011-01-01"), {"effectiveDateTime": "2026-03-01"}
+    await sources.file(export(young, observation("a", 1, 1, note=[{"text": "HIV positive"}], **day)))
+    await sources.drain()
+    forget_records(sources)
+    monkeypatch.setattr(Intake, "_prepare_account", AsyncMock(return_value=None))
+    await sources.file(export(young, observation("a", 2, 2, **day)))
+    assert await sources.values() == [2]
+    ((line, _),) = await sources.chart("Observation")
+    assert not await sources.is_general(line)
+
+
 async def test_a_post_that_reuses_a_urn_and_an_id_creates_another_resource(sources):
     await sources.connector(NORA)
     await sources.drain()
