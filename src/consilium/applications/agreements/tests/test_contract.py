@@ -130,7 +130,8 @@ def test_the_contract_reads_no_record_consent_or_patient(world, monkeypatch):
     owners = {slot.prefix: one.name for one in world.registry.contracts for slot in one.slots}
     used = {owners[world.registry.slot_of(key).prefix] for key in read}
     assert {"agreements", "documents", "facts"} <= used
-    assert used <= {"agreements", "documents", "facts", "governance", "identity", "quotas"}
+    # The registry checks every sender for a death, before any contract runs.
+    assert used <= {"agreements", "death", "documents", "facts", "governance", "identity", "quotas"}
 
 
 def test_cedars_message_stays_out_of_the_ledgers_result():
