@@ -9,6 +9,7 @@ from consilium.client.operations.records.records import HeaderFields, Payload
 from consilium.client.patient_requests import send
 from consilium.client.rpc import patient_requests as calls
 from consilium.contracts.access.consent import Provision
+from consilium.contracts.records.records import RECORDS
 from consilium.ledger.errors import Refused
 from tests.cluster.desk import Desk
 
@@ -61,6 +62,13 @@ async def test_a_block_and_a_death_stop_requests_that_bypass_the_ledger(two_priv
     assert verdict.erasure.hex() in [row["erasure"] for row in pending]
     await desk.run("erasure", "contest", verdict.erasure.hex(), "--node", desk.node(0))
     assert await sdk.erasure.pending(ada) == {}
+
+    general = (await ada.state(RECORDS, record)).compartment
+    verdict, _ = await sdk.erasure.request(father, "objected", patient=ada.identity, compartment=general)
+    await sdk.records.deliver(hospital, ada.identity, [PULSE])
+    await cluster.wait_level()
+    with pytest.raises(Refused, match="added after the request"):
+        await sdk.erasure.carry_out(father, verdict.erasure)
 
     block = Provision(0, "deny", [father.identity], None, None, 0, sdk.consent.FOREVER, False)
     await sdk.consent.grant_provisions(ada, [block])

@@ -39,6 +39,20 @@ export async function erasures(session, patient = session.identity) {
 }
 
 /**
+ * Whether a pending erasure of a category would destroy records that were added after the request. The ledger erases whole epochs.
+ * @param {import("./session.js").Session} session @param {any} erasure an entry of `erasures` @returns {Promise<boolean>}
+ */
+export async function coversNewerRecords(session, { patient, compartment, epoch, requested_ms }) {
+  if (compartment === null) return false;
+  for await (const { timeMs, data } of eventsOfAll(session.rpc, { kinds: ["records.anchored"], subject: patient })) {
+    if (timeMs <= requested_ms || data.compartment !== compartment) continue;
+    const record = await session.state("record", data.record);
+    if (!record || record.epoch <= epoch) return true;
+  }
+  return false;
+}
+
+/**
  * The certificate of an erasure as it stands: a file that the genesis file alone is enough to check. Who has not attested yet is
  * missing in it.
  * @param {import("./session.js").Session} session @param {string} id @returns {Promise<Uint8Array>}

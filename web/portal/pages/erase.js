@@ -3,7 +3,7 @@
 import { html, nothing } from "lit";
 import { hasStrictPowers } from "../../client/blocks.ts";
 import { generalOf } from "../../client/consents.js";
-import { erase, erasureCertificate, erasures } from "../../client/erasure.js";
+import { coversNewerRecords, erase, erasureCertificate, erasures } from "../../client/erasure.js";
 import { staticContext } from "../chart/context.ts";
 import { entryLine } from "../chart/entry.ts";
 import { about, day, t } from "../parts/language.js";
@@ -39,6 +39,9 @@ class ErasePage extends Page {
     const requesters = this.past.filter(({ outcome }) => outcome === "contested").map((erasure) => erasure.requested_by);
     const identities = await Promise.all(requesters.map((id) => this.session.state("identity", id)));
     this.guardians = new Set(requesters.filter((_, index) => identities[index]?.kind !== "institution"));
+    for (const erasure of this.past.filter(({ outcome }) => outcome === "pending")) {
+      erasure.isOutdated = await coversNewerRecords(this.session, erasure);
+    }
     if (!this.path[0]) return;
     const source = walletSource(this);
     await source.whenLoaded();
@@ -105,14 +108,14 @@ class ErasePage extends Page {
     const missing = one.holders.filter((holder) => !one.attested.includes(holder));
     const listed = (key, all) => (all.length ? html`<p>${t(key)} ${all.map((holder, at) => html`${at ? ", " : ""}${this.#name(holder)}`)}</p>` : nothing);
     const isDue = one.outcome === "pending" && one.requested_by === this.session.identity && one.due_ms <= one.timeMs;
-    const outcome = isDue ? "due" : one.outcome === "contested" && this.guardians.has(one.requested_by) ? "stopped" : one.outcome;
+    const outcome = isDue ? (one.isOutdated ? "outdated" : "due") : one.outcome === "contested" && this.guardians.has(one.requested_by) ? "stopped" : one.outcome;
     return html`<h3>${scope}, ${when(one.requested_ms)}</h3>
       <p>${t(`erase.outcome.${outcome}`, { date: day(one.due_ms) })}</p>
       ${one.requested_by === this.session.identity ? nothing : html`<p>${t("erase.past.by")} ${this.#name(one.requested_by)}</p>`}
       ${one.kept.map((kept) => html`<p>${this.#name(kept.holder)} ${t("erase.kept", { date: day(kept.not_after) })} ${t(`erase.kept.${kept.basis}`)}</p>`)}
       ${listed("erase.attested", one.attested)}${listed("erase.missing", missing)}
       ${one.outcome === "pending" ? html`<div class="buttons"><button class="second" @click=${() => this.#contest(one)}>${t("erase.contest")}</button>
-        ${isDue ? html`<button class="danger" @click=${() => this.#carryOut(one)}>${t("erase.now")}</button>` : nothing}</div>` : nothing}
+        ${outcome === "due" ? html`<button class="danger" @click=${() => this.#carryOut(one)}>${t("erase.now")}</button>` : nothing}</div>` : nothing}
       ${verified(one.timeMs)}
       <button class="quiet" @click=${() => this.#certificate(one.erasure)}>${t("erase.certificate")}</button>`;
   }

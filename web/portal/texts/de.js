@@ -227,7 +227,8 @@ export default {
   "erase.outcome.due": "Noch nicht gelöscht: Niemand hat widersprochen. Sie können jetzt löschen.",
   "erase.outcome.stopped": "Nicht gelöscht: Die vertretene Person, eine Vertretung oder das Krankenhaus hat widersprochen.",
   "erase.now": "Jetzt löschen",
-  "erase.now.all": "Damit werden die allgemeinen Unterlagen für immer gelöscht, auch die, die nach Ihrem Antrag hinzugekommen sind.",
+  "erase.now.all": "Damit werden die allgemeinen Unterlagen für immer gelöscht.",
+  "erase.outcome.outdated": "Nach Ihrem Antrag sind Unterlagen hinzugekommen, daher wird nichts gelöscht. Beantragen Sie die Löschung erneut, oder löschen Sie einzelne Unterlagen.",
   "erase.look": "Noch einmal nachsehen",
 
   "wallet.nav": "Mein Schlüsselbund",

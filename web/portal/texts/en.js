@@ -227,7 +227,8 @@ export default {
   "erase.outcome.due": "Not erased yet: nobody has objected, so you can erase it now.",
   "erase.outcome.stopped": "Not erased: the patient, a guardian or the hospital objected.",
   "erase.now": "Erase now",
-  "erase.now.all": "This erases the general records for ever, including those that were added after your request.",
+  "erase.now.all": "This erases the general records for ever.",
+  "erase.outcome.outdated": "Records were added after your request, so nothing is erased. Request the erasure again, or erase single records.",
   "erase.look": "Check again",
 
   "wallet.nav": "My wallet",

@@ -214,12 +214,36 @@ async def carry_out(session: Session, erasure: bytes) -> tuple[erasure_types.Era
     Raises:
         Refused: `erasure.not_yours`, `erasure.contestable`, `erasure.too_large`, and as `Session.submit`.
     """
+    await _refuse_newer_records(session, erasure)
     for further_erasure_id in await _further_pending(session, erasure):
         await session.submit(
             [operation("erasure.carry_out", erasure_types.CarryOutErasure(further_erasure_id))]
         )
     body = erasure_types.CarryOutErasure(erasure)
     return _verdict(await session.submit([operation("erasure.carry_out", body)], certified=True))
+
+
+async def _refuse_newer_records(session: Session, erasure_id: bytes) -> None:
+    """Raise Refused `erasure.contestable` if a category's erasure would destroy records newer than the request.
+
+    The ledger erases whole epochs, and its state does not say when an epoch last received a record.
+    """
+    erasure = await session.state(erasure_types.ERASURES, erasure_id)
+    if erasure is None or erasure.outcome != "pending" or erasure.epoch is None:
+        return
+    newer_ids = [
+        record_line.record
+        for record_line in await records_of(session.rpc, erasure.patient)
+        if record_line.compartment == erasure.compartment
+        and record_line.anchored_ms > erasure.requested_ms
+        and not record_line.erased
+    ]
+    newer_records = await session.states(records.RECORDS, newer_ids) if newer_ids else []
+    if any(record is not None and record.epoch <= erasure.epoch for record in newer_records):
+        raise Refused(
+            "erasure.contestable",
+            "records were added after the request; request the erasure again, or name the records",
+        )
 
 
 async def departed(session: Session, holders: Sequence[bytes]) -> list[bytes]:
