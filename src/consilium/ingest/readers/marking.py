@@ -1,7 +1,8 @@
 """Mark a converted resource that lacks clinical content of its source. Every converter uses this one rule.
 
 The resource gets a modifier extension and a note that quote the content. The structured values that would mislead move
-into that quotation. Its id and its code stay, so that later versions replace it and alerts still fire.
+into that quotation. Its id and its code stay, so that later versions replace it and alerts still fire. An entry that
+has no record at all gets a Flag, which carries the same mark.
 """
 
 from __future__ import annotations
@@ -33,9 +34,15 @@ QUOTED_CODES_MAX: Final = 50
 QUOTED_CODE: Final = "urn:consilium:unconverted-code"
 """The extension that holds a code of the quoted content."""
 INCOMPLETE_DOSAGE: Final = "Incomplete dosage: read the original"
+FLAGS_MAX: Final = 20
+"""The number of Flags for one document or message. The last one stands for all the remaining entries."""
+LOST_ENTRIES_MAX: Final = 50
+"""The number of entries without a record that a reader collects for the Flags."""
+UNQUOTED: Final = "details that only the original shows"
 
-_UNQUOTED: Final = "details that only the original shows"
-_WITHOUT_NOTES: Final = frozenset({"Appointment", "DiagnosticReport", "DocumentReference", "Encounter"})
+_WITHOUT_NOTES: Final = frozenset(
+    {"Appointment", "DiagnosticReport", "DocumentReference", "Encounter", "Flag"}
+)
 _DOSAGE_ELEMENTS: Final = {
     "MedicationRequest": "dosageInstruction",
     "MedicationDispense": "dosageInstruction",
@@ -54,6 +61,20 @@ _WITH_UNKNOWN_STATUS: Final = frozenset(
 _ASSERTING_STATUSES: Final = ("active", "completed", "final")
 _decoder: Final = msgspec.json.Decoder(float_hook=Decimal)
 _encoder: Final = msgspec.json.Encoder(decimal_format="number")
+
+
+def flags(entries: Sequence[tuple[str, Quotation]]) -> Iterator[tuple[Json, list[Quotation]]]:
+    """Yield a Flag without its patient, and the quotations for its mark, for each entry that has no record.
+
+    Each entry has a topic, such as "Allergy". The Flag names only the topic, because the entry may be negated.
+    """
+    groups = [[entry] for entry in dict.fromkeys(entries)]
+    if len(groups) > FLAGS_MAX:
+        groups[FLAGS_MAX - 1 :] = [[entry for (entry,) in groups[FLAGS_MAX - 1 :]]]
+    for group in groups:
+        title = f"{group[0][0]} not converted" if len(group) == 1 else "Several entries not converted"
+        flag = {"resourceType": "Flag", "status": "active", "code": {"text": title}}
+        yield flag, [quotation for _, quotation in group]
 
 
 def marked(converted: Resource, quotations: Sequence[Quotation]) -> Resource:
@@ -81,7 +102,7 @@ def marked(converted: Resource, quotations: Sequence[Quotation]) -> Resource:
     ]
     if fields["resourceType"] == "AllergyIntolerance":
         # An allergy is general whatever it says, so that alerts see it. It must not disclose anything else.
-        source_text = _UNQUOTED if _is_sensitive(source_text, code_extensions) else source_text
+        source_text = UNQUOTED if _is_sensitive(source_text, code_extensions) else source_text
     elif code_extensions:
         fields["extension"] = [*fields.get("extension", ()), *code_extensions]
     fields["modifierExtension"] = [{"url": PARTLY_CONVERTED, "valueString": source_text}]

@@ -58,14 +58,17 @@ _NO_ALLERGY: Final = re.compile(
 
 class Statement(NamedTuple):
     """The name and the `system|code` pairs of a resource's subject. For a result or a document, `name` is a hash of its
-    value. An empty part is unknown.
+    value. `day` is the date of a vaccination. An empty part is unknown.
     """
 
     name: str = ""
     codes: tuple[str, ...] = ()
+    day: str = ""
 
     def conflicts_with(self, other: Statement) -> bool:
         """Return whether two statements are known to differ."""
+        if not (self.day.startswith(other.day) or other.day.startswith(self.day)):
+            return True
         if self.name and self.name == other.name:
             return False
         shared_codes = set(self.codes) & set(other.codes)
@@ -81,7 +84,8 @@ def statement_of(resource: Mapping[str, Any]) -> Statement:
     """Return what a resource states."""
     resource_type = resource.get("resourceType", "")
     if resource_type in _CONCEPTS:
-        return _concept(resource.get(_CONCEPTS[resource_type]))
+        day = values.text(resource.get("occurrenceDateTime")) if resource_type == "Immunization" else ""
+        return _concept(resource.get(_CONCEPTS[resource_type]))._replace(day=day.partition("T")[0])
     if resource_type == "Observation":
         content: list[Any] = [_value(part) for part in (resource, *values.parts(resource.get("component")))]
     else:
@@ -117,7 +121,7 @@ def _is_remark(resource: Mapping[str, Any], wording: re.Pattern[str]) -> bool:
             name and not (_NO_INFORMATION.fullmatch(name) or _NO_ALLERGY.fullmatch(name)) for name in names
         ):
             return False
-    name, codes = statement_of(resource)
+    name, codes, _ = statement_of(resource)
     return any(map(wording.fullmatch, [name] if name else [code.partition("|")[2].lower() for code in codes]))
 
 

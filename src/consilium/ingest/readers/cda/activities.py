@@ -61,14 +61,17 @@ def procedure(builder: Builder, node: Node) -> Json:
         "location": next(iter(_locations(node)), None),
         "reasonCode": statements.reasons(node),
         "bodySite": [concept(site) for site in node.children("targetSiteCode")],
-        "outcome": concept(node.child("value")) or {"text": text(node.child("value"))},
+        "outcome": concept(node.child("value")),
         "usedCode": [
             concept(device_code)
             for device_code in node.children("participant/participantRole/playingDevice/code")
         ],
     }
     resource["note"] = [*statements.notes(node, [code.get("text")]), *statements.details(node)]
-    return builder.add(resource, code.get("coding") or code, stated_start(node.child("effectiveTime")))
+    # An outcome in words does not affect the id, because earlier releases did not convert it.
+    outcome = {} if resource["outcome"] else {"outcome": {"text": text(node.child("value"))}}
+    start = stated_start(node.child("effectiveTime"))
+    return builder.add(resource, code.get("coding") or code, start, extra=outcome)
 
 
 def encounter(builder: Builder, node: Node, diagnoses: Sequence[Json] = ()) -> Json:

@@ -26,6 +26,9 @@ from consilium.ingest.readers.cda.statements import related, take_frame, templat
 from consilium.ingest.readers.cda.times import has_ended, stated_start
 from consilium.ingest.readers.converted import Json
 
+SUBSTANCES_MAX: Final = 5
+"""The limit on the substances in one allergy entry, each of which gets a copy of the entry's reactions."""
+
 _OBSERVED_STATUSES: Final = {
     "55561003": "active",
     "90734009": "active",  # chronic
@@ -76,6 +79,11 @@ _NO_ALLERGY_CODES: Final = frozenset({"160244002", *(code for code, _ in _NO_ALL
 _NONE_KNOWN: Final = re.compile(
     r"\b(?:no known|no active|no (?:\w+ )?allergies|no allerg(?!y to)|none\b|nk[dfm]?a\b)", re.IGNORECASE
 )
+_NO_ENTRIES: Final = re.compile(
+    rf"{_NONE_KNOWN.pattern}|\bno (?:information|data)\b|\bnot (?:available|on file|recorded)\b|^unknown\W*$",
+    re.IGNORECASE,
+)
+_REMARK_CHARS_MAX: Final = 80
 _SEVERITIES: Final = {"255604002": "mild", "6736007": "moderate", "24484000": "severe", "399166001": "severe"}
 _CRITICALITIES: Final = {"CRITL": "low", "CRITH": "high", "CRITU": "unable-to-assess"}
 _REACTION: Final = templates(ccda="9", ccd="54")
@@ -139,10 +147,27 @@ def problem(builder: Builder, node: Node, concern: Node, category: str) -> Json:
     return builder.add(resource, code.get("coding") or code, onset)
 
 
-def allergy(builder: Builder, node: Node, concern: Node) -> Json:
-    """Add an AllergyIntolerance and return a Reference to it."""
+def allergies(builder: Builder, node: Node, concern: Node) -> list[Json]:
+    """Add an AllergyIntolerance for each substance that an entry names, and return References to them."""
     statements.require_event(node)
-    entry_text, code = text(node.child("text")), _substance(node)
+    agents = [
+        participant for participant in node.children("participant") if participant.peek("typeCode") == "CSM"
+    ]
+    if len(agents) > SUBSTANCES_MAX:
+        raise NotConvertedError(f"it names more than {SUBSTANCES_MAX} substances")
+    substances = [product_concept(agent.child("participantRole/playingEntity")) for agent in agents]
+    return [_allergy(builder, node, concern, code) for code in list(filter(None, substances)) or [{}]]
+
+
+def may_name_allergy(section_text: str) -> bool:
+    """Return whether the text of an allergy section may say more than that none is known."""
+    return bool(section_text) and not (
+        len(section_text) <= _REMARK_CHARS_MAX and _NO_ENTRIES.search(section_text)
+    )
+
+
+def _allergy(builder: Builder, node: Node, concern: Node, code: Json) -> Json:
+    entry_text = text(node.child("text"))
     allergy_type, category = None, None
     for code_node in (node.child("value"), node.child("code")):  # Older templates have the kind in `code`.
         if kind_codes := sorted(codes(code_node) & _ALLERGY_KINDS.keys()):
@@ -214,16 +239,6 @@ def _qualified_verification(value: Node) -> str | None:
             verification = _FINDING_CONTEXTS.get(code, verification)
             statements.approximate(qualifier)
     return verification
-
-
-def _substance(node: Node) -> Json:
-    agents = [
-        participant for participant in node.children("participant") if participant.peek("typeCode") == "CSM"
-    ]
-    if len(agents) > 1:
-        raise NotConvertedError("it names several substances")
-    entity = agents[0].child("participantRole/playingEntity") if agents else node.child("absent")
-    return product_concept(entity)
 
 
 def _reactions(builder: Builder, node: Node) -> tuple[list[Json], str]:

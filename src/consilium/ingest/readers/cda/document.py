@@ -6,22 +6,23 @@ import base64
 import binascii
 import hashlib
 import uuid
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import tzinfo
 from typing import Final, NamedTuple
 
-from consilium.ingest.readers.cda import activities, concepts
+from consilium.ingest.readers.cda import activities, concepts, concerns
 from consilium.ingest.readers.cda.builder import Builder, NotConvertedError
 from consilium.ingest.readers.cda.elements import Node, Source, collapsed
 from consilium.ingest.readers.cda.entries import convert_section
 from consilium.ingest.readers.cda.leftovers import leftovers
 from consilium.ingest.readers.cda.narrative import narrative
-from consilium.ingest.readers.cda.patient import patient
+from consilium.ingest.readers.cda.patient import patient, reported_death
+from consilium.ingest.readers.cda.significance import ALLERGIES
 from consilium.ingest.readers.cda.times import Times, stated_start
 from consilium.ingest.readers.converted import Json, document_namespace
-from consilium.ingest.readers.marking import marked
+from consilium.ingest.readers.marking import flags, marked
 from consilium.ingest.readers.reader import Resource
-from consilium.ingest.readers.unconverted import Unconverted
+from consilium.ingest.readers.unconverted import Quotation, Unconverted
 from consilium.ledger.errors import Refused
 
 _CUSTODIAN: Final = "custodian/assignedCustodian/representedCustodianOrganization/name"
@@ -57,7 +58,7 @@ def convert(document_xml: bytes, labels: Sequence[Json], local_zone: tzinfo | No
         root.child("component").explain("the document has no patient")
         return Conversion([], leftovers(source, {}).unconverted)
     try:
-        builder.patient = builder.add(patient(role, times))
+        builder.patient = builder.add(patient(role, times), extra=reported_death(root, times))
     except NotConvertedError as error:
         raise Refused("bundle.invalid_resource", f"/ClinicalDocument/recordTarget: {error}") from None
     visit = root.child("componentOf/encompassingEncounter")
@@ -75,12 +76,25 @@ def convert(document_xml: bytes, labels: Sequence[Json], local_zone: tzinfo | No
             _unstructured(builder, root, body.child("text"))
     else:
         _composition(builder, root, sections)
-    unconverted, quotations = leftovers(source, builder.produced)
+    unconverted, quotations, lost_entries = leftovers(source, builder.produced)
+    for flag, flag_quotations in flags([*_narrated_allergies(sections), *lost_entries]):
+        quotations[len(builder.resources)] = flag_quotations
+        builder.add(flag | {"subject": builder.patient}, [quotation.text for quotation in flag_quotations])
     resources = [
         marked(converted, quotations.get(position, ()))
         for position, converted in enumerate(builder.resources)
     ]
     return Conversion(resources, unconverted)
+
+
+def _narrated_allergies(sections: Sequence[_Section]) -> Iterator[tuple[str, Quotation]]:
+    """Yield the text of each allergy section that has no entries, unless it names no allergy."""
+    for node, _, subsections in sections:
+        has_structure = subsections or node.child("entry") or node.child("subject") or node.peek("nullFlavor")
+        if node.child("code").peek("code") == ALLERGIES and not has_structure:
+            section_text = node.child("text").peek_text()
+            if concerns.may_name_allergy(section_text):
+                yield "Allergy", Quotation(section_text)
 
 
 def _namespace(role: Node, document_xml: bytes) -> uuid.UUID:

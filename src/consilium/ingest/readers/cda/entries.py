@@ -15,13 +15,9 @@ from consilium.ingest.readers.cda.concepts import codes, text
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.statements import INTENTS, STATEMENTS, inner_statements, templates
 from consilium.ingest.readers.converted import Json
-from consilium.ingest.readers.order_kinds import OrderKind, kind_of_order
 
 WRAPPED_MAX: Final = 100
 """The limit on the statements in one concern or list, each of which is compared with the others."""
-TRANSLATIONS_MAX: Final = 10
-NAME_CHARS_MAX: Final = 200
-"""Each result of a panel searches this much of the panel's codes and names for the kind of study."""
 
 _SECTIONS: Final = {
     "problem": ("11450-4", "11348-0"),
@@ -138,6 +134,8 @@ def _convert(builder: Builder, node: Node, suggested_kind: str | None, parent: N
             )
             raise (NotConvertedError if has_findings else NarrativeOnlyError)(_ONLY_TEXT)
         return _wrapped(builder, node, suggested_kind)
+    if entry_kind == "allergy" or (entry_kind == "problem" and suggested_kind == "allergy"):
+        return concerns.allergies(builder, node, parent if parent.name == "act" else parent.child("absent"))
     return [_observation(builder, node, entry_kind, suggested_kind, parent)]
 
 
@@ -166,8 +164,6 @@ def _observation(
     builder: Builder, node: Node, entry_kind: str | None, suggested_kind: str | None, parent: Node
 ) -> Json:
     concern = parent if parent.name == "act" else parent.child("absent")
-    if entry_kind == "allergy" or (entry_kind == "problem" and suggested_kind == "allergy"):
-        return concerns.allergy(builder, node, concern)
     # A problem list can also hold other observations, whose code says what they measure.
     is_problem = (
         concern or node.templates & _BY_TEMPLATE["problem"] or codes(node.child("code")) <= _PROBLEM_TYPES
@@ -176,20 +172,7 @@ def _observation(
         category = "encounter-diagnosis" if suggested_kind == "diagnosis" else "problem-list-item"
         return concerns.problem(builder, node, concern, category)
     organizer = parent if parent.name == "organizer" else parent.child("absent")
-    if entry_kind == "laboratory" and (
-        study_kind := _study_kind(organizer) or _study_kind(node, by_name=False)
-    ):
-        return results.observation(
-            builder, node, None if study_kind == "pathology" else study_kind, organizer
-        )
     return results.observation(builder, node, entry_kind if entry_kind in _CATEGORIES else None, organizer)
-
-
-def _study_kind(node: Node, *, by_name: bool = True) -> OrderKind | None:
-    """Return the kind of a result that comes from imaging, pathology or a functional test, and not a laboratory."""
-    code_nodes = [node.child("code"), *node.children("code/translation")[:TRANSLATIONS_MAX]]
-    names = [code.peek("displayName")[:NAME_CHARS_MAX] for code in code_nodes] if by_name else []
-    return kind_of_order(((code.peek("code"), code.peek("codeSystem")) for code in code_nodes), names)
 
 
 def _wrapped(builder: Builder, node: Node, suggested_kind: str | None) -> list[Json]:

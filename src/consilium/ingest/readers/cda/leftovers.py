@@ -16,7 +16,7 @@ from consilium.ingest.readers.cda import significance
 from consilium.ingest.readers.cda.builder import Produced
 from consilium.ingest.readers.cda.elements import TEXT, Node, Source, collapsed, local_name
 from consilium.ingest.readers.cda.statements import STATEMENTS
-from consilium.ingest.readers.marking import QUOTED_CHARS_MAX
+from consilium.ingest.readers.marking import LOST_ENTRIES_MAX, QUOTED_CHARS_MAX, UNQUOTED
 from consilium.ingest.readers.unconverted import Aspect, Harm, Quotation, Unconverted
 
 SEPARATE_SIBLINGS_MAX: Final = 1_000
@@ -41,10 +41,14 @@ _RELATIONSHIPS: Final = frozenset({"entry", "entryRelationship", "component"})
 
 
 class Leftovers(NamedTuple):
-    """A document's unused content, and the clinical part of it by the position of the resource that it belongs to."""
+    """A document's unused content, and the clinical part of it by the position of the resource that it belongs to.
+
+    `lost_entries` has the topic and the quotation of each clinical entry that belongs to no resource.
+    """
 
     unconverted: list[Unconverted]
     quotations: dict[int, list[Quotation]]
+    lost_entries: list[tuple[str, Quotation]]
 
 
 class _Context(NamedTuple):
@@ -54,6 +58,8 @@ class _Context(NamedTuple):
     is_clinical: bool | None = None
     harm: Harm = Harm.MEDIUM
     records: Produced | None = None
+    topic: str = ""
+    prefix: str = ""
     affects: Aspect = Aspect.NONE
     is_own_part: bool = False
     """Whether the element belongs to the statement of `records`, and not to another statement inside it."""
@@ -70,7 +76,7 @@ class _Walk:
     """Collects the unused content of one document."""
 
     def __init__(self, source: Source, produced: Mapping[Element | None, Produced]) -> None:
-        self.result = Leftovers([], {})
+        self.result = Leftovers([], {}, [])
         self._source = source
         self._produced = produced
         self._touched = {element for element, _ in source.used} | set(source.reasons)
@@ -118,8 +124,13 @@ class _Walk:
 
     def _child_context(self, element: Element, child: Element, context: _Context) -> _Context:
         name = local_name(child.tag)
+        if name == "effectiveTime" and child.get("operator") == "E":
+            context = context._replace(prefix="Except at these times: ")
         if name == "section":
-            return context._replace(harm=significance.section_harm(self._source, child))
+            return context._replace(
+                harm=significance.section_harm(self._source, child),
+                topic=significance.section_topic(self._source, child),
+            )
         if name in ("entry", "nonXMLBody"):
             return context._replace(is_clinical=True)
         if not context.is_clinical or local_name(element.tag) == "entry":
@@ -134,15 +145,37 @@ class _Walk:
         """Add one item. `element` is given if the item includes all of it."""
         is_clinical = bool(context.is_clinical)
         self.result.unconverted.append(Unconverted(path, text, context.reason, is_clinical, context.harm))
-        if not is_clinical or context.records is None:
+        if not is_clinical:
             return
-        quotation = self._quotation(element, text, context.affects)
-        for position in context.records.resources if context.is_own_part else context.records.own_resources:
+        records = context.records or Produced(range(0), [])
+        positions = records.resources if context.is_own_part else records.own_resources
+        if not positions:
+            self._add_lost_entry(element, text, context)
+            return
+        quotation = self._quotation(element, context.prefix + text, context.affects)
+        for position in positions:
             quotations = self.result.quotations.setdefault(position, [])
             if len(quotations) < QUOTATIONS_MAX:
                 quotations.append(quotation)
             elif quotation.affects not in quotations[-1].affects:
                 quotations[-1] = replace(quotations[-1], affects=quotations[-1].affects | quotation.affects)
+
+    def _add_lost_entry(self, element: Element | None, text: str, context: _Context) -> None:
+        name = "" if element is None else local_name(element.tag)
+        is_full = len(self.result.lost_entries) >= LOST_ENTRIES_MAX
+        if (
+            name not in STATEMENTS | _RELATIONSHIPS
+            or not context.topic
+            or context.harm is Harm.LOW
+            or is_full
+        ):
+            return
+        quotation = self._quotation(element, text, Aspect.NONE)
+        if name == "act" and context.harm is not Harm.HIGH and Node(self._source, element).child("text"):
+            # An act can hold a whole note, which must stay as restricted as its document.
+            quotation = replace(quotation, text=UNQUOTED)
+        quotation = replace(quotation, text=f"{quotation.text} ({context.reason})")
+        self.result.lost_entries.append((context.topic, quotation))
 
     def _quotation(self, element: Element | None, text: str, affects: Aspect) -> Quotation:
         """Return an item as its record quotes it: with the narrative that it references, and without ids."""

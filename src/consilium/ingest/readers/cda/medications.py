@@ -10,7 +10,7 @@ from consilium.ingest.readers.cda.concepts import codes, concept, identifiers, p
 from consilium.ingest.readers.cda.dosage import dosage, instructions
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.regimens import regimen
-from consilium.ingest.readers.cda.schedules import span
+from consilium.ingest.readers.cda.schedules import identifying_timing, span
 from consilium.ingest.readers.cda.statements import INTENTS, REQUEST_STATUSES, related, take_frame, templates
 from consilium.ingest.readers.cda.times import has_ended, stated_start
 from consilium.ingest.readers.converted import Json
@@ -58,6 +58,7 @@ def medication(builder: Builder, node: Node) -> Json:
     mood, is_negated = node.take("moodCode") or "EVN", statements.is_negated(node)
     dosage_fields, effective_time = dosage(node, product.get("text", ""), builder.times), span(node)
     course = regimen(node, dosage_fields, product.get("text", ""), builder.times, is_dated=mood != "EVN")
+    identifying_dosage = dosage_fields | {"timing": identifying_timing(node)}
     supplies = [
         supply
         for supply in statements.inner_statements(node)
@@ -81,7 +82,7 @@ def medication(builder: Builder, node: Node) -> Json:
             **builder.times.choice("effective", effective_time),
             "dateAsserted": builder.times.point(author.child("time")),
             "informationSource": party(author.child("assignedAuthor")),
-            "dosage": [dosage_fields],
+            "dosage": [identifying_dosage],
         }
         if effective_time.child("low") or len(course.dosages) > 1:
             resource["effectivePeriod"] = course.period
@@ -94,7 +95,6 @@ def medication(builder: Builder, node: Node) -> Json:
                     is_clinical=False,
                 )
     elif mood in INTENTS:
-        dosage_fields["timing"]["repeat"]["boundsPeriod"] = builder.times.period(effective_time)
         author = author or (orders[0].child("author") if orders else author)
         resource = {
             "resourceType": "MedicationRequest",
@@ -104,7 +104,7 @@ def medication(builder: Builder, node: Node) -> Json:
             **common_fields,
             "authoredOn": builder.times.point(author.child("time")),
             "requester": party(author.child("assignedAuthor")),
-            "dosageInstruction": [dosage_fields],
+            "dosageInstruction": [identifying_dosage],
         }
         if orders and _is_same_product(orders[0], node):
             order = orders[0]

@@ -8,6 +8,7 @@ from typing import Final
 from consilium.formats.fhir.languages import language_tag
 from consilium.ingest.readers.cda.concepts import HL7, coded, concept, human_name, identifiers
 from consilium.ingest.readers.cda.elements import Node
+from consilium.ingest.readers.cda.statements import templates
 from consilium.ingest.readers.cda.times import Times
 from consilium.ingest.readers.converted import Json
 
@@ -17,6 +18,9 @@ _NATIONAL: Final = re.compile(
 )
 """Matches identifier systems of states and insurers, which are never medical record numbers."""
 _NAME: Final = re.compile(r"[\w.-]+", re.ASCII)
+_DECEASED: Final = templates(ccda="79")
+_DEAD: Final = "419099009"
+_FAMILY_HISTORY: Final = "10157-6"
 _SSN: Final = "http://hl7.org/fhir/sid/us-ssn"
 _GENDERS: Final = {"F": "female", "M": "male", "UN": "other"}
 _USES: Final = {
@@ -60,6 +64,27 @@ def patient(role: Node, times: Times) -> Json:
         ],
         "managingOrganization": {"display": role.child("providerOrganization/name").take_text()},
     }
+
+
+def reported_death(root: Node, times: Times) -> Json:
+    """Return the `deceased[x]` that a Deceased Observation in the body gives, unless the header states one."""
+    person = root.child("recordTarget/patientRole/patient")
+    if person.child("deceasedInd").peek("value") or person.child("deceasedTime").peek("value"):
+        return {}
+    for section in root.children("component/structuredBody/component/section"):
+        if section.child("subject") or section.child("code").peek("code") == _FAMILY_HISTORY:
+            continue
+        for node in section.children("entry/observation"):
+            is_fact = (
+                node.peek("moodCode") == "EVN"
+                and node.child("statusCode").peek("code") == "completed"
+                and node.peek("negationInd") != "true"
+                and not (node.child("subject") or node.peek("nullFlavor"))
+            )
+            if node.templates & _DECEASED and is_fact and node.child("value").peek("code") == _DEAD:
+                death_time = times.start(node.child("effectiveTime"))
+                return {"deceasedDateTime": death_time} if death_time else {"deceasedBoolean": True}
+    return {}
 
 
 def _numbers(role: Node) -> list[Json]:

@@ -24,7 +24,11 @@ from consilium.ingest.readers.cda.concepts import (
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.times import stated_start
 from consilium.ingest.readers.converted import Json
-from consilium.ingest.readers.order_kinds import kind_of_order
+from consilium.ingest.readers.order_kinds import OrderKind, kind_of_order
+
+TRANSLATIONS_MAX: Final = 10
+NAME_CHARS_MAX: Final = 200
+"""Each result of a panel searches this much of the panel's codes and names for the kind of study."""
 
 _STATUSES: Final = {
     "completed": "final",
@@ -82,7 +86,35 @@ def observation(builder: Builder, node: Node, category: str | None, organizer: N
     resource["note"] += statements.details(node)
     # If an observation has neither an id nor a value, only its text tells it from others.
     identifying_text = entry_text if is_empty and not resource["identifier"] else None
-    return builder.add(resource, code.get("coding") or code, stated_start(time_node), identifying_text)
+    converted_fields = {name: resource[name] for name in ("category", "referenceRange")}
+    if not resource["identifier"]:
+        resource |= _identifying_fields(node, category, resource["referenceRange"])
+    return builder.add(
+        resource,
+        code.get("coding") or code,
+        stated_start(time_node),
+        identifying_text,
+        extra=converted_fields,
+    )
+
+
+def _identifying_fields(node: Node, category: str | None, ranges: Sequence[Json]) -> Json:
+    """Return the category and ranges that the id of an observation without identifiers depends on.
+
+    Stored records are named after these values, so they must not change when the conversion improves.
+    """
+    identifying_ranges = []
+    for range_node, converted in zip(node.children("referenceRange/observationRange"), ranges, strict=True):
+        value = range_node.child("value")
+        limits = quantities.exclusive_bounds(value) if value.type.startswith("IVL") else text(value)
+        range_text = "; ".join(dict.fromkeys(filter(None, (text(range_node.child("text")), limits))))
+        identifying_ranges.append(
+            converted | {"text": range_text} if range_text or quantities.bounds(value) else {}
+        )
+    return {
+        "category": [coded(f"{HL7}observation-category", category)],
+        "referenceRange": identifying_ranges,
+    }
 
 
 def report(builder: Builder, node: Node, results: Sequence[Json]) -> Json:
@@ -107,13 +139,15 @@ def _category(category: str | None, node: Node, organizer: Node) -> str | None:
     """Return an observation's category. A results section also holds imaging, pathology and functional tests."""
     if category != "laboratory":
         return category
-    code = organizer.child("code") if organizer.child("code").peek("code") else node.child("code")
-    codings = [code, *code.children("translation")]
-    order_kind = kind_of_order(
-        [(coding.peek("code"), coding.peek("codeSystem")) for coding in codings],
-        [coding.peek("displayName") for coding in codings],
-    )
+    order_kind = _study_kind(organizer) or _study_kind(node, by_name=not organizer.child("code").peek("code"))
     return None if order_kind == "pathology" else order_kind or category
+
+
+def _study_kind(node: Node, *, by_name: bool = True) -> OrderKind | None:
+    """Return the kind of a result that comes from imaging, pathology or a functional test, and not a laboratory."""
+    code_nodes = [node.child("code"), *node.children("code/translation")[:TRANSLATIONS_MAX]]
+    names = [code.peek("displayName")[:NAME_CHARS_MAX] for code in code_nodes] if by_name else []
+    return kind_of_order(((code.peek("code"), code.peek("codeSystem")) for code in code_nodes), names)
 
 
 def _values(builder: Builder, node: Node) -> list[Json]:

@@ -53,6 +53,22 @@ def timing(node: Node, times: Times) -> Json:
     return {"repeat": repeat, "code": _times_a_day(time_nodes)}
 
 
+def identifying_timing(node: Node) -> Json:
+    """Return the part of a Timing that the id of an entry without identifiers depends on: its first event and period.
+
+    Stored records are named after this value, so it must not change when the conversion improves.
+    """
+    used_count, time_nodes = len(node.source.used), _included(node)
+    repeat: Json = {}
+    for time_node in time_nodes:
+        if (event_code := time_node.child("event").peek("code")) in _EVENTS:
+            repeat.setdefault("when", [event_code])
+        if "period" not in repeat:
+            repeat |= _period(time_node.child("period"))
+    node.source.forget_since(used_count)
+    return {"repeat": repeat, "code": _times_a_day(time_nodes)}
+
+
 def duration(interval: Node) -> Json:
     """Return the width of an interval as a Duration, if its unit is one of time."""
     width = interval.child("width")

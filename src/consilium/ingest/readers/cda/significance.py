@@ -14,6 +14,8 @@ from consilium.ingest.readers.cda.elements import Source, local_name
 from consilium.ingest.readers.cda.statements import STATEMENTS
 from consilium.ingest.readers.unconverted import Aspect, Harm
 
+ALLERGIES: Final = "48765-2"
+"""The code of the section that lists allergies."""
 _ADMINISTRATIVE: Final = frozenset(
     {
         *(
@@ -73,6 +75,15 @@ _SECTION_HARMS: Final = {
     # Encounters, family and social history, goals and payers
     **dict.fromkeys(("46240-8", "10157-6", "29762-2", "61146-7", "48768-6"), Harm.LOW),
 }
+_SECTION_TOPICS: Final = {
+    ALLERGIES: "Allergy",
+    **dict.fromkeys(("10160-0", "10183-2", "75311-1", "29549-3", "42346-7"), "Medication"),
+    **dict.fromkeys(("30954-2", "19146-0"), "Result"),
+    "42348-3": "Advance directive",
+    "11450-4": "Problem",
+    "11369-6": "Vaccination",
+    "46264-8": "Device",
+}
 
 
 def is_administrative(source: Source, element: Element) -> bool:
@@ -87,7 +98,7 @@ def is_administrative(source: Source, element: Element) -> bool:
         target = element.get("value", "")
         is_external = not target.startswith("#") and ("." in target or ":" in target)
         return not (is_external or source.has_narrative(target))
-    return name in _ADMINISTRATIVE and element.get("typeCode") not in ("CSM", "DEV")
+    return name in _ADMINISTRATIVE and element.get("typeCode") not in ("CSM", "DEV", "PRD")
 
 
 def is_placeholder(source: Source, element: Element, *, is_null: bool = False) -> bool:
@@ -140,8 +151,16 @@ def affected(statement: Element, part: Element) -> Aspect:
 
 def section_harm(source: Source, section: Element) -> Harm:
     """Return the rank of a section's unconverted entries."""
-    section_codes = (code.get("code", "") for code in source.children(section, "code"))
-    return _SECTION_HARMS.get(next(section_codes, ""), Harm.MEDIUM)
+    return _SECTION_HARMS.get(_section_code(source, section), Harm.MEDIUM)
+
+
+def section_topic(source: Source, section: Element) -> str:
+    """Return the name of a section's entries, for the title of a Flag."""
+    return _SECTION_TOPICS.get(_section_code(source, section), "Entry")
+
+
+def _section_code(source: Source, section: Element) -> str:
+    return next((code.get("code", "") for code in source.children(section, "code")), "")
 
 
 def _has_code(element: Element, name: str, codes: set[str] | frozenset[str]) -> bool:

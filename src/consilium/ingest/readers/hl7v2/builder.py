@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -15,11 +16,12 @@ from consilium.ingest.readers.hl7v2.drafts import Draft
 from consilium.ingest.readers.hl7v2.identity import ResourceKey
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
 from consilium.ingest.readers.hl7v2.record_sources import RecordSources
+from consilium.ingest.readers.hl7v2.significance import TOPICS
 from consilium.ingest.readers.hl7v2.syntax.datatypes import identifier, without_empty
 from consilium.ingest.readers.hl7v2.syntax.parser import malformed
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 from consilium.ingest.readers.hl7v2.versions import resource_version
-from consilium.ingest.readers.marking import marked
+from consilium.ingest.readers.marking import flags, marked
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import check
 
@@ -96,6 +98,21 @@ class ResourceBuilder:
             _count_output(built_resource.raw, draft.sources[0])
             draft.reference = built_resource.full_url
             yield built_resource
+        if self._message.is_converted:
+            yield from self._flags()
+
+    def _flags(self) -> Iterator[Resource]:
+        """Yield the Flags for the facts that have no record. A repeated fact has the same Flag."""
+        entries = self._sources.lost_entries()
+        if not entries:
+            return
+        # The label of any order or result may cover a lost segment.
+        labels = confidentiality.of_segments(self._message.segments)
+        for flag, quotations in flags([(TOPICS[segment.name], quotation) for segment, quotation in entries]):
+            digest = hashlib.sha256(repr([quotation.text for quotation in quotations]).encode()).hexdigest()
+            built_flag = self._resource(Draft(flag, ResourceKey(("unconverted", digest)), [], labels))
+            if not isinstance(built_flag, str):
+                yield marked(built_flag, quotations)
 
     def _resource(self, draft: Draft) -> Resource | str:
         """Return a draft's resource, or the reason why it has none."""

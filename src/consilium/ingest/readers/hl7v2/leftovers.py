@@ -14,6 +14,11 @@ from consilium.ingest.readers.unconverted import Quotation, Unconverted
 FIELDS_LISTED_MAX: Final = 2_000
 """After this many entries, each further segment with unconverted content is listed once, as a whole."""
 
+_CONTENT_FIELDS: Final = {
+    **dict.fromkeys(("AL1", "IAM"), (3, 4, 5)),
+    **dict.fromkeys(("DG1", "PRB", "PR1"), (3, 4)),
+    **dict.fromkeys(("OBX", "RXA"), (5,)),
+}
 _NO_ELEMENT: Final = "it has no mapping to FHIR, or its value does not fit the mapping"
 _NO_RESOURCE: Final = "the segment has no mapping to FHIR in this message, or lacks a required field"
 
@@ -44,6 +49,21 @@ def quotations(segments: Iterable[Segment], header: Segment) -> list[Quotation]:
         for leftover, is_clinical in _leftovers(segment, header)
         if is_clinical
     ]
+
+
+def lost_entries(segments: Iterable[Segment], header: Segment) -> Iterator[tuple[Segment, Quotation]]:
+    """Yield each segment that states a fact and was not converted at all, with its quotation."""
+    for segment in segments:
+        if segment.name in significance.TOPICS and not _is_converted(segment):
+            for leftover, is_clinical in _leftovers(segment, header):
+                if is_clinical and _states_something(segment):
+                    yield segment, _quotation(segment, leftover)
+
+
+def _states_something(segment: Segment) -> bool:
+    """Return whether a segment has more than a frame, such as the type and date of an empty diagnosis."""
+    fields = _CONTENT_FIELDS.get(segment.name, range(1, len(segment) + 1))
+    return any(segment.has_content(segment.source(field)) for field in fields)
 
 
 def _is_converted(segment: Segment) -> bool:

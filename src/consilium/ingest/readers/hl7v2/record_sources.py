@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cached_property
+from itertools import islice
 from typing import Final
 
 from consilium.formats.fhir.values import parts
@@ -13,6 +14,7 @@ from consilium.ingest.readers.hl7v2.messages import ParsedMessage
 from consilium.ingest.readers.hl7v2.syntax import groups
 from consilium.ingest.readers.hl7v2.syntax.groups import Order
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
+from consilium.ingest.readers.marking import LOST_ENTRIES_MAX
 from consilium.ingest.readers.unconverted import Quotation
 
 _REQUESTS: Final = ("MedicationRequest", "ServiceRequest")
@@ -25,6 +27,7 @@ class RecordSources:
     def __init__(self, message: ParsedMessage) -> None:
         self._message = message
         self._of_specimens: dict[str, list[Quotation]] = {}
+        self._quoted_segments: set[Segment] = set()
 
     def quotations(self, fields: Json, url: str, sources: Sequence[Segment]) -> list[Quotation]:
         """Return what a record lacks, once its mapping has run. A result also lacks what its specimen lacks."""
@@ -39,11 +42,17 @@ class RecordSources:
             segments |= dict.fromkeys(self._rest_of_order(resource_type, sources))
             for segment in segments:
                 segment.is_of_order = True
+        self._quoted_segments.update(segments)
         specimen_urls = (reference["reference"] for reference in parts(fields.get("specimen")))
         return [
             *leftovers.quotations(segments, header),
             *(quotation for specimen_url in specimen_urls for quotation in self._of_specimens[specimen_url]),
         ]
+
+    def lost_entries(self) -> list[tuple[Segment, Quotation]]:
+        """Return the facts that no record has or quotes. Call this after all of the message's records are built."""
+        segments = (segment for segment in self._message.segments if segment not in self._quoted_segments)
+        return list(islice(leftovers.lost_entries(segments, self._message.header), LOST_ENTRIES_MAX))
 
     def _rest_of_order(self, resource_type: str, sources: Sequence[Segment]) -> list[Segment]:
         """Return the segments of a record's order that have no record of their own."""

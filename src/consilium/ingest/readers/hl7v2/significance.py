@@ -102,6 +102,16 @@ _TIMING_FIELDS: Final = frozenset({("RXE", 1), ("ORC", 7), ("OBR", 27), ("TQ1", 
 """The fields in which every component is clinical. Elsewhere, an unused component is a detail of a code or name."""
 _HIGH_HARM: Final = ("AL1", "IA", "RX", "TQ", "ORC", "OBX", "OBR", "PDA", "PID")
 _LOW_HARM: Final = ("SCH", "AI", "PV1", "RF1", "RQD")
+TOPICS: Final = {
+    **dict.fromkeys(("AL1", "IAM"), "Allergy"),
+    **dict.fromkeys(("RXO", "RXE", "RXD", "RXG", "RXA"), "Medication or vaccination"),
+    **dict.fromkeys(("DG1", "PRB"), "Problem"),
+    **dict.fromkeys(("ODS", "ODT"), "Diet order"),
+    "OBX": "Result",
+    "PR1": "Procedure",
+    "PDA": "Death report",
+}
+"""The segments that state a fact of their own. If no record has or quotes one, a Flag with this topic does."""
 _DAY_DIGITS: Final = 8
 
 

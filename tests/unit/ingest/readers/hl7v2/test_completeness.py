@@ -51,6 +51,7 @@ def unmarked(monkeypatch):
     monkeypatch.setattr(
         "consilium.ingest.readers.hl7v2.builder.marked", lambda resource, quotations: resource
     )
+    monkeypatch.setattr("consilium.ingest.readers.hl7v2.builder.flags", lambda entries: ())
 
 
 def assert_faithful(raw: bytes) -> Converted:
