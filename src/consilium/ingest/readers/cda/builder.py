@@ -33,6 +33,10 @@ class NarrativeOnlyError(NotConvertedError):
     """An entry is not converted and needs no review, because it states no fact about the patient's health."""
 
 
+class Supplement(dict[str, Any]):
+    """A member of a list that does not affect its resource's id, because earlier releases did not convert it."""
+
+
 class Produced(NamedTuple):
     """The positions of the resources that came from an element, and of those that came from no element inside it."""
 
@@ -75,8 +79,9 @@ class Builder:
         identifiers, the id also comes from the content that a change of status leaves alone. The members in `extra`
         replace those of `fields` and do not affect the id.
         """
+        identifying_fields = _pruned(fields.get("identifier")) or _pruned(_without_changing_fields(fields))
         resource_type, fields = fields["resourceType"], _pruned(fields)
-        key = (fields.get("identifier") or _pruned(_without_changing_fields(fields)), _pruned(list(identity)))
+        key = (identifying_fields, _pruned(list(identity)))
         name = f"{resource_type} {msgspec.json.encode(key).decode()}"
         first_urn = resource_urn(self._namespace, name, 1)
         self._repeats[first_urn] += 1
@@ -123,8 +128,10 @@ class Builder:
 
 def _without_changing_fields(value: Any) -> Any:
     """Remove the fields that may differ between two exports of the same entry."""
+    if isinstance(value, list):
+        return [_without_changing_fields(member) for member in value if not isinstance(member, Supplement)]
     if not isinstance(value, dict):
-        return [_without_changing_fields(member) for member in value] if isinstance(value, list) else value
+        return value
     return {
         name: _without_changing_fields(member)
         for name, member in value.items()

@@ -8,6 +8,7 @@ from __future__ import annotations
 from datetime import date
 from typing import Final
 
+from consilium.formats.dates import parse_day
 from consilium.ingest.readers.cda import quantities
 from consilium.ingest.readers.cda.concepts import HL7, coded
 from consilium.ingest.readers.cda.elements import Node
@@ -133,7 +134,7 @@ def _day(node: Node) -> date | None:
     """Return a date that has no time of day other than midnight."""
     value = node.peek("value").replace("-", "+").partition("+")[0]
     try:
-        return None if value[8:].strip("0.") or not value[:8].isdigit() else date.fromisoformat(value[:8])
+        return None if value[8:].strip("0.") or not value[:8].isdigit() else parse_day(value[:8])
     except ValueError:
         return None
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from consilium.ingest.readers.cda.builder import NotConvertedError
+from consilium.ingest.readers.cda.builder import NotConvertedError, Supplement
 from consilium.ingest.readers.cda.concepts import codes, concept, is_context, text
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.converted import Json
@@ -207,6 +207,6 @@ def reasons(node: Node) -> list[Json]:
             indication.child("text").explain("the record has the indication's name", is_clinical=False)
             concepts.append(reason)
         else:
-            concepts += [concept(indication.child("code")), {"text": text(indication.child("text"))}]
+            concepts += [concept(indication.child("code")), Supplement(text=text(indication.child("text")))]
         indication.child("effectiveTime").explain("these are the dates of the indication", is_clinical=False)
     return concepts
