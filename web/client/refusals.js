@@ -425,6 +425,7 @@ export default {
   "emergency.unknown": ["No emergency has this id.", "Compare the id with the one in the emergency's event."],
   "ending.candidate": ["The members approved a validator of this institution, but it has not joined yet and the approval expires soon.", "Start its node, which joins automatically once it has caught up. If the approval has expired, propose it again."],
   "ending.credential": ["A credential of the institution or a staff member expires soon. Operations that need it will then be rejected: for example, break-glass access needs a valid licence.", "Ask its issuer for a new one before it expires (`consilium credentials issue`)."],
+  "ending.erasure": ["A guardian has asked to erase records that this institution wrote or holds.", "Tell the privacy officer. `consilium erasure pending` shows the request, and `consilium erasure contest` stops it."],
   "ending.proposal": ["A governance proposal of this institution expires soon and does not have enough approvals.", "Remind the other members. `consilium governance list` shows who has voted."],
   "ending.vote": ["A governance proposal expires soon, and this institution has not voted on it.", "Vote with `consilium governance vote`, adding `--reject` if you are against it."],
   "erasure.attested_already": ["The institution has already attested to this erasure.", "No action is needed, because one attestation is enough."],
