@@ -18,12 +18,14 @@ import pytest_asyncio
 from msgspec.structs import replace
 from playwright.async_api import expect
 
+from consilium import sdk
 from consilium.applications.prescription import client
 from consilium.applications.prescription.formats import orders
 from consilium.applications.prescription.model.document import Text
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
 from consilium.client.operations.identity import sessions
 from consilium.client.wallet import Wallet
+from consilium.contracts.api import classes
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -248,6 +250,53 @@ async def test_only_a_patient_who_agrees_gets_chart_entries(town: Any) -> None:
         lambda: chart(town.ehr, grace, "MedicationRequest", 1), lambda found: found[0]["status"] != "active"
     )
     assert [one["status"] for one in statuses] == ["stopped"]
+
+
+async def test_a_pharmacist_sees_no_prescription_in_a_category_that_the_patient_denied(town: Any) -> None:
+    wallet = Wallet.create("Rosalind", "patient")
+    await sdk.records.enrol(town.session, "patient", wallet)
+    wallet = await sdk.records.open_compartments(
+        town.cluster.session(0, wallet), wallet, town.session.identity, lambda _: None
+    )
+    patient, until_ms = town.cluster.session(0, wallet), town.session.clock_ms + DAY_MS
+    pharmacist = await town.pharmacy.person("sam", "prescription.pharmacist")
+    await client.accredit(town.cluster.session(2), pharmacist.wallet.identity, "dispense", until_ms)
+    tokens = []
+    for medicine in ("Amoxicillin 500 mg", "Dolutegravir 50 mg for HIV"):
+        request = order(wallet.identity, town.session.clock_ms, medicationCodeableConcept={"text": medicine})
+        reply = await town.ehr.post(DRAFT, parameters(request=request))
+        tokens.append(await signed(town, of_type(reply.json, "Task")[0]))
+        accepted = await town.counter.post("/fhir/Task/$accept", parameters(token=tokens[-1]))
+        assert accepted.status == 200, accepted.text
+    actions = "/staff/desk/prescription"
+    assert "Dolutegravir" in (await pharmacist.post(f"{actions}/held", {})).text
+
+    compartments = (await sdk.records.class_map_from(patient, wallet)).entries
+    denied = [entry.compartment for entry in compartments if entry.class_code == classes.HIV]
+    await sdk.consent.grant(
+        patient,
+        pharmacist.wallet.identity,
+        ["TREAT"],
+        not_after_ms=until_ms,
+        compartments=denied,
+        effect="deny",
+    )
+    refused = await LOCAL_POLL.poll(
+        lambda: pharmacist.post(f"{actions}/look", {"slip": tokens[1]}), lambda reply: reply.status != 200
+    )
+    assert refused.status == 403
+    assert (await pharmacist.post(f"{actions}/release", {"slip": tokens[1]})).status == 403
+    assert (await pharmacist.post(DISPENSE, parameters(token=tokens[1]))).status == 403
+    assert (await pharmacist.post(f"{actions}/look", {"slip": tokens[0]})).status == 200
+    held = (await pharmacist.post(f"{actions}/held", {})).text
+    assert ("Amoxicillin" in held, "Dolutegravir" in held) == (True, False)
+    reads = (await sdk.patient_data.staff_reads_of(patient)).items[town.cluster.session(1).identity]
+    assert {read.is_refused for read in reads if read.reader == pharmacist.wallet.identity.hex()} == {
+        False,
+        True,
+    }
+    for token in tokens:
+        assert (await town.counter.post(DISPENSE, parameters(token=token))).status == 200
 
 
 async def test_cancelling_by_token_updates_the_chart(town: Any) -> None:
