@@ -17,7 +17,6 @@ ATTEMPT_LIMIT = re.compile(r"(\b|_)(tries|retries|attempts|again)(\b|_)", re.IGN
 EXCEPTIONS = {
     "The wait blocks a thread, and `Retry` is asynchronous.": (
         "cli/demo/sidecar.py:start",
-        "database/connection.py:_scrub_log",
         "testkit/cluster/processes.py:wait",
     ),
     "Progress resets the count of failures, so no fixed series of attempts describes the loop.": (

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
@@ -29,9 +28,11 @@ from consilium.runtime.threads import Bulkhead
 CALL_TIMEOUT_S: Final = 30.0
 GROUPED_CALLS_MAX: Final = 128
 """The number of grouped calls in one transaction, which bounds how long other writers wait."""
-DATA_SCRUB_TIMEOUT_S: Final = 0.1
-"""How long one attempt to empty the write-ahead log waits for readers. Writers wait with it."""
-DATA_SCRUB_ATTEMPTS: Final = 10
+DATA_SCRUB_TIMEOUT_S: Final = 1.0
+"""How long readers may delay emptying the write-ahead log of deleted rows. Writers wait too, so it is short.
+
+After a longer read, the next erasure or checkpoint empties the log.
+"""
 LOCK_POLL: Final = Retry(first_s=0.005, max_s=0.1)
 
 _MOVED_TO: Final = IDENTITY.select().with_only_columns(IDENTITY.c.moved_to)
@@ -139,14 +140,7 @@ class Database:
             finally:
                 self._thread.transaction = None
         if transaction.scrubs_log:
-            self._scrub_log()
-
-    def _scrub_log(self) -> None:
-        """Remove deleted rows from the write-ahead log. After a long read, the next erasure or checkpoint does so."""
-        for _ in range(DATA_SCRUB_ATTEMPTS):
-            if self.backend.scrub(DATA_SCRUB_TIMEOUT_S):
-                return
-            time.sleep(DATA_SCRUB_TIMEOUT_S)  # Writers get their turn, and another process's checkpoint ends.
+            self.backend.scrub(DATA_SCRUB_TIMEOUT_S)
 
     async def run(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
         """Run a blocking function in the database's threads.
@@ -281,7 +275,7 @@ class Database:
                 self.keys.destroy(patient_ref)
         self.destroy_retired_keys()
         if not keeps_key:
-            self._scrub_log()
+            self.backend.scrub(DATA_SCRUB_TIMEOUT_S)
         elif not self.backend.scrub(LOCK_TIMEOUT_S):  # The key can decrypt the deleted rows in the log.
             raise Refused("database.locked", f"{self.backend.name}: a reader prevents the rows' destruction")
         return deleted_count
