@@ -16,7 +16,8 @@ from typer.testing import CliRunner
 
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.appkit.cli.output import Report, reporting
-from consilium.cli.consent import access as access_commands, representation
+from consilium.cli.consent import access as access_commands
+from consilium.cli.context import new_wallet
 from consilium.cli.context.nodes import Target
 from consilium.cli.identity import keys
 from consilium.cli.main import app
@@ -66,7 +67,7 @@ def wallet(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Wallet:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv(PASSPHRASE_VARIABLE, "a sentence of words")
     monkeypatch.setattr(Target, "connect", nobody)
-    for module in (keys, representation):
+    for module in (keys, new_wallet):
         monkeypatch.setattr(module, "custodians", no_custodians)
     made = Wallet.create("lee")
     wallets.save(made, Path("lee.wallet"), "a sentence of words")
@@ -151,7 +152,9 @@ def test_a_committed_transaction_is_reported_if_a_custodian_rejects_its_share(
         return wallet, RECEIPT
 
     async def take_over(*_: object, **__: object) -> Any:
-        return SimpleNamespace(wallet=wallet, session=None, committed=RECEIPT)
+        return SimpleNamespace(
+            wallet=SimpleNamespace(compartments=["general"]), session=None, committed=RECEIPT
+        )
 
     async def refuse(*_: object, **__: object) -> None:
         raise Refused("vault.behind")

@@ -14,6 +14,7 @@ from typer.testing import CliRunner
 
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.cli.consent import representation
+from consilium.cli.context import new_wallet
 from consilium.cli.context.nodes import Target
 from consilium.cli.emergency import summaries
 from consilium.cli.identity import keys, sessions
@@ -98,7 +99,7 @@ def old(monkeypatch: pytest.MonkeyPatch, folder: Path) -> Wallet:
         yield []
 
     monkeypatch.setattr(Target, "connect", nobody)
-    for module in (keys, representation):
+    for module in (keys, new_wallet):
         monkeypatch.setattr(module, "custodians", no_custodians)
     made = wallet_of("ada")
     wallets.save(made, folder / "ada.wallet", PASSPHRASE, Cost(1, 8 * 1024))

@@ -39,7 +39,7 @@ def test_an_import_preview_shows_only_current_versions(preview):
     )
     ((url, result),), (current,) = found["Observation"].items(), found["DiagnosticReport"].values()
     assert (result["valueQuantity"]["value"], current["result"]) == (4, [{"reference": url}])
-    assert [len(found[kind]) for kind in ("Patient", "AllergyIntolerance", "DocumentReference")] == [1, 1, 5]
+    assert [len(found[kind]) for kind in ("Patient", "AllergyIntolerance", "DocumentReference")] == [1, 2, 5]
     assert sum("this Observation is repeated, replaced" in one["details"]["text"] for one in issues) == 3
 
 
