@@ -1,0 +1,315 @@
+"""One attempt for each row of the access table. An attempt returns whether it had its effect, or raises Refused."""
+
+import asyncio
+import uuid
+
+from consilium import sdk
+from consilium.applications.vaccination import client as vaccination
+from consilium.client.patient_requests import send
+from consilium.client.rpc import patient_requests as calls
+from consilium.client.session import new_id
+from consilium.client.wallet import Wallet
+from consilium.contracts.access.consent import Provision
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.ledger.errors import Refused
+from tests.cluster.access_table.hospital import ASTHMA, QUESTION, condition
+from tests.cluster.access_table.page import STAFF
+from tests.cluster.application_gateway import LOCAL_POLL
+from tests.unit.formats.decision_support.examples import order
+
+ATTEMPTS = {}
+REFUSAL_STATUSES = (401, 403, 404, 410, 422)
+
+
+def attempt(operation):
+    def register(function):
+        ATTEMPTS[operation] = function
+        return function
+
+    return register
+
+
+def accepted(reply):
+    """Return a successful reply, and raise Refused for a refusal. Any other status is a fault, not a refusal."""
+    if reply.status in REFUSAL_STATUSES:
+        raise Refused("gateway.denied", f"{reply.status} {reply.text[:400]}")
+    assert reply.status < 300, reply.text
+    return reply
+
+
+def subject(patient):
+    return {"reference": f"Patient/{patient.id}"}
+
+
+def gateway_read(resource_type, label):
+    async def read(hospital, actor, patient):
+        reply = accepted(await actor.http.get(f"/fhir/{resource_type}?patient={patient.id}"))
+        return patient.records[label].hex() in reply.text
+
+    return read
+
+
+def direct_read(text):
+    async def read(hospital, actor, patient):
+        purpose = "TREAT" if actor.name in STAFF else "PATRQT"
+        chart = await sdk.charts.read_chart(actor.session, hospital.clients, purpose, patient.identity)
+        return any(text in bytes(record.payload) for record in chart)
+
+    return read
+
+
+def page_at(path, body=None):
+    async def request(hospital, actor, patient):
+        method = "GET" if body is None else "POST"
+        return accepted(await actor.http.request(method, path.format(patient=patient.id), body))
+
+    return request
+
+
+def sharing(category):
+    async def share(hospital, actor, patient):
+        grantee, end_ms = hospital.other_institution.identity, actor.session.clock_ms + DAY_MS
+        permit = Provision(
+            0, "permit", [grantee], ["TREAT"], [patient.compartments[category]], 0, end_ms, False
+        )
+        return await sdk.consent.grant_provisions(actor.session, [permit], patient=patient.identity)
+
+    return share
+
+
+def erasing(use, outcome):
+    async def erase(hospital, actor, patient):
+        record_ids = [patient.target(use, actor)]
+        verdict, _ = await sdk.erasure.request(
+            actor.session, "objected", patient=patient.identity, record_ids=record_ids
+        )
+        return verdict.outcome == outcome
+
+    return erase
+
+
+ATTEMPTS |= {
+    "Read allergies at the gateway": gateway_read("AllergyIntolerance", "allergy"),
+    "Read a general diagnosis at the gateway": gateway_read("Condition", "asthma"),
+    "Read an HIV diagnosis at the gateway": gateway_read("Condition", "hiv"),
+    "Read general records with one's own key": direct_read(b"Asthma"),
+    "Read an HIV diagnosis with one's own key": direct_read(b"HIV infection"),
+    "Search the hospital's access log": page_at("/apps/audit/accesses?patient={patient}"),
+    "Share general records with a hospital": sharing("general"),
+    "Share the HIV category with a hospital": sharing("hiv"),
+    "Attest a death": page_at("/staff/deaths/{patient}/attestation", {}),
+    "Open the review queue": page_at("/staff/review"),
+    "List the pharmacy's prescriptions": page_at("/staff/desk/prescription/held", {}),
+    "List one's colleagues": page_at("/staff/people"),
+    "Read the gateway's capabilities": page_at("/fhir/metadata"),
+}
+
+
+@attempt("Get an allergy alert")
+async def check_order(hospital, actor, patient):
+    draft = order("rxnorm|308191|Amoxicillin 500 MG Oral Capsule", id="a")
+    orders = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": draft}]}
+    context = {"userId": "Practitioner/any", "patientId": patient.id, "draftOrders": orders}
+    hook = {"hook": "order-sign", "hookInstance": str(uuid.uuid4()), "context": context}
+    cards = accepted(await actor.http.post("/cds-services/order-sign", hook)).json["cards"]
+    return "allergy" in [card["source"]["topic"]["code"] for card in cards]
+
+
+def for_all_patients(operation):
+    """Register an operation that each login performs once, and that returns the text of all that it received."""
+
+    def register(function):
+        async def has_received(hospital, actor, patient):
+            key = (operation, actor.http.token)
+            if key not in hospital.results:
+                hospital.results[key] = asyncio.create_task(function(hospital, actor.http))
+            return patient.id in await hospital.results[key]
+
+        ATTEMPTS[operation] = has_received
+        return function
+
+    return register
+
+
+@for_all_patients("Find the patient at the gateway")
+async def find(hospital, http):
+    return accepted(await http.get("/fhir/Patient?family=Table")).text
+
+
+@for_all_patients("Export the chart in bulk")
+async def export(hospital, http):
+    started = await http.get("/fhir/Group/ward/$export?_type=Condition", headers={"Prefer": "respond-async"})
+    location = accepted(started).headers["Content-Location"]
+    manifest = await LOCAL_POLL.poll(lambda: http.get(location), lambda reply: reply.status != 202)
+    return "".join([accepted(await http.get(file["url"])).text for file in accepted(manifest).json["output"]])
+
+
+@for_all_patients("Be notified of a new record")
+async def subscribe(hospital, http):
+    """Record a result for each patient. The ordinary patient's comes last, so its event ends the wait."""
+    service, code = hospital.callers["service"], new_id().hex()
+    subscription = {"resourceType": "Subscription", "status": "requested", "reason": "Results"}
+    subscription |= {"criteria": f"Observation?code={code}", "channel": {"type": "websocket"}}
+    subscription_id = accepted(await http.post("/fhir/Subscription", subscription)).json["id"]
+    coding = {"system": "https://hospital.example/tests", "code": code}
+    result = {"resourceType": "Observation", "status": "final", "code": {"coding": [coding]}}
+    path, patient_ids = f"/fhir/Subscription/{subscription_id}", {}
+
+    async def record_result(patient):
+        reply = await service.post("/fhir/Observation", result | {"subject": subject(patient)})
+        if reply.status == 201:
+            patient_ids[reply.json["id"]] = patient.id
+            await hospital.gateway.anchored(service, f"Observation/{reply.json['id']}")
+
+    async def notified_patients():
+        events = accepted(await http.get(f"{path}/$events")).text
+        return " ".join(patient_id for record_id, patient_id in patient_ids.items() if record_id in events)
+
+    headers = {"Authorization": f"Bearer {http.token}"}
+    async with http.http.ws_connect(f"{http.url}/fhir/notifications", headers=headers) as socket:
+        await socket.send_str(f"bind {subscription_id}")
+        assert await socket.receive_str() == f"bound {subscription_id}"
+        ordinary_patient, *other_patients = hospital.patients.values()
+        await asyncio.gather(*map(record_result, other_patients))
+        await record_result(ordinary_patient)
+        patients = await LOCAL_POLL.poll(notified_patients, lambda text: ordinary_patient.id in text)
+    await http.delete(path)
+    return patients
+
+
+@attempt("Hand the patient over")
+async def hand_over(hospital, actor, patient):
+    note = {"patient": patient.id, "name": "Table", "text": new_id().hex()}
+    handover = {"to": hospital.wallets["colleague"].identity.hex(), "lines": [note]}
+    accepted(await actor.http.post("/staff/handovers", handover))
+    return note["text"] in accepted(await actor.http.get("/staff/handovers")).text
+
+
+@attempt("Read messages in the staff's inbox")
+async def read_inbox(hospital, actor, patient):
+    return (
+        QUESTION
+        in accepted(await actor.http.get(f"/apps/messages/threads/{patient.threads['patient']}")).text
+    )
+
+
+@attempt("Answer a message")
+async def answer(hospital, actor, patient):
+    message = {"id": new_id().hex(), "thread": patient.threads["patient"], "text": "Yes."}
+    return accepted(await actor.http.post("/apps/messages/messages", message))
+
+
+async def mailbox_of(hospital, actor, patient):
+    """Reach the hospital through the other node. Return the channel, and the actor's or the patient's thread."""
+    session = hospital.session(actor.session.wallet, node=1)
+    mailbox = await sdk.messages.connect(session, hospital.institution.identity, patient.identity)
+    return mailbox, patient.threads.get(actor.name, patient.threads["patient"])
+
+
+@attempt("Read messages in the portal")
+async def read_messages(hospital, actor, patient):
+    return (await sdk.messages.read(*await mailbox_of(hospital, actor, patient))).messages
+
+
+@attempt("Send a message")
+async def send_message(hospital, actor, patient):
+    return await sdk.messages.send(*await mailbox_of(hospital, actor, patient), "Thank you.")
+
+
+@attempt("Request a correction")
+async def request_correction(hospital, actor, patient):
+    body = calls.NewCorrectionRequest(
+        new_id().hex(), patient.records["asthma"].hex(), "Asthma", "It is mild."
+    )
+    institution, method = hospital.institution.identity, calls.REQUEST_CORRECTION
+    return await send(actor.session, institution, method, patient.identity, body, calls.CorrectionRequests)
+
+
+@attempt("Read the patient's access log")
+async def read_log(hospital, actor, patient):
+    return await sdk.disclosures.consult(actor.session, patient.identity) is not None
+
+
+@attempt("Record a diagnosis")
+async def write(hospital, actor, patient):
+    diagnosis = condition(ASTHMA, subject=subject(patient), note=[{"text": new_id().hex()}])
+    return accepted(await actor.http.post("/fhir/Condition", diagnosis))
+
+
+@attempt("Make a sensitive record general")
+async def release(hospital, actor, patient):
+    record_id = patient.target("release", actor).hex()
+    diagnosis = condition(ASTHMA, id=record_id, subject=subject(patient))
+    return accepted(await actor.http.put(f"/fhir/Condition/{record_id}", diagnosis))
+
+
+@attempt("Delete a record that was entered in error")
+async def delete(hospital, actor, patient):
+    record_id = patient.target("delete", actor).hex()
+    return accepted(await actor.http.delete(f"/fhir/Condition/{record_id}")).status == 204
+
+
+@attempt("Appoint a delegate")
+async def appoint(hospital, actor, patient):
+    session, delegate = actor.session, hospital.wallets["colleague"].identity
+    appointment = await sdk.representation.appointment(
+        session, delegate, "delegate", session.clock_ms + DAY_MS, patient=patient.identity
+    )
+    return await sdk.representation.appoint(session, appointment)
+
+
+@attempt("Add a device to the account")
+async def add_device(hospital, actor, patient):
+    session = hospital.session(actor.session.wallet, sender=patient.identity)
+    return await sdk.identity.add_key(session, Wallet.create("tablet", "patient"))
+
+
+@attempt("Propose a recovery")
+async def propose_recovery(hospital, actor, patient):
+    offer = await sdk.recovery.offer(actor.session, patient.identity, Wallet.create("phone", "patient"))
+    return await sdk.recovery.propose(actor.session, offer)
+
+
+ATTEMPTS["Erase a record at once"] = erasing("erase", "carried-out")
+ATTEMPTS["Request an erasure that can be contested"] = erasing("request", "pending")
+
+
+@attempt("Declare an emergency")
+async def declare_emergency(hospital, actor, patient):
+    return await sdk.emergency.declare(
+        actor.session,
+        patient.identity,
+        "danger-to-life",
+        hospital.licences.get(actor.name, hospital.licences["clinician"]),
+        actor.session.clock_ms + 600_000,
+        second=hospital.wallets["colleague"],
+        second_credential=hospital.licences["colleague"],
+    )
+
+
+@attempt("Read a block at the internal RPC listener")
+async def read_block(hospital, actor, patient):
+    return await actor.session.rpc.block(1)
+
+
+def strongest_session(hospital, actor):
+    """Only the operator has the node's token and the institution's wallet."""
+    return hospital.institution if actor.name == "operator" else actor.session
+
+
+@attempt("Administer the node")
+async def administer(hospital, actor, patient):
+    return await strongest_session(hospital, actor).rpc.ask("staff.unassigned", {}, dict, privileged=True)
+
+
+@attempt("Act for the institution on the ledger")
+async def form_team(hospital, actor, patient):
+    return await sdk.teams.form(strongest_session(hospital, actor), "role")
+
+
+@attempt("Authorise a vaccination provider")
+async def authorise_provider(hospital, actor, patient):
+    session = strongest_session(hospital, actor)
+    return await vaccination.permit(
+        session, hospital.other_institution.identity, "South", session.clock_ms + DAY_MS
+    )
