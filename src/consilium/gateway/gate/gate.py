@@ -168,6 +168,21 @@ class Gate:
         """
         return set(await self._limits(requester, patients))
 
+    async def is_record_denied(
+        self, requester: FhirRequester, patient: bytes, record_id: bytes | None
+    ) -> bool:
+        """Return whether the ledger denies the requester a record that they want to change.
+
+        `record_id` is None for a queued record, which could belong to any compartment. If the node is unreachable and
+        the patient was never checked, the write may proceed.
+        """
+        limit = (await self._limits(requester, [patient], may_be_unknown=True)).get(patient)
+        if limit is None or self._ledger is None:
+            return False
+        if record_id is None or limit.hides_patient:
+            return True
+        return bool(await self._ledger.denied_records(limit, [record_id]))
+
     async def fingerprint(self, requester: FhirRequester, patients: Collection[bytes]) -> bytes:
         """Return a hash of the erasures and denials that restrict the requester's access to these patients. A stored
         result is valid only while the hash is unchanged.

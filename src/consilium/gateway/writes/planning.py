@@ -272,6 +272,8 @@ class WritePlanner:
         elif request.condition is not None:
             await self._find_by_condition(step, request.condition)
         previous_version = step.before
+        if previous_version and request.method != "POST" and step.kind != "Patient" and not step.is_shared:
+            await self._finder.require_not_denied(self._requester, previous_version)
         exists = step.same_as is not None or (
             previous_version is not None and not previous_version.entry.deleted
         )

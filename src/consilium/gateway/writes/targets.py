@@ -35,6 +35,7 @@ from consilium.gateway.search.query import IGNORED, Query, parse, patients_of, t
 from consilium.gateway.writes.pending_writes import LEDGER_ID, CurrentVersion
 from consilium.gateway.writes.sender_ids import SenderIds
 from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, AcceptedVersion, Name, NamedResource
+from consilium.ingest.queue.api import QueuedBatchStatus
 from consilium.ingest.validation.demographics import read_traits, something_agrees
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
@@ -124,6 +125,21 @@ class TargetFinder:
     async def is_hidden(self, requester: FhirRequester, patient: bytes) -> bool:
         """Return whether a search would leave this patient out, because they have denied the requester access."""
         return requester.patient is None and bool(await self._gate.hidden_patients(requester, [patient]))
+
+    async def require_not_denied(self, requester: FhirRequester, version: CurrentVersion) -> None:
+        """Check that the requester may change a version that another person has written recently.
+
+        Such a version comes from the gateway's own store, so no opening of the chart has applied the patient's denials.
+
+        Raises:
+            Refused: `gateway.denied`.
+        """
+        if version.accepted is None or version.is_visible_to(requester):
+            return
+        is_queued = await self._pending_writes.status(version.accepted) is QueuedBatchStatus.PENDING
+        record_id = None if is_queued else version.entry.record
+        if await self._gate.is_record_denied(requester, version.patient, record_id):
+            raise Refused("gateway.denied")
 
     async def alias_if_hidden(self, requester: FhirRequester, patient: bytes) -> list[Name]:
         """Return the name that responses must show instead of a patient's id, if the patient has denied the user."""
