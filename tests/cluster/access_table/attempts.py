@@ -2,6 +2,7 @@
 
 import asyncio
 import uuid
+from functools import partial
 
 from consilium import sdk
 from consilium.applications.vaccination import client as vaccination
@@ -12,13 +13,14 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
-from tests.cluster.access_table.hospital import ASTHMA, QUESTION, condition
+from tests.cluster.access_table.hospital import ASTHMA, HIV_INFECTION, QUESTION, condition
 from tests.cluster.access_table.page import STAFF
 from tests.cluster.application_gateway import LOCAL_POLL
-from tests.unit.formats.decision_support.examples import order
+from tests.unit.formats.decision_support.examples import concept, order
 
 ATTEMPTS = {}
 REFUSAL_STATUSES = (401, 403, 404, 410, 422)
+WRITERS = ("clinician", "unassigned", "service")
 
 
 def attempt(operation):
@@ -41,10 +43,18 @@ def subject(patient):
     return {"reference": f"Patient/{patient.id}"}
 
 
+async def once(hospital, key, function):
+    """Call a function once for each key, so that several cells can share the result of one request."""
+    if key not in hospital.results:
+        hospital.results[key] = asyncio.create_task(function())
+    return await hospital.results[key]
+
+
 def gateway_read(resource_type, label):
     async def read(hospital, actor, patient):
-        reply = accepted(await actor.http.get(f"/fhir/{resource_type}?patient={patient.id}"))
-        return patient.records[label].hex() in reply.text
+        path = f"/fhir/{resource_type}?patient={patient.id}"
+        reply = await once(hospital, (path, actor.http.token), partial(actor.http.get, path))
+        return patient.records[label].hex() in accepted(reply).text
 
     return read
 
@@ -52,7 +62,10 @@ def gateway_read(resource_type, label):
 def direct_read(text):
     async def read(hospital, actor, patient):
         purpose = "TREAT" if actor.name in STAFF else "PATRQT"
-        chart = await sdk.charts.read_chart(actor.session, hospital.clients, purpose, patient.identity)
+        read_chart = partial(
+            sdk.charts.read_chart, actor.session, hospital.clients, purpose, patient.identity
+        )
+        chart = await once(hospital, (patient.id, actor.name), read_chart)
         return any(text in bytes(record.payload) for record in chart)
 
     return read
@@ -77,9 +90,11 @@ def sharing(category):
     return share
 
 
-def erasing(use, outcome):
+def erasing(outcome, patient_label, others_label):
+    """The patient names another record than the others do, because her request takes effect immediately."""
+
     async def erase(hospital, actor, patient):
-        record_ids = [patient.target(use, actor)]
+        record_ids = [patient.records[patient_label if actor.name == "patient" else others_label]]
         verdict, _ = await sdk.erasure.request(
             actor.session, "objected", patient=patient.identity, record_ids=record_ids
         )
@@ -99,7 +114,6 @@ ATTEMPTS |= {
     "Share the HIV category with a hospital": sharing("hiv"),
     "Attest a death": page_at("/staff/deaths/{patient}/attestation", {}),
     "Open the review queue": page_at("/staff/review"),
-    "List the pharmacy's prescriptions": page_at("/staff/desk/prescription/held", {}),
     "List one's colleagues": page_at("/staff/people"),
     "Read the gateway's capabilities": page_at("/fhir/metadata"),
 }
@@ -121,9 +135,7 @@ def for_all_patients(operation):
     def register(function):
         async def has_received(hospital, actor, patient):
             key = (operation, actor.http.token)
-            if key not in hospital.results:
-                hospital.results[key] = asyncio.create_task(function(hospital, actor.http))
-            return patient.id in await hospital.results[key]
+            return patient.id in await once(hospital, key, partial(function, hospital, actor.http))
 
         ATTEMPTS[operation] = has_received
         return function
@@ -144,37 +156,46 @@ async def export(hospital, http):
     return "".join([accepted(await http.get(file["url"])).text for file in accepted(manifest).json["output"]])
 
 
-@for_all_patients("Be notified of a new record")
-async def subscribe(hospital, http):
-    """Record a result for each patient. The ordinary patient's comes last, so its event ends the wait."""
-    service, code = hospital.callers["service"], new_id().hex()
+async def subscribe_and_record(hospital):
+    """Subscribe every login to new results, and then record a result for each patient.
+
+    Return the responses to the subscriptions by token, and the ids of the accepted results by patient.
+    """
+    service, ordinary_patient = hospital.callers["service"], hospital.patients["ordinary"]
     subscription = {"resourceType": "Subscription", "status": "requested", "reason": "Results"}
-    subscription |= {"criteria": f"Observation?code={code}", "channel": {"type": "websocket"}}
-    subscription_id = accepted(await http.post("/fhir/Subscription", subscription)).json["id"]
-    coding = {"system": "https://hospital.example/tests", "code": code}
-    result = {"resourceType": "Observation", "status": "final", "code": {"coding": [coding]}}
-    path, patient_ids = f"/fhir/Subscription/{subscription_id}", {}
+    subscription |= {"criteria": "Observation?code=8867-4", "channel": {"type": "websocket"}}
+    apps = [patient.app for patient in hospital.patients.values()]
+    replies = {
+        http.token: await http.post("/fhir/Subscription", subscription)
+        for http in (hospital.gateway.anonymous, *hospital.callers.values(), *apps)
+    }
+    result = {"resourceType": "Observation", "status": "final", "code": concept("loinc|8867-4|Heart rate")}
+    result_ids = {}
 
     async def record_result(patient):
         reply = await service.post("/fhir/Observation", result | {"subject": subject(patient)})
         if reply.status == 201:
-            patient_ids[reply.json["id"]] = patient.id
+            result_ids[patient.id] = reply.json["id"]
             await hospital.gateway.anchored(service, f"Observation/{reply.json['id']}")
 
-    async def notified_patients():
-        events = accepted(await http.get(f"{path}/$events")).text
-        return " ".join(patient_id for record_id, patient_id in patient_ids.items() if record_id in events)
+    await asyncio.gather(
+        *(record_result(patient) for patient in hospital.patients.values() if patient is not ordinary_patient)
+    )
+    await record_result(ordinary_patient)
+    return replies, result_ids
 
-    headers = {"Authorization": f"Bearer {http.token}"}
-    async with http.http.ws_connect(f"{http.url}/fhir/notifications", headers=headers) as socket:
-        await socket.send_str(f"bind {subscription_id}")
-        assert await socket.receive_str() == f"bound {subscription_id}"
-        ordinary_patient, *other_patients = hospital.patients.values()
-        await asyncio.gather(*map(record_result, other_patients))
-        await record_result(ordinary_patient)
-        patients = await LOCAL_POLL.poll(notified_patients, lambda text: ordinary_patient.id in text)
+
+@for_all_patients("Be notified of a new record")
+async def read_notifications(hospital, http):
+    """Events arrive in the ledger's order. The ordinary patient's result is the last, so its event ends the wait."""
+    replies, result_ids = await once(hospital, "subscriptions", partial(subscribe_and_record, hospital))
+    path = f"/fhir/Subscription/{accepted(replies[http.token]).json['id']}"
+    last_id = result_ids[hospital.patients["ordinary"].id]
+    events = await LOCAL_POLL.poll(
+        lambda: http.get(f"{path}/$events?content=id-only"), lambda reply: last_id in accepted(reply).text
+    )
     await http.delete(path)
-    return patients
+    return " ".join(patient_id for patient_id, result_id in result_ids.items() if result_id in events.text)
 
 
 @attempt("Hand the patient over")
@@ -236,16 +257,41 @@ async def write(hospital, actor, patient):
     return accepted(await actor.http.post("/fhir/Condition", diagnosis))
 
 
+async def recent_diagnosis(hospital, actor, patient, code):
+    """Return the id of a diagnosis that the service has just recorded, and of which the gateway still has a copy.
+
+    Each writer gets their own diagnosis, and the other actors share one.
+    """
+    service = hospital.callers["service"]
+
+    async def record_diagnoses():
+        if patient is hospital.patients["erased"]:
+            return {"others": patient.records["asthma"].hex()}
+        names, request = (*WRITERS, "others"), {"method": "POST", "url": "Condition"}
+        diagnoses = [condition(code, subject=subject(patient), note=[{"text": name}]) for name in names]
+        entries = [{"request": request, "resource": diagnosis} for diagnosis in diagnoses]
+        reply = await service.post(
+            "/fhir", {"resourceType": "Bundle", "type": "transaction", "entry": entries}
+        )
+        assert reply.status == 200, reply.text
+        record_ids = [entry["response"]["location"].split("/")[1] for entry in reply.json["entry"]]
+        await hospital.gateway.anchored(service, f"Condition/{record_ids[0]}")
+        return dict(zip(names, record_ids, strict=True))
+
+    record_ids = await once(hospital, (patient.id, code), record_diagnoses)
+    return record_ids.get(actor.name, record_ids["others"])
+
+
 @attempt("Make a sensitive record general")
 async def release(hospital, actor, patient):
-    record_id = patient.target("release", actor).hex()
+    record_id = await recent_diagnosis(hospital, actor, patient, HIV_INFECTION)
     diagnosis = condition(ASTHMA, id=record_id, subject=subject(patient))
     return accepted(await actor.http.put(f"/fhir/Condition/{record_id}", diagnosis))
 
 
 @attempt("Delete a record that was entered in error")
 async def delete(hospital, actor, patient):
-    record_id = patient.target("delete", actor).hex()
+    record_id = await recent_diagnosis(hospital, actor, patient, ASTHMA)
     return accepted(await actor.http.delete(f"/fhir/Condition/{record_id}")).status == 204
 
 
@@ -270,8 +316,8 @@ async def propose_recovery(hospital, actor, patient):
     return await sdk.recovery.propose(actor.session, offer)
 
 
-ATTEMPTS["Erase a record at once"] = erasing("erase", "carried-out")
-ATTEMPTS["Request an erasure that can be contested"] = erasing("request", "pending")
+ATTEMPTS["Erase a record at once"] = erasing("carried-out", "allergy", "to erase")
+ATTEMPTS["Request an erasure that can be contested"] = erasing("pending", "hiv", "asthma")
 
 
 @attempt("Declare an emergency")
@@ -285,6 +331,12 @@ async def declare_emergency(hospital, actor, patient):
         second=hospital.wallets["colleague"],
         second_credential=hospital.licences["colleague"],
     )
+
+
+@attempt("List the pharmacy's prescriptions")
+async def list_prescriptions(hospital, actor, patient):
+    reply = await actor.http.post("/staff/desk/prescription/held", {})
+    return "prescription.not_accredited" not in reply.text and accepted(reply)
 
 
 @attempt("Read a block at the internal RPC listener")

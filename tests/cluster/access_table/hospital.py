@@ -14,6 +14,7 @@ import aiohttp
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 
 from consilium import sdk
+from consilium.applications.prescription import client as prescription
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -39,14 +40,6 @@ ROLES = {
     "unassigned": (),
 }
 ASTHMA, HIV_INFECTION = "snomed|195967001|Asthma", "snomed|86406008|HIV infection"
-WRITERS = ("clinician", "unassigned", "service")
-TARGETS = {
-    "release": (HIV_INFECTION, WRITERS),
-    "delete": (ASTHMA, WRITERS),
-    "erase": (ASTHMA, ("patient",)),
-    "request": (ASTHMA, ("patient",)),
-}
-"""The records that attempts use up. Each listed actor has their own, and the others share one."""
 QUESTION = "May I swim?"
 REDIRECT = "http://127.0.0.1/app"
 SETUP_MS = 30 * 60_000
@@ -74,9 +67,6 @@ class Patient:
     @property
     def id(self):
         return self.identity.hex()
-
-    def target(self, use, actor):
-        return self.records.get(f"{use} {actor.name}", self.records[f"{use} others"])
 
 
 @dataclass(frozen=True)
@@ -129,6 +119,8 @@ class Hospital:
             self.licences[name], _ = await sdk.credentials.issue(
                 self.other_institution, wallet.identity, "licence", until_ms, holder=wallet
             )
+        for subject in (self.institution, self.wallets["pharmacist"]):
+            await prescription.accredit(self.other_institution, subject.identity, "dispense", until_ms)
         (team,) = await command("messages", "team", "Ward", "--node", self.cluster.nodes[0].path)
         self.team = team["id"]
         self.patients = dict(zip(STATES, await asyncio.gather(*map(self._new_patient, STATES)), strict=True))
@@ -142,9 +134,7 @@ class Hospital:
             "value": secrets.token_hex(4),
         }
         resources = {"allergy": allergy(), "asthma": condition(ASTHMA), "hiv": condition(HIV_INFECTION)}
-        for use, (code, names) in TARGETS.items():
-            for name in (*names, "others"):
-                resources[f"{use} {name}"] = condition(code, note=[{"text": f"{use} {name}"}])
+        resources["to erase"] = condition("snomed|38341003|Hypertension")
         url = uuid.uuid4().urn
         person = {"identifier": [number], "name": [{"family": "Table"}], "birthDate": f"{year}-01-01"}
         entries = [{"fullUrl": url, "resource": {"resourceType": "Patient", **person}}]
@@ -278,7 +268,6 @@ class Hospital:
         async def update(patient):
             path = f"/fhir/Patient/{patient.id}"
             reply = await colleague.put(path, (await colleague.get(path)).json | {"gender": "female"})
-
             assert reply.status == 200, reply.text
             await self.gateway.anchored(colleague, f"Patient/{patient.id}")
 

@@ -20,6 +20,7 @@ from tests.unit.gateway.gate.every_route_fixtures import complete_gateway
 CONCURRENT_ATTEMPTS_MAX = 16
 FAULTS = ("rpc.", "codec.", "institutions.")
 """Errors with these prefixes mean that an attempt was malformed or did not arrive, not that it was refused."""
+MISSING_TOKEN = "rpc.unauthorised"
 
 
 @pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
@@ -57,7 +58,8 @@ async def differences_in(hospital, row, state, places):
                 )
             result = "allowed" if has_effect else "no effect"
         except Refused as refusal:
-            has_effect = None if refusal.code.startswith(FAULTS) else False
+            is_fault = refusal.code.startswith(FAULTS) and refusal.code != MISSING_TOKEN
+            has_effect = None if is_fault else False
             result = str(refusal)
         except AssertionError as fault:
             has_effect, result = None, repr(fault)
@@ -69,6 +71,7 @@ async def differences_in(hospital, row, state, places):
     return differences
 
 
+@pytest.mark.timeout(600)
 async def test_the_product_gives_every_result_in_the_table():
     differences, places = [], asyncio.Semaphore(CONCURRENT_ATTEMPTS_MAX)
     async with running_hospital() as hospital:

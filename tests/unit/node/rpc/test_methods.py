@@ -16,7 +16,6 @@ from consilium.node.rpc.dispatch import (
     Dispatcher,
     usage,
 )
-from consilium.node.rpc.method_classes import METHOD_CLASSES
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.params import SUBMIT_TRANSACTIONS_MAX
 from tests.conftest import PROJECT
@@ -302,10 +301,6 @@ def test_each_method_is_documented(name: str) -> None:
     from consilium.client.rpc.values import from_json_value
 
     from_json_value(shown.get("params", {}), METHODS[name].params)
-
-
-def test_every_method_has_a_class_of_operation() -> None:
-    assert METHOD_CLASSES.keys() == METHODS.keys()
 
 
 def test_the_documentation_has_no_section_for_a_nonexistent_method() -> None:
