@@ -7,7 +7,7 @@ import pytest
 from consilium.contracts.access import consent, death, disclosures, lost_keys
 from consilium.contracts.access.personal_denials import denied_compartments
 from consilium.contracts.erasure.erasure import CONTEST_MS
-from consilium.contracts.erasure.erasure_types import ERASURES, CarryOutErasure, ContestErasure
+from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.people import guardianship, representation
 from consilium.contracts.people.representation import Powers
 from consilium.testkit import contracts as w
@@ -15,25 +15,20 @@ from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WE
 from tests.tables import for_each
 from tests.unit.contracts import care
 from tests.unit.contracts.access.death_fixtures import GENERAL, SENSITIVE, SISTER, basis
-from tests.unit.contracts.golden_erasure_cases import RECORD, erasing, erasure
+from tests.unit.contracts.golden_erasure_cases import erasure
 from tests.unit.contracts.golden_lost_key_cases import replacing
+from tests.unit.contracts.people.family_fixtures import (
+    CARRY_OUT,
+    CONTEST,
+    ERASE_CATEGORY,
+    ERASE_RECORD,
+    MOTHER,
+    family,
+)
 from tests.unit.contracts.people.representation_fixtures import activate
 
-MOTHER = w.actor("mother")
 BLOCKED, GUARDIAN = Powers(None, is_blocked=True), Powers("guardian")
 END = guardianship.EndGuardianship(PETRA.id, PAUL.id)
-ERASE_RECORD, ERASE_CATEGORY = erasing(records=[RECORD.record]), erasing(compartment=GENERAL, epoch=0)
-CONTEST, CARRY_OUT = ContestErasure(erasure()), CarryOutErasure(erasure())
-
-
-def family(version: int = 7) -> ContractHarness:
-    """Return a ledger on which Paul and the mother are Petra's guardians, and North has written a record."""
-    world = activate(ContractHarness().populate(), version)
-    for person in (MOTHER, SISTER):
-        world.ok(NORTH, world.enrolment(person, NORTH, "patient"))
-    world.ok(PETRA, care.appointing(PAUL), care.appointing(MOTHER, changes=1))
-    world.ok(NORTH, RECORD)
-    return world
 
 
 def denial(person: Actor | None = PAUL, **terms) -> consent.Provision:

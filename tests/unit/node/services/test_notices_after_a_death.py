@@ -6,7 +6,7 @@ from consilium.client.rpc import patient_requests as calls
 from consilium.contracts.access import death
 from consilium.node.services.patient_requests import PatientRequests
 from consilium.testkit.contracts import NORTH, PETRA, SOUTH
-from tests.unit.contracts.people.test_powers import family
+from tests.unit.contracts.people.family_fixtures import family
 
 
 def test_an_institution_notifies_a_patient_only_until_the_death_takes_effect() -> None:

@@ -19,7 +19,7 @@ from consilium.node.membership.keys.expiry import ExpiringItem, ExpiryWatch
 from consilium.storage.chain import ChainStore
 from consilium.testkit import contracts as w
 from tests.unit.contracts.network.governance_fixtures import NEW_NODE, A, B, C, Council
-from tests.unit.contracts.people.test_powers import CONTEST, ERASE_RECORD, family
+from tests.unit.contracts.people.family_fixtures import CONTEST, ERASE_RECORD, family
 
 DAY_MS = 24 * 60 * 60 * 1000
 YEAR = ExpiringItem("certificate", "rpc", "it", 0, 365 * DAY_MS)
