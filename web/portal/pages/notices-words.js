@@ -48,7 +48,7 @@ export function noticesOf(events, patient, self, general) {
   const distinct = told.filter((one, at) => !/^(asked|blocked)/.test(one.key) || !told.slice(0, at).some((later) =>
     later.key === one.key && later.who === one.who && later.link.href === one.link.href && later.timeMs - one.timeMs < HOUR_MS));
   const grants = concerning.filter(({ kind }) => kind === "consent.granted");
-  return distinct.map((notice) => (notice.request ? withAnswer(notice, grants, general) : notice));
+  return distinct.map((notice) => ("request" in notice ? withAnswer(notice, grants, general) : notice));
 }
 
 // A later consent or denial answers a request if it covers the requester, the purpose and the kind of records.
