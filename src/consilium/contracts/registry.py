@@ -33,6 +33,7 @@ from consilium.contracts.erasure import (
 from consilium.contracts.kernel import (
     facts,
     settings,
+    switches,
     weights,
 )
 from consilium.contracts.kernel.keys import APPLICATION, APPLICATION_PREFIX_BYTES
@@ -258,6 +259,21 @@ class Registry:
         return governance.next_validators(state, current)
 
 
+class _RegistryBeforePowers(Registry):
+    """The registry of a protocol version before 7, which never applies the rules that `has_strict_powers` selects."""
+
+    def run(self, operation: Operation, context: OperationContext) -> bytes:
+        """Execute one operation like `Registry.run`, even if the block's time is after the activation of version 7."""
+        state = context.state
+        if not state.recall(switches.has_strict_powers, context.time_ms):
+            return super().run(operation, context)
+        state.put(switches.POWERS_DEFERRED, b"1")
+        try:
+            return super().run(operation, context)
+        finally:
+            state.delete(switches.POWERS_DEFERRED)
+
+
 class Rulebook:
     """All contract versions that this program supports. Implements `ledger.execution.Rules`."""
 
@@ -308,7 +324,11 @@ class Rulebook:
                 contracts = [*self._shared[contract.version], *contracts]
             else:
                 contracts.append(self._applications[contract.name, contract.version])
-        return Registry(contracts)
+        has_powers = any(
+            contract.name == rules.SHARED and contract.version >= rules.POWERS_VERSION_MIN
+            for contract in active_versions
+        )
+        return Registry(contracts) if has_powers else _RegistryBeforePowers(contracts)
 
 
 def _describe_location(error: Exception, module: str) -> str:

@@ -82,6 +82,12 @@ class Switches(codec.Wire, frozen=True):
 
 
 SWITCHES: Final = Slot(keys.RULES, (), Switches, 48 * 1024)
+POWERS_DEFERRED: Final = keys.RULES + b"deferred"
+"""A key that is present only while an operation runs in the last block before protocol version 7. It is never stored.
+
+The parent's time selects a block's contracts, so the first block after the activation time still has the older version.
+Nodes that lack version 7 execute that block too, and must get the same result.
+"""
 
 
 def protocol_version(state: StateReader, time_ms: int) -> int:
@@ -101,4 +107,7 @@ def protocol_version(state: StateReader, time_ms: int) -> int:
 
 def has_strict_powers(state: StateReader, time_ms: int) -> bool:
     """Return whether the network has activated the stricter rules for representatives, recoveries and deaths."""
-    return protocol_version(state, time_ms) >= POWERS_VERSION_MIN
+    if protocol_version(state, time_ms) < POWERS_VERSION_MIN:
+        return False
+    is_strict_since_genesis = protocol_version(state, 0) >= POWERS_VERSION_MIN
+    return is_strict_since_genesis or state.get(POWERS_DEFERRED) is None
