@@ -249,7 +249,7 @@ def _recognise(body: Recognise, context: OperationContext) -> LinkTally:
     proof = _decode_proof(body.proof, context)
     signers = links.verify(proof, chain_id, body.validators)[-1]
     links.require_recent(proof.header.time_ms, context.time_ms, links.TRUST_MS)
-    version = _require_supported(proved_version(proof))
+    version = links.require_supported(context.state, proved_version(proof), context.time_ms)
     previous_link = LINKS.get(context.state, chain_id)
     if previous_link is not None and previous_link.terms == description_digest:
         if previous_link.status != "active":
@@ -379,7 +379,7 @@ def _freeze(body: Freeze, context: OperationContext) -> None:
 
 def _admit(body: Admit, context: OperationContext) -> Admitted:
     link = links.require_trusted(LINKS.get(context.state, body.chain_id), context.time_ms)
-    _require_supported(link.version)
+    links.require_supported(context.state, link.version, context.time_ms)
     proof = _decode_proof(body.proof, context)
     links.verify_recent(link, proof, context.time_ms, links.PROOF_AGE_MS_MAX)
     employer_id, employer_keys, licence_expiry_ms = _evaluate(
@@ -457,12 +457,6 @@ def _set_listed(chain_id: bytes, context: OperationContext, *, is_listed: bool) 
     if is_listed and len(other_ids) >= links.LINKS_MAX:
         raise TOO_MANY()
     links.NETWORKS.put(context.state, links.Links([*other_ids, chain_id] if is_listed else other_ids))
-
-
-def _require_supported(version: int) -> int:
-    if version not in links.SUPPORTED_VERSIONS:
-        raise links.UNSUPPORTED_VERSION(f"the other network runs protocol version {version}")
-    return version
 
 
 def _decode_proof(raw: bytes, context: OperationContext) -> light_client.ChainProof:

@@ -14,6 +14,7 @@ from consilium.contracts.api import (
     credentials,
     fields,
     foreign,
+    has_strict_powers,
     identity,
 )
 from consilium.ledger.api import (
@@ -33,7 +34,8 @@ TRUST_MS: Final = 90 * DAY_MS
 SKEW_MS_MAX: Final = 5 * 60 * 1000
 PROOF_AGE_MS_MAX: Final = 60 * 60 * 1000
 SUPPORTED_VERSIONS: Final = (6,)
-"""The other network's protocol versions whose state this contract understands."""
+"""The other network's protocol versions that this network accepts before it activates version 7."""
+SUPPORTED_VERSIONS_FROM_7: Final = (6, 7)
 LINKS_MAX: Final = 32
 INSTITUTIONS_MAX: Final = 64
 ADDRESSES_MAX: Final = 8
@@ -208,6 +210,17 @@ FORMER_SIGNERS: Final = application_slot(
     NAME, "signers", (DIGEST_BYTES, DIGEST_BYTES), FormerSigners, 4 * 1024
 )
 INSTITUTIONS: Final = application_slot(NAME, "institutions", (ID_BYTES,), ForeignInstitution, 1024)
+
+
+def require_supported(state: StateReader, remote_version: int, time_ms: int) -> int:
+    """Return the other network's protocol version, or raise Refused `federation.unsupported_version`.
+
+    Version 7 is accepted only after this network's own vote for it, because nodes that lack it refuse such a link.
+    """
+    versions = SUPPORTED_VERSIONS_FROM_7 if has_strict_powers(state, time_ms) else SUPPORTED_VERSIONS
+    if remote_version not in versions:
+        raise UNSUPPORTED_VERSION(f"the other network runs protocol version {remote_version}")
+    return remote_version
 
 
 def current_links(state: StateReader) -> list[Link]:

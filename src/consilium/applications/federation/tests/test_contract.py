@@ -103,6 +103,17 @@ def test_an_invalid_network_description_is_rejected(world):
     assert world.refused(NORTH, remote.recognising()) == "federation.unsupported_version"
 
 
+def test_a_network_with_version_7_links_to_versions_6_and_7(world):
+    switches = rules.Switches([rules.Switched(rules.SHARED, 7, 0, True)], [])
+    world.state.apply([(rules.SWITCHES.key(), codec.encode(switches))])
+    remote = linked(world)
+    remote.run_version(7)
+    world.ok(NORTH, remote.recognising(replace(NETWORK, name="Upgraded")))
+    world.ok(NORTH, remote.admitting())
+    remote.run_version(8)
+    assert world.refused(NORTH, remote.recognising()) == "federation.unsupported_version"
+
+
 def test_a_foreign_reader_needs_a_consent_that_names_them_or_their_institution(world, remote):
     world.ok(NORTH, remote.admitting())
     assert DORA.id != READER

@@ -63,8 +63,7 @@ async def _follow(link: links.Link, context: NodeContext) -> None:
             code = await context.submit(operation("federation.follow", step))
             if code not in (OK, links.STALE_HEADER.code):  # If it is stale, another node was faster.
                 raise Refused(code, f"the ledger did not accept the header at height {header.height}")
-    if version not in links.SUPPORTED_VERSIONS:
-        raise links.UNSUPPORTED_VERSION(f"the other network runs protocol version {version}")
+    await asyncio.to_thread(links.require_supported, context.state(), version, context.clock_ms())
 
 
 async def _fetch_newest_proof(link: links.Link, context: NodeContext) -> light_client.ChainProof:
