@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -72,6 +72,8 @@ class Caller:
     url: str
     token: str = ""
     wallet: Any = None
+    new_token: Callable[[], Awaitable[str]] | None = None
+    """Gets another token for a service, whose tokens expire after five minutes."""
 
     async def request(
         self,
@@ -150,15 +152,19 @@ class Gateway:
         options = ("--name", name, "--keys", str(keys), "--answers", wallet.identity.hex(), "--scope", scope)
         await self.command("clients", "add", name, *options)
         await asyncio.to_thread(keys.unlink)
-        now_s = int(time.time())
-        claims = {"iss": name, "sub": name, "aud": f"{self.url}/smart/token", "exp": now_s + 240, "jti": name}
-        token = await self._token(
-            grant_type="client_credentials",
-            scope=scope,
-            client_assertion_type="urn:ietf:params:oauth:client-assertion-type:jwt-bearer",
-            client_assertion=jwt.encode({"alg": "ES384", "kid": key.kid}, claims, key, algorithms=["ES384"]),
-        )
-        return Caller(self.endpoint.http, self.url, token, wallet)
+
+        async def new_token() -> str:
+            claims = {"iss": name, "sub": name, "aud": f"{self.url}/smart/token"}
+            claims |= {"exp": int(time.time()) + 240, "jti": secrets.token_hex()}
+            assertion = jwt.encode({"alg": "ES384", "kid": key.kid}, claims, key, algorithms=["ES384"])
+            return await self._token(
+                grant_type="client_credentials",
+                scope=scope,
+                client_assertion_type="urn:ietf:params:oauth:client-assertion-type:jwt-bearer",
+                client_assertion=assertion,
+            )
+
+        return Caller(self.endpoint.http, self.url, await new_token(), wallet, new_token)
 
     async def patient(self, given: str, family: str, **elements: Any) -> bytes:
         """File a Patient with a new record number, wait until it is on the ledger, and return the account."""

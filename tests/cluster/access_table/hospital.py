@@ -5,7 +5,7 @@ import json
 import secrets
 import time
 import uuid
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from urllib.parse import parse_qsl, urlsplit
@@ -23,7 +23,6 @@ from consilium.contracts.access.death import VETO_MS
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import HIV
 from consilium.gateway.patient_apps.guests import PASSCODE, approval_digest
-from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.access_table.page import REPRESENTATIVES, STAFF, STATES
 from tests.cluster.application_gateway import RECORD_NUMBERS, Caller, gateway_of
@@ -232,13 +231,12 @@ class Hospital:
         wallet = Wallet.create("new phone", "patient").speaking_for(patient.identity)
         offer = await sdk.recovery.offer(guardian, patient.identity, wallet)
         await sdk.recovery.propose(guardian, offer)
-        for institution in (self.institution, self.other_institution):
-            await self.cluster.wait_level()
-            await sdk.recovery.approve(institution, patient.identity, offer.key)
+        await self.cluster.wait_level()
+        # The gateway would complete a recovery that its own institution had approved, at an unpredictable moment.
+        await sdk.recovery.approve(self.other_institution, patient.identity, offer.key)
         await self.cluster.wait_level()
         await self.cluster.commit(0)
-        with suppress(Refused):  # The gateway also completes recoveries, and may be first.
-            await sdk.recovery.complete(self.institution, patient.identity, offer.key)
+        await sdk.recovery.complete(self.institution, patient.identity, offer.key)
         await self.cluster.wait_level()
         assert (await self.institution.identity_of(patient.identity)).keys == [offer.key]
         patient.session = self.session(wallet)

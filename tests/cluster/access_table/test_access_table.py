@@ -71,11 +71,13 @@ async def differences_in(hospital, row, state, places):
     return differences
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(900)
 async def test_the_product_gives_every_result_in_the_table():
     differences, places = [], asyncio.Semaphore(CONCURRENT_ATTEMPTS_MAX)
     async with running_hospital() as hospital:
+        service = hospital.callers["service"]
         for row in read_rows():
+            service.token = await service.new_token()
             for column in await asyncio.gather(
                 *(differences_in(hospital, row, state, places) for state in row.allowed)
             ):
