@@ -101,6 +101,11 @@ class RecoveryService:
         connected_keys = [
             key for key in context.validators.keys if key in heights_by_peer or key == self._key
         ]
+        # A peer's notice can arrive before its certificate, and would then suggest that no recovery was needed.
+        own_notice = None if state.recoveries else notices.get(self._key)
+        heard_keys = [
+            key for key, notice in notices.items() if not own_notice or notice.digest == own_notice.digest
+        ]
         section = {
             "generation": context.generation,
             "halted": self._coordinator.is_halted,
@@ -108,7 +113,7 @@ class RecoveryService:
             "absent": self._display_names(
                 key for key in context.validators.keys if key not in connected_keys
             ),
-            "unheard": self._display_names(key for key in connected_keys if key not in notices),
+            "unheard": self._display_names(key for key in connected_keys if key not in heard_keys),
             "ahead": self._display_names(
                 key for key, peer_height in heights_by_peer.items() if peer_height > context.parent.height
             ),
