@@ -165,7 +165,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "served",
     ),
     "facts": ("FACTS", "Fact"),
-    "guardianship": ("END_REQUESTED", "EndGuardianship", "EndRequest", "pending_request"),
+    "guardianship": ("END_REQUESTED", "EndGuardianship", "EndRequest", "is_guardian", "pending_request"),
     "identity": (
         "APPLICATION",
         "IDENTITIES",

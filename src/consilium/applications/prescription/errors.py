@@ -14,6 +14,11 @@ AGAINST_THE_RULES: Final = Refusal(
     "The country's prescribing rules do not allow this prescription.",
     "Change the prescription to meet the rule that the message names, or choose another country's rules.",
 )
+RESTRICTED: Final = Refusal(
+    "prescription.restricted",
+    "The patient has restricted your access to this prescription.",
+    "Ask a colleague to handle it.",
+)
 BAD_CODE: Final = Refusal(
     "prescription.bad_code",
     "This is not a valid prescription code: a character is wrong, missing or extra.",
@@ -164,6 +169,7 @@ REFUSALS: Final = declared(
     OTHER_PATIENT,
     OTHER_UNIT,
     REST_TOO_LATE,
+    RESTRICTED,
     SUBSTITUTION_FORBIDDEN,
     SUSPECTED_DUPLICATE,
     TEXT_DIFFERS,

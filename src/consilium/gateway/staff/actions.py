@@ -14,12 +14,14 @@ from typing import Final
 from aiohttp import web
 
 from consilium.appkit.policy.operations import OperationClass
+from consilium.appkit.routes import RouteError
 from consilium.appkit.staff_actions import Act, Desk, StaffActionsByApplication
 from consilium.client.session import Session
 from consilium.database import Database
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.authentication import TokenResolver
+from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.routes import ROOT, person
 
@@ -62,7 +64,13 @@ def routes(
         )
         if withheld_categories is not None:
             desk = replace(desk, withheld_categories=partial(withheld_categories, requester, application))
-        return private_json_response(await action.perform(desk, body))
+        try:
+            return private_json_response(await action.perform(desk, body))
+        except RouteError as error:
+            status = ErrorStatus(
+                error.status, error.issue or ("forbidden" if error.status == 403 else "invalid")
+            )
+            raise HttpError(error.code, error.detail, status, entry=error.entry) from None
 
     return [
         web.post(f"{DESK}/{application}/{name}", partial(handle, application, action))

@@ -7,8 +7,9 @@ from contextlib import AbstractAsyncContextManager
 from functools import wraps
 from typing import Any, Final
 
-from consilium.appkit import Context, Desk, Request, sensitivity
+from consilium.appkit import Context, Desk, Request, RouteError, sensitivity
 from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.errors import RESTRICTED
 from consilium.applications.prescription.model.document import Prescription, account_of
 from consilium.applications.prescription.model.slip import View
 from consilium.client import is_erased
@@ -58,9 +59,9 @@ async def is_readable(desk: Desk, status: SlipStatus) -> bool:
 
 
 async def require_readable(desk: Desk, status: SlipStatus) -> SlipStatus:
-    """Return a status with its text. Raises Refused `gateway.denied` unless the user may see the prescription."""
+    """Return a status with its text. Raises `prescription.restricted` unless the user may see the prescription."""
     if not await is_readable(desk, status):
-        raise Refused("gateway.denied", "the patient has restricted your access, so ask a colleague")
+        raise RouteError(RESTRICTED(), 403)
     return status
 
 
