@@ -1,7 +1,7 @@
 """Verify JSON Web Tokens that other systems sign, and import the key sets that they publish.
 
 joserfc's defaults reject valid tokens: they allow no private header parameter, no header with a certificate chain, and
-no token without a key id. Every reader of foreign tokens therefore uses this module.
+no token without a key id. Logins, clients and visas are therefore verified here.
 
 Source: RFC 7515, sections 4 and 6; RFC 7517, sections 4.5 and 5.
 """

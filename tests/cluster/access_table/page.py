@@ -10,7 +10,7 @@ REPRESENTATIVES = ("guardian", "delegate")
 STAFF = ("clinician", "pharmacist", "receptionist", "billing clerk", "operator", "auditor", "unassigned")
 ACTORS = ("patient", *REPRESENTATIVES, *STAFF, "service", "app", "stranger")
 STATES = ("ordinary", "blocked", "denied category", "minor", "recovered", "linked", "dead", "erased")
-GROUPS = {"nobody": (), "everybody": ACTORS, "representatives": REPRESENTATIVES, "staff": STAFF}
+GROUPS = {"none": (), "all": ACTORS, "representatives": REPRESENTATIVES, "staff": STAFF}
 
 
 @dataclass(frozen=True)

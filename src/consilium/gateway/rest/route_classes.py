@@ -1,6 +1,6 @@
 """The class of operation of each of the gateway's own routes. Applications' routes declare theirs in `RouteOptions`.
 
-A route that has no class is closed to everybody whom a role limits, and a test fails for it.
+A route that has no class is closed to every user whom a role limits, and a test fails for it.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "/staff/patients",
         "/staff/people",
         "/staff/review/access",
-        # The start page requests these for everybody. Their handlers leave out what the roles do not allow.
+        # The start page requests these for all users. Their handlers leave out what the roles do not allow.
         "/fhir/$lists",
         "GET /staff/handovers",
         "GET /staff/unfinished",

@@ -54,7 +54,7 @@ def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web
         requester = await authenticate_request(request, dependencies.tokens)
         if not requester.access.allows(
             OperationClass.READ, KINDS[0]
-        ):  # Everybody's start page asks for the lists.
+        ):  # The start page requests the lists for all users.
             return await fhir_response(request, searchset([], self_of(request), 0))
         require_scope(requester, "r", KINDS[0])
         require_all_patients(requester, KINDS[0])
