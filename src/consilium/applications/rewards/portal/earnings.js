@@ -54,7 +54,7 @@ class Earnings extends Page {
   }
 
   #beginning() {
-    return html`${this.#waiting()}<p>${t("earnings.begin")}</p><div class="buttons"><button @click=${() => this.#take(newMember())}>${t("earnings.new")}</button></div>
+    return html`${this.#waiting()}<p>${t("earnings.begin")}</p><div class="buttons"><button ?disabled=${this.isBusy} @click=${() => this.#try(() => this.#take(newMember()))}>${t("earnings.new")}</button></div>
       <form @submit=${(event) => this.#typed(event, (text) => this.#take(readMember(text)))}>
         <label>${t("earnings.own")}<input name="code" required autocomplete="off" autocapitalize="characters" spellcheck="false"></label>
         <div class="buttons"><button class="second">${t("earnings.use")}</button></div></form>
@@ -63,9 +63,9 @@ class Earnings extends Page {
 
   /** @param {import("./codes.js").Member} member */
   async #take(member) {
-    this.member = member;
     if (this.home) await this.storage.keepThings(APPLICATION, () => ({ code: member.code }));
     else history.replaceState(null, "", `#/earnings/${member.code}`);
+    this.member = member;
     await this.reload();
   }
 
