@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from consilium.database.keys import PatientRef
     from consilium.database.legacy import read_sqlite
     from consilium.database.opening import open_at, open_database
-    from consilium.database.schema import StoreSchema, patient_column
+    from consilium.database.schema import StoreSchema, Unowned, patient_column
     from consilium.database.transaction import DatabaseTransaction
 
 __all__: Final = [
@@ -25,6 +25,7 @@ __all__: Final = [
     "DatabaseTransaction",
     "PatientRef",
     "StoreSchema",
+    "Unowned",
     "filings",
     "open_at",
     "open_database",

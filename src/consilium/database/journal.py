@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import sqlalchemy as sa
 
-from consilium.database.schema import StoreSchema
+from consilium.database.schema import StoreSchema, Unowned
 from consilium.runtime.retry import Retry
 
 if TYPE_CHECKING:
@@ -26,7 +26,8 @@ CHANGES: Final = SCHEMA.table(
     sa.Column("source", sa.Text, primary_key=True),
     sa.Column("row_key", sa.Text, primary_key=True),
     sa.Column("revision", sa.BigInteger, nullable=False),
-    backed_up=False,
+    short_lived="A restore starts a new journal.",
+    unowned=Unowned("A row holds only another row's primary key.", until="the change is shipped"),
 )
 """The rows that have changed since they were shipped. `row_key` is their primary key, as hexadecimal parts."""
 POSITION: Final = SCHEMA.table(
@@ -35,7 +36,8 @@ POSITION: Final = SCHEMA.table(
     sa.Column("segment", sa.BigInteger, nullable=False),
     sa.Column("rounds", sa.BigInteger, nullable=False),
     sa.Column("has_gap", sa.Boolean, nullable=False),
-    backed_up=False,
+    short_lived="A restore starts a new journal.",
+    unowned=Unowned("The row describes the journal.", until="backups are turned off"),
 )
 """The journal's position, in a single row.
 
@@ -79,7 +81,7 @@ def _pending_round(database: Database) -> int | None:
 
 def journaled_tables(schemas: Iterable[StoreSchema]) -> dict[str, sa.Table]:
     """Return the journaled tables of the stores by name."""
-    return {table.name: table for schema in schemas for table in schema.tables if table.info["journaled"]}
+    return {table.name: table for schema in schemas for table in schema.tables if table.info.get("journaled")}
 
 
 def is_recording(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> bool:

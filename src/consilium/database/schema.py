@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import sqlalchemy as sa
@@ -20,6 +21,33 @@ PATIENT: Final = "patient"
 """The name of the column that assigns a row to a patient."""
 NAME_CHARS_MAX: Final = 63
 """PostgreSQL's limit for the name of a table."""
+
+_JOURNAL_KEY_TYPES: Final = (sa.LargeBinary, sa.String, sa.Integer, sa.Boolean, sa.Date, sa.DateTime, sa.Uuid)
+
+
+@dataclass(frozen=True)
+class Unowned:
+    """Why a table has no patient column, and how long its rows are kept.
+
+    `Unowned("A partner's message names no patient.", days=90, column="received_ms")` keeps each row for 90 days.
+    `Unowned("A client is a program.", until="the operator removes the client")` names the event that ends the period.
+
+    Attributes:
+        reason: A sentence that says why the rows belong to no patient.
+        days: The number of days for which a row is kept.
+        column: The column with the time, in milliseconds since 1970, at which those days begin.
+        until: The event at which the store itself deletes a row, as a clause that follows the word "until".
+    """
+
+    reason: str
+    days: int | None = None
+    column: str | None = None
+    until: str | None = None
+
+    def __post_init__(self) -> None:
+        has_days = self.days is not None
+        if not self.reason or has_days == bool(self.until) or has_days != bool(self.column):
+            raise ValueError("Unowned needs a reason, and either `days` with `column`, or `until`")
 
 
 def patient_column(*, primary_key: bool = False, nullable: bool = False) -> sa.Column[bytes]:
@@ -63,24 +91,45 @@ class StoreSchema:
         self,
         name: str,
         *items: sa.schema.SchemaItem,
-        journaled: bool = False,
-        backed_up: bool = True,
+        cache: str | None = None,
+        short_lived: str | None = None,
+        unowned: Unowned | None = None,
         retainable: bool = True,
+        journaled: bool | None = None,
+        backed_up: bool = True,
     ) -> sa.Table:
         """Declare the table `<store>_<name>`, and index its patient column.
+
+        The node journals the table's changes to the backup target, unless it is a `cache` or `short_lived`.
 
         Args:
             name: The table's name within the store.
             items: Its columns and indexes. It needs a primary key, and takes serial numbers from
                 `DatabaseTransaction.next_number`. It cannot have foreign keys, because erasure and restore work
                 table by table.
-            journaled: Whether each change is shipped to the backup target at once. Use it for state that the ledger
-                cannot reconstruct and that must never go back in time.
-            backed_up: False for short-lived rows that a restore must not bring back, such as tokens and leases.
+            cache: A sentence that says how the store rebuilds the rows. Backups include a cache and the journal does
+                not, so a restore returns it to the time of the backup.
+            short_lived: A sentence that says why a restore must not, or need not, bring the rows back, as for tokens
+                and leases. Neither backups nor the journal include the table.
+            unowned: The reason and the retention period of a table that has no patient column.
             retainable: False for rows that an erasure deletes even if a retention rule keeps the store's data.
+            journaled: False has the effect of `cache`, but gives no reason.
+            backed_up: False has the effect of `short_lived`, but gives no reason.
         """
-        info = {"journaled": journaled, "backed_up": backed_up, "retainable": retainable}
-        table = sa.Table(f"{self.name}_{name}", self.metadata, *items, info=info, implicit_returning=False)
+        table = sa.Table(f"{self.name}_{name}", self.metadata, *items, implicit_returning=False)
+        backed_up = backed_up and not short_lived
+        if journaled is None:
+            journaled = backed_up and not cache and _has_journal_key(table)
+        table.info.update(
+            journaled=journaled,
+            backed_up=backed_up,
+            retainable=retainable,
+            cache=cache,
+            short_lived=short_lived,
+            unowned=unowned,
+        )
+        if unowned is not None and unowned.column is not None and unowned.column not in table.c:
+            raise ValueError(f"{table.name} has no column {unowned.column} for its retention period")
         if not table.primary_key or table.foreign_keys or len(table.name) > NAME_CHARS_MAX:
             raise ValueError(
                 f"{table.name} needs a primary key, no foreign key and a name of at most {NAME_CHARS_MAX} characters"
@@ -117,50 +166,74 @@ class StoreSchema:
         return hook
 
 
+def _has_journal_key(table: sa.Table) -> bool:
+    """Return whether the journal can find a row again from the text of its primary key. It cannot for a float."""
+    return all(
+        isinstance(column.type, _JOURNAL_KEY_TYPES) and not isinstance(column.type, sa.Enum)
+        for column in table.primary_key
+    )
+
+
 CORE: Final = StoreSchema("database")
 IDENTITY: Final = CORE.table(
     "identity",
     sa.Column("id", sa.Text, primary_key=True),
     sa.Column("moved_to", sa.Text),
-    backed_up=False,
+    short_lived="A restore writes the id from the backup's key store.",
+    unowned=Unowned("The row describes the database.", until="the database is deleted"),
 )
 STORES: Final = CORE.table(
     "stores",
     sa.Column("name", sa.Text, primary_key=True),
     sa.Column("version", sa.Integer, nullable=False),
     sa.Column("written_by", sa.Text, nullable=False),
-    backed_up=False,
+    short_lived="A restore writes the versions from the backup's manifest.",
+    unowned=Unowned("A row describes a store.", until="the database is deleted"),
 )
 COUNTERS: Final = CORE.table(
     "counters",
     sa.Column("name", sa.Text, primary_key=True),
     sa.Column("value", sa.BigInteger, nullable=False),
-    journaled=True,
+    unowned=Unowned("A counter holds only a number.", until="the database is deleted"),
 )
 WRITTEN_ROWS: Final = CORE.table(
     "written_rows",
     sa.Column("source", sa.Text, primary_key=True),
     sa.Column("rows", sa.BigInteger, nullable=False),
+    cache="The journal's head has the current numbers.",
+    unowned=Unowned("A row counts the changes to a table.", until="the database is deleted"),
 )
 """How many rows were ever inserted, updated or deleted in each table that only backups protect.
 
 The journal's head has these numbers too, so a restore can say how many changes it has not brought back.
 """
-SUSPENSIONS: Final = CORE.table("suspensions", sa.Column("kind", sa.Text, primary_key=True), journaled=True)
+SUSPENSIONS: Final = CORE.table(
+    "suspensions",
+    sa.Column("kind", sa.Text, primary_key=True),
+    unowned=Unowned("A row names a suspended function.", until="the operator confirms the function"),
+)
 ERASURES: Final = CORE.table(
     "erasures",
     sa.Column("mark", sa.LargeBinary, primary_key=True),
     sa.Column("account", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned(
+        "A restore needs the account to repeat its erasure, which has destroyed the patient's key.",
+        until="the database is deleted",
+    ),
 )
 """The encrypted ids of the erased accounts. A restore repeats each erasure when it reaches its row in the journal."""
-RETIRED_KEYS: Final = CORE.table("retired_keys", sa.Column("owner", sa.LargeBinary, primary_key=True))
+RETIRED_KEYS: Final = CORE.table(
+    "retired_keys",
+    sa.Column("owner", sa.LargeBinary, primary_key=True),
+    unowned=Unowned("A row holds only the keyed hash that names a key.", until="the key is destroyed"),
+)
 """The keys that await destruction because the values that they encrypted have been deleted."""
 IMPORTED_FILES: Final = CORE.table(
     "imported_files",
     sa.Column("mark", sa.LargeBinary, primary_key=True),
     sa.Column("path", sa.LargeBinary, nullable=False),
-    backed_up=False,
+    short_lived="The paths belong to this machine.",
+    unowned=Unowned("A row names a file.", until="the file is destroyed"),
 )
 """The encrypted paths of an earlier release's files that are imported and not yet destroyed."""
 
