@@ -10,7 +10,7 @@ from typing import Final
 import sqlalchemy as sa
 
 from consilium.appkit import idempotency_table
-from consilium.database import StoreSchema, patient_column
+from consilium.database import StoreSchema, Unowned, patient_column
 
 SCHEMA: Final = StoreSchema("accounts", legacy="consilium.applications.accounts.database.legacy")
 idempotency_table.declare(SCHEMA)
@@ -19,6 +19,9 @@ NOTES: Final = SCHEMA.table(
     sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the payment's transaction id
     patient_column(nullable=True),
     sa.Column("note", sa.LargeBinary, nullable=False),
+    unowned=Unowned(
+        "A note that was written without `--patient` names no account.", until="the database is deleted"
+    ),
 )
 STOCK: Final = SCHEMA.table(
     "stock",
@@ -28,5 +31,8 @@ STOCK: Final = SCHEMA.table(
     ),  # a keyed hash of the hold that it replaces
     sa.Column("until_ms", sa.BigInteger, nullable=False),
     sa.Column("item", sa.LargeBinary, nullable=False),
-    journaled=True,  # A restore must not hand out a voucher twice.
+    unowned=Unowned(
+        "A voucher belongs to whoever holds its code.",
+        until="the first change to the stock after the voucher expires",
+    ),
 )

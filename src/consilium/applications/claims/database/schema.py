@@ -13,7 +13,9 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.applications.claims.contract import KEPT_MS
+from consilium.contracts.api import DAY_MS
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
 SCHEMA: Final = StoreSchema("claims", legacy="consilium.applications.claims.database.legacy")
 
@@ -34,18 +36,21 @@ def _flag(name: str) -> sa.Column[bool]:
     return sa.Column(name, sa.Boolean, nullable=False)
 
 
-SETTINGS: Final = SCHEMA.table("settings", sa.Column("name", sa.Text, primary_key=True), _bytes("value"))
+SETTINGS: Final = SCHEMA.table(
+    "settings",
+    sa.Column("name", sa.Text, primary_key=True),
+    _bytes("value"),
+    unowned=Unowned("A row describes the institution.", until="the database is deleted"),
+)
 """The institution that owns the store, and the cursor of the synchronisation."""
 
-# The ledger cannot reconstruct the secret of a published member card, so coverages are journaled.
-COVERAGES: Final = SCHEMA.table("coverages", _key(), patient_column(), _bytes("coverage"), journaled=True)
+COVERAGES: Final = SCHEMA.table("coverages", _key(), patient_column(), _bytes("coverage"))
 COVERAGE_NAMES: Final = SCHEMA.table(
     "coverage_names",
     _key("name"),
     _key(),
     patient_column(),
     sa.Index("ix_claims_coverage_names_key", "key"),
-    journaled=True,
 )
 CLAIMS: Final = SCHEMA.table(
     "claims",
@@ -72,17 +77,38 @@ NAMES: Final = SCHEMA.table(
     _key(),
     patient_column(nullable=True),
     sa.Index("ix_claims_names_key", "key"),
+    unowned=Unowned("A payment settles several patients' claims.", until="the database is deleted"),
 )
 """The index that maps the identifiers and references of claims and payments to their rows."""
 STAGES: Final = SCHEMA.table(
-    "stages", _key(), patient_column(nullable=True), _flag("is_open"), sa.Column("reply", sa.LargeBinary)
+    "stages",
+    _key(),
+    patient_column(nullable=True),
+    _flag("is_open"),
+    sa.Column("reply", sa.LargeBinary),
+    unowned=Unowned(
+        "The patient of a claim that could not be read is unknown.", until="the database is deleted"
+    ),
 )
 """The ledger status of each claim at the last synchronisation, including claims that could not be read."""
 UNREAD: Final = SCHEMA.table(
-    "unread", _key(), patient_column(nullable=True), _number("sequence"), _bytes("error")
+    "unread",
+    _key(),
+    patient_column(nullable=True),
+    _number("sequence"),
+    _bytes("error"),
+    unowned=Unowned("The patient of a claim that could not be read is unknown.", until="the claim is read"),
 )
 PAYMENTS: Final = SCHEMA.table(
-    "payments", _key(), _number("sequence"), _flag("is_committed"), _bytes("payment")
+    "payments",
+    _key(),
+    _number("sequence"),
+    _flag("is_committed"),
+    _bytes("payment"),
+    unowned=Unowned(
+        "A payment settles several patients' claims, and holds only their amounts.",
+        until="the database is deleted",
+    ),
 )
 PARTS: Final = SCHEMA.table(
     "payment_parts",
@@ -91,6 +117,10 @@ PARTS: Final = SCHEMA.table(
     _key("claim"),
     _bytes("part"),
     sa.Index("ix_claims_payment_parts_claim", "claim"),
+    unowned=Unowned(
+        "A line of a payment holds only an amount and a claim's id, and the totals need it.",
+        until="the database is deleted",
+    ),
 )
 PART_NAMES: Final = SCHEMA.table(
     "payment_part_names",
@@ -100,14 +130,24 @@ PART_NAMES: Final = SCHEMA.table(
     _bytes("claim"),
     _bytes("names"),
     sa.Index("ix_claims_payment_part_names_claim", "claim"),
+    unowned=Unowned(
+        "A line of a payment can refer to a claim that this institution does not have.",
+        until="the database is deleted",
+    ),
 )
 OUTBOX: Final = SCHEMA.table(
-    "outbox", _key(), patient_column(nullable=True), _number("sequence"), _bytes("entry")
+    "outbox",
+    _key(),
+    patient_column(nullable=True),
+    _number("sequence"),
+    _bytes("entry"),
+    unowned=Unowned(
+        "A pending payment settles several patients' claims.", until="its transaction commits or fails"
+    ),
 )
 HISTORIES: Final = SCHEMA.table(
     "histories", _key("coverage"), _key("payer"), patient_column(), _bytes("history")
 )
-# A 277CA acknowledges these claims before the ledger has them, so the queue is journaled.
 QUEUE: Final = SCHEMA.table(
     "queue",
     _key(),
@@ -118,7 +158,6 @@ QUEUE: Final = SCHEMA.table(
     _bytes("entry"),
     sa.Index("ix_claims_queue_order", "is_rejected", "sequence"),
     sa.Index("ix_claims_queue_coverage", "coverage"),
-    journaled=True,
 )
 """The accepted claims that await submission to the ledger, and those that were rejected afterwards."""
 INTERCHANGES: Final = SCHEMA.table(
@@ -127,6 +166,7 @@ INTERCHANGES: Final = SCHEMA.table(
     _number("control_number"),
     _number("time_ms"),
     sa.Index("ix_claims_interchanges_time", "time_ms"),
+    unowned=Unowned("A row holds only a control number.", days=KEPT_MS // DAY_MS, column="time_ms"),
 )
 """The control number and time of each X12 interchange that was written, so that a repeated one is identical."""
 

@@ -8,7 +8,7 @@ from typing import Final
 import sqlalchemy as sa
 
 from consilium.applications.datasets.model.payouts import Payment, Sale
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 from consilium.ledger.api import Refused
 
 SCHEMA: Final = StoreSchema("datasets")
@@ -16,7 +16,9 @@ SALES: Final = SCHEMA.table(
     "sales",
     sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the order's id
     sa.Column("sale", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned(
+        "A sale names an order, and its patients have rows of their own.", until="the order is paid out"
+    ),
 )
 MEMBERS: Final = SCHEMA.table(
     "members",
@@ -31,7 +33,6 @@ PAYMENTS: Final = SCHEMA.table(
     patient_column(),
     sa.Column("is_funded", sa.Boolean, nullable=False, index=True),
     sa.Column("payment", sa.LargeBinary, nullable=False),
-    journaled=True,
 )
 
 

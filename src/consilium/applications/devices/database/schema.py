@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
 SCHEMA: Final = StoreSchema("devices", legacy="consilium.applications.devices.database.legacy")
 
@@ -33,7 +33,14 @@ def _partial_index(name: str, condition: str, *columns: str) -> sa.Index:
     return sa.Index(f"ix_devices_{name}", *columns, sqlite_where=where, postgresql_where=where)
 
 
-OWNER: Final = SCHEMA.table("owner", _number("id", primary_key=True), _bytes("details"), journaled=True)
+_DEVICE: Final = Unowned("A device serves several patients in turn.", until="the database is deleted")
+
+OWNER: Final = SCHEMA.table(
+    "owner",
+    _number("id", primary_key=True),
+    _bytes("details"),
+    unowned=Unowned("The row describes the institution.", until="the database is deleted"),
+)
 PATIENTS: Final = SCHEMA.table(
     "patients", patient_column(primary_key=True), _bytes("identity"), sa.Column("is_erased", sa.Boolean)
 )
@@ -49,12 +56,13 @@ DEVICES: Final = SCHEMA.table(
     _number("run", nullable=True),
     _number("heard_ms", nullable=True),
     _bytes("zone", nullable=True),
+    unowned=_DEVICE,
 )
 NAMES: Final = SCHEMA.table(
-    "names", _bytes("hash", primary_key=True), _number("device", index=True), _bytes("name")
+    "names", _bytes("hash", primary_key=True), _number("device", index=True), _bytes("name"), unowned=_DEVICE
 )
 SEARCH_TERMS: Final = SCHEMA.table(
-    "search_terms", _bytes("term", primary_key=True), _bytes("hash", primary_key=True)
+    "search_terms", _bytes("term", primary_key=True), _bytes("hash", primary_key=True), unowned=_DEVICE
 )
 """The search index of device identifiers. It holds the keyed hashes of the texts that a user may type to find a device.
 """
@@ -65,6 +73,10 @@ ASSIGNMENTS: Final = SCHEMA.table(
     _number("since_ms", primary_key=True),
     _number("until_ms", nullable=True),
     _flag("is_cleared"),
+    unowned=Unowned(
+        "A period names no patient. It keeps an erased patient's readings out of the next chart.",
+        until="the database is deleted",
+    ),
 )
 """The periods in which each device was assigned. They are kept after an erasure, so that the erased patient's readings
 never reach the next patient's chart.
@@ -87,6 +99,7 @@ RUNS: Final = SCHEMA.table(
     _number("moved_ms", nullable=True),
     _flag("is_noted"),
     _flag("is_proven"),
+    unowned=_DEVICE,
 )
 READINGS: Final = SCHEMA.table(
     "readings",
@@ -103,19 +116,36 @@ READINGS: Final = SCHEMA.table(
     _bytes("details"),
     sa.Index("ix_devices_readings_patient", "patient", "moment_ms"),
     _partial_index("readings_rejected", "code IS NOT NULL", "device", "moment_ms"),
+    unowned=Unowned(
+        "A device that is assigned to nobody can send readings.",
+        until="the device gateway's `--keep` period ends",
+    ),
 )
 """The table of readings. A rejected reading has its error in `code` and a negative index in `nth`."""
 
 ENTRIES: Final = SCHEMA.table(
-    "entries", _number("number", primary_key=True), _number("minute"), _bytes("leaf")
+    "entries",
+    _number("number", primary_key=True),
+    _number("minute"),
+    _bytes("leaf"),
+    unowned=Unowned(
+        "A salted hash is needed to prove other patients' readings.",
+        until="the device gateway's `--keep` period ends",
+    ),
 )
 """The log's salted hashes. They outlive an erasure, so that other patients' readings can still be proved."""
 CONTENTS: Final = SCHEMA.table(
-    "contents", _number("entry", primary_key=True), patient_column(nullable=True), _bytes("content")
+    "contents",
+    _number("entry", primary_key=True),
+    patient_column(nullable=True),
+    _bytes("content"),
+    unowned=Unowned(
+        "A log entry can be about a device that is assigned to nobody.",
+        until="the device gateway's `--keep` period ends",
+    ),
 )
 """The salt and content of each log entry that is not in READINGS."""
 
-# The ledger rejects a gateway whose history is shorter than the one that it has anchored, so both tables are journaled.
 GATEWAYS: Final = SCHEMA.table(
     "gateways",
     _bytes("id", primary_key=True),
@@ -123,7 +153,7 @@ GATEWAYS: Final = SCHEMA.table(
     _number("last"),
     _number("batches"),
     _bytes("peaks"),
-    journaled=True,
+    unowned=Unowned("A row holds only the hashes that a gateway anchors.", until="the database is deleted"),
 )
 BATCHES: Final = SCHEMA.table(
     "batches",
@@ -137,7 +167,7 @@ BATCHES: Final = SCHEMA.table(
     _bytes("history"),
     _flag("is_anchored"),
     sa.Index("ix_devices_batches_state", "gateway", "is_anchored", "place"),
-    journaled=True,
+    unowned=Unowned("A row holds only the hashes that a gateway anchors.", until="the database is deleted"),
 )
 
 DAYS: Final = SCHEMA.table(
@@ -153,7 +183,12 @@ DAYS: Final = SCHEMA.table(
     _partial_index("days_going", "going IS NOT NULL", "version"),
 )
 
-PLANS: Final = SCHEMA.table("plans", _bytes("plan", primary_key=True), _bytes("details"))
+PLANS: Final = SCHEMA.table(
+    "plans",
+    _bytes("plan", primary_key=True),
+    _bytes("details"),
+    unowned=Unowned("A plan holds rules for any number of patients.", until="the plan is removed"),
+)
 WATCHES: Final = SCHEMA.table(
     "watches",
     patient_column(primary_key=True),
@@ -171,10 +206,20 @@ ALERTS: Final = SCHEMA.table(
     _bytes("details"),
 )
 EXTERNAL_ALERTS: Final = SCHEMA.table(
-    "external_alerts", _bytes("id", primary_key=True), _number("number"), _bytes("details")
+    "external_alerts",
+    _bytes("id", primary_key=True),
+    _number("number"),
+    _bytes("details"),
+    unowned=Unowned(
+        "A row holds only the id of another institution's alert.",
+        until="the responder finds the alert closed",
+    ),
 )
 CURSORS: Final = SCHEMA.table(
-    "cursors", _bytes("responder", primary_key=True), sa.Column("position", sa.Text, nullable=False)
+    "cursors",
+    _bytes("responder", primary_key=True),
+    sa.Column("position", sa.Text, nullable=False),
+    unowned=Unowned("A row holds a position in the ledger's events.", until="the database is deleted"),
 )
 """Each responder's position in the ledger's events, and the flag that `http_use` stores."""
 

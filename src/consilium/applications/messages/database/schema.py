@@ -6,14 +6,14 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import StoreSchema, patient_column
+from consilium.database import StoreSchema, Unowned, patient_column
 
 SCHEMA: Final = StoreSchema("mailbox")  # The store "messages" belongs to HL7 v2.
 TEAMS: Final = SCHEMA.table(
     "teams",
     sa.Column("id", sa.Text, primary_key=True),
     sa.Column("team", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned("A team consists of staff.", until="the database is deleted"),
 )
 THREADS: Final = SCHEMA.table(
     "threads",
@@ -24,7 +24,6 @@ THREADS: Final = SCHEMA.table(
     sa.Column("updated_ms", sa.BigInteger, nullable=False),
     sa.Column("thread", sa.LargeBinary, nullable=False),
     sa.Index("ix_mailbox_threads_inbox", "is_done", "updated_ms"),
-    journaled=True,
 )
 MESSAGES: Final = SCHEMA.table(
     "messages",
@@ -38,7 +37,6 @@ MESSAGES: Final = SCHEMA.table(
     sa.Column("file_bytes", sa.BigInteger, nullable=False),
     sa.Column("message", sa.LargeBinary, nullable=False),
     sa.Index("ix_mailbox_messages_rate", "sender", "sent_ms"),
-    journaled=True,
 )
 FILES: Final = SCHEMA.table(
     "files",
@@ -46,7 +44,6 @@ FILES: Final = SCHEMA.table(
     sa.Column("piece", sa.Integer, primary_key=True),
     patient_column(),
     sa.Column("content", sa.LargeBinary, nullable=False),
-    journaled=True,
 )
 UPLOADS: Final = SCHEMA.table(
     "uploads",
@@ -56,8 +53,8 @@ UPLOADS: Final = SCHEMA.table(
     sa.Column("size", sa.BigInteger, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
     sa.Column("content", sa.LargeBinary, nullable=False),
-    backed_up=False,
     retainable=False,
+    short_lived="The sender uploads an unfinished attachment again.",
 )
 """The parts of attachments whose message has not been sent yet."""
 SUBSCRIPTIONS: Final = SCHEMA.table(
@@ -67,7 +64,6 @@ SUBSCRIPTIONS: Final = SCHEMA.table(
     sa.Column("version", sa.Integer, nullable=False),
     sa.Column("after_tip", sa.BigInteger, nullable=False),  # the number of the last tip before the opt-in
     sa.Column("account", sa.LargeBinary, nullable=False),
-    journaled=True,
     retainable=False,
 )
 TIPS: Final = SCHEMA.table(
@@ -75,7 +71,7 @@ TIPS: Final = SCHEMA.table(
     sa.Column("number", sa.BigInteger, primary_key=True),
     sa.Column("id", sa.Text, nullable=False, index=True),
     sa.Column("tip", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned("A health tip is the same for every subscriber.", until="the database is deleted"),
 )
 NOTIFICATIONS: Final = SCHEMA.table(
     "notifications",
@@ -85,7 +81,7 @@ NOTIFICATIONS: Final = SCHEMA.table(
     sa.Column("due_ms", sa.BigInteger, nullable=False, index=True),
     sa.Column("account", sa.LargeBinary, nullable=False),
     sa.Column("notified", sa.LargeBinary),
-    backed_up=False,
     retainable=False,
+    short_lived="A restore must not repeat a notification, and the portal shows the message in any case.",
 )
 """The notifications that the gateway has yet to send."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
 if TYPE_CHECKING:
     from alembic.operations import Operations
@@ -22,6 +22,9 @@ SLIPS: Final = SCHEMA.table(
     patient_column(nullable=True),
     sa.Column("holder", sa.LargeBinary, index=True),  # a keyed hash of the pharmacy that has claimed it
     sa.Column("slip", sa.LargeBinary, nullable=False),
+    unowned=Unowned(
+        "The institution could not identify the patient's account.", until="the database is deleted"
+    ),
 )
 PREFIXES: Final = SCHEMA.table(
     "prefixes",
@@ -29,6 +32,7 @@ PREFIXES: Final = SCHEMA.table(
     sa.Column("prefix", sa.LargeBinary, primary_key=True),
     sa.Column("key", sa.LargeBinary, primary_key=True, index=True),
     patient_column(nullable=True),
+    unowned=Unowned("A row holds only keyed hashes that find a slip.", until="its slip is deleted"),
 )
 DRAFTS: Final = SCHEMA.table(
     "drafts",
@@ -37,6 +41,10 @@ DRAFTS: Final = SCHEMA.table(
     sa.Column("waits_for", sa.LargeBinary, index=True),  # a keyed hash of the prescriber, until they sign
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
     sa.Column("draft", sa.LargeBinary, nullable=False),
+    unowned=Unowned(
+        "The institution could not identify the patient's account.",
+        until="the draft expires, or 30 days after its prescription does",
+    ),
 )
 
 

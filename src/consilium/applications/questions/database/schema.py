@@ -2,8 +2,6 @@
 
 A table's members are stored only as keyed hashes, and their values under their own keys. An erasure deletes both. An
 answer holds aggregates, which the institution's key encrypts.
-
-All tables are journaled, because an answer that a restore loses can neither be revealed nor audited against.
 """
 
 from __future__ import annotations
@@ -12,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
-from consilium.database import StoreSchema, patient_column
+from consilium.database import StoreSchema, Unowned, patient_column
 
 if TYPE_CHECKING:
     from consilium.database import DatabaseTransaction
@@ -23,20 +21,19 @@ TABLES: Final = SCHEMA.table(
     sa.Column("id", sa.LargeBinary, primary_key=True),
     sa.Column("way", sa.Text, nullable=False),
     sa.Column("document", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned("A table's members and values have rows of their own.", until="the database is deleted"),
 )
 MEMBERS: Final = SCHEMA.table(
     "members",
     patient_column(primary_key=True),
     sa.Column("table_id", sa.LargeBinary, primary_key=True),
-    journaled=True,
 )
 ANSWERS: Final = SCHEMA.table(
     "answers",
     sa.Column("table_id", sa.LargeBinary, primary_key=True),
     sa.Column("inquiry", sa.LargeBinary, primary_key=True),
     sa.Column("answer", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned("An answer holds aggregates, which an audit needs.", until="the database is deleted"),
 )
 USED_VALUES: Final = SCHEMA.table(
     "used_values",
@@ -44,7 +41,6 @@ USED_VALUES: Final = SCHEMA.table(
     sa.Column("dataset", sa.LargeBinary, primary_key=True),  # a keyed hash of all the rows
     patient_column(primary_key=True),
     sa.Column("used", sa.LargeBinary, nullable=False),
-    journaled=True,
 )
 """The patients' values from which a mean was released without noise. Answers that were computed from the same data
 share these rows.
@@ -54,7 +50,6 @@ SECURE_ROWS: Final = SCHEMA.table(
     sa.Column("source", sa.LargeBinary, primary_key=True),
     patient_column(primary_key=True),
     sa.Column("content", sa.LargeBinary, nullable=False),
-    journaled=True,
 )
 """The rows of each secure table, and those that each aggregation has used. `source` is the id of either."""
 PARTICIPATIONS: Final = SCHEMA.table(
@@ -62,14 +57,14 @@ PARTICIPATIONS: Final = SCHEMA.table(
     sa.Column("aggregation", sa.LargeBinary, primary_key=True),
     sa.Column("secret", sa.LargeBinary),
     sa.Column("cohort", sa.LargeBinary),
-    journaled=True,
+    unowned=Unowned("A cohort's members have rows of their own.", until="the database is deleted"),
 )
 ROUNDS: Final = SCHEMA.table(
     "rounds",
     sa.Column("aggregation", sa.LargeBinary, primary_key=True),
     sa.Column("number", sa.Integer, primary_key=True),
     sa.Column("content", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned("A round holds aggregates.", until="the aggregation finishes"),
 )
 """The rounds of unfinished aggregations. A vector is saved before it is sent, so that no mask is used twice."""
 

@@ -5,22 +5,20 @@ from __future__ import annotations
 from typing import Final
 
 from consilium.applications.supply.database.records import CaptureJob
-from consilium.applications.supply.database.schema import CAPTURE_JOBS
+from consilium.applications.supply.database.schema import CAPTURE_JOB_DAYS, CAPTURE_JOBS
 from consilium.contracts.api import DAY_MS
 from consilium.database import Database
-
-RETENTION_DAYS: Final = 90
 
 _JOBS: Final = CAPTURE_JOBS.c
 
 
 def save(database: Database, job: CaptureJob) -> None:
-    """Store a job, replacing that of an earlier attempt, and delete the jobs that are older than RETENTION_DAYS."""
+    """Store a job, replacing that of an earlier attempt, and delete the jobs that are older than CAPTURE_JOB_DAYS."""
     with database.write() as transaction:
         row = {"id": job.id, "created_ms": job.created_ms, "record": transaction.encrypt(None, job.report)}
         transaction.upsert(CAPTURE_JOBS, row | {"sequence": transaction.next_number("supply.capture_jobs")})
         transaction.execute(
-            CAPTURE_JOBS.delete().where(_JOBS.created_ms < job.created_ms - RETENTION_DAYS * DAY_MS)
+            CAPTURE_JOBS.delete().where(_JOBS.created_ms < job.created_ms - CAPTURE_JOB_DAYS * DAY_MS)
         )
 
 

@@ -12,13 +12,18 @@ import msgspec
 import sqlalchemy as sa
 
 from consilium.applications.supply.database import records
-from consilium.database import DatabaseTransaction, StoreSchema
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned
 
 if TYPE_CHECKING:
     from alembic.operations import Operations
 
 SCHEMA: Final = StoreSchema("supply", legacy="consilium.applications.supply.database.legacy")
 
+CAPTURE_JOB_DAYS: Final = 90
+
+_GOODS: Final = Unowned(
+    "The inventory describes goods, and names no patient.", until="the database is deleted"
+)
 _R = TypeVar("_R")
 
 
@@ -58,6 +63,7 @@ class Collection(Generic[_R]):
             *(sa.Column(field, column_type, nullable=False) for field, column_type in plain_columns.items()),
             sa.Column("record", sa.LargeBinary, nullable=False),
             *(sa.Index(f"ix_supply_{name}_{fields[0]}", *fields) for fields in indexes),
+            unowned=_GOODS,
         )
         self.select = sa.select(self.table.c.record)
         self.select_one = self.select.where(self.table.c.key == sa.bindparam("key"))
@@ -146,12 +152,16 @@ NOTES: Final = Collection("notes", records.Note, ("name",))
 LETTERS: Final = Collection("letters", records.PendingPrivateData, ("place", "kind"))
 
 OWNER: Final = SCHEMA.table(
-    "owner", sa.Column("id", sa.Integer, primary_key=True), sa.Column("who", sa.LargeBinary, nullable=False)
+    "owner",
+    sa.Column("id", sa.Integer, primary_key=True),
+    sa.Column("who", sa.LargeBinary, nullable=False),
+    unowned=Unowned("A row describes an institution.", until="the database is deleted"),
 )
 REVISION: Final = SCHEMA.table(
     "revision",
     sa.Column("id", sa.Integer, primary_key=True),
     sa.Column("number", sa.BigInteger, nullable=False),
+    unowned=_GOODS,
 )
 """A revision counter that grows with every change to the inventory's tables. It also supplies the sequence numbers of
 their records.
@@ -161,11 +171,13 @@ PARTNERS: Final = SCHEMA.table(
     sa.Column("gln", sa.LargeBinary, primary_key=True),
     sa.Column("who", sa.LargeBinary, nullable=False, index=True),
     sa.Column("record", sa.LargeBinary, nullable=False),
+    unowned=Unowned("A row describes an institution.", until="the database is deleted"),
 )
 PENDING: Final = SCHEMA.table(
     "pending",
     sa.Column("id", sa.LargeBinary, primary_key=True),
     sa.Column("signed", sa.LargeBinary, nullable=False),
+    unowned=Unowned("A pending transaction is about goods.", until="the transaction commits or fails"),
 )
 """The signed transaction whose outcome is unknown."""
 UNDO: Final = SCHEMA.table(
@@ -173,6 +185,7 @@ UNDO: Final = SCHEMA.table(
     sa.Column("revision", sa.BigInteger, primary_key=True),
     sa.Column("collection", sa.Text, primary_key=True),
     sa.Column("records", sa.LargeBinary, nullable=False),
+    unowned=Unowned("A pending transaction is about goods.", until="the transaction commits or fails"),
 )
 """The records that were written and replaced since the pending transaction was signed."""
 EVENT_TERMS: Final = SCHEMA.table(
@@ -180,6 +193,7 @@ EVENT_TERMS: Final = SCHEMA.table(
     sa.Column("term", sa.LargeBinary, primary_key=True),
     sa.Column("sequence", sa.BigInteger, primary_key=True),
     sa.Index("ix_supply_event_terms_sequence", "sequence"),
+    unowned=_GOODS,
 )
 """The search index of the event log. A term is the keyed hash of a field and its value."""
 EVENT_VALUES: Final = SCHEMA.table(
@@ -187,6 +201,7 @@ EVENT_VALUES: Final = SCHEMA.table(
     sa.Column("field", sa.Text, primary_key=True),
     sa.Column("term", sa.LargeBinary, primary_key=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
+    unowned=_GOODS,
 )
 """The encrypted value behind each keyed hash in the event log's search index. It is used to list the known EPCs,
 business steps and locations.
@@ -197,16 +212,19 @@ CAPTURE_JOBS: Final = SCHEMA.table(
     sa.Column("sequence", sa.BigInteger, nullable=False, index=True),
     sa.Column("created_ms", sa.BigInteger, nullable=False, index=True),
     sa.Column("record", sa.LargeBinary, nullable=False),
+    unowned=Unowned("A capture job is about goods.", days=CAPTURE_JOB_DAYS, column="created_ms"),
 )
 NAMED_QUERIES: Final = SCHEMA.table(
     "named_queries",
     sa.Column("name", sa.LargeBinary, primary_key=True),
     sa.Column("record", sa.LargeBinary, nullable=False),
+    unowned=Unowned("A query is about goods.", until="a user deletes the query"),
 )
 NAMES: Final = SCHEMA.table(
     "names",
     sa.Column("code", sa.LargeBinary, primary_key=True),
     sa.Column("name", sa.LargeBinary, nullable=False),
+    unowned=_GOODS,
 )
 """The encrypted name of each product and outside supplier, by the keyed hash of its GTIN or GLN."""
 

@@ -3,8 +3,6 @@
 A participant's id is a pseudonym for one trial, and selects the key that encrypts their name and account. The
 institution's key encrypts the entries, because an audit trail must stay complete. An invitation's recipients are
 patients, so their own keys encrypt those rows.
-
-All tables are journaled, because restoring a backup must not lose entries whose Merkle roots are on the ledger.
 """
 
 from __future__ import annotations
@@ -13,27 +11,40 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import StoreSchema, patient_column
+from consilium.database import StoreSchema, Unowned, patient_column
 
 SCHEMA: Final = StoreSchema("trials", legacy="consilium.applications.trials.database.legacy")
 
 
-def _table(name: str, *columns: sa.Column[bytes], retainable: bool = True) -> sa.Table:
+def _table(
+    name: str, *columns: sa.Column[bytes], retainable: bool = True, unowned: Unowned | None = None
+) -> sa.Table:
     return SCHEMA.table(
         name,
         sa.Column("log", sa.LargeBinary, primary_key=True),
         sa.Column("number", sa.BigInteger, primary_key=True),
         *columns,
         sa.Column("value", sa.LargeBinary, nullable=False),
-        journaled=True,
         retainable=retainable,
+        unowned=unowned,
     )
 
 
 PEOPLE: Final = _table("people", patient_column(), sa.Column("account", sa.LargeBinary, index=True))
 """The participants. `account` is a keyed hash of a linked patient's id."""
-ENTRIES: Final = _table("entries")
-BATCHES: Final = _table("batches")
-INVITATIONS: Final = _table("invitations")
+ENTRIES: Final = _table(
+    "entries",
+    unowned=Unowned(
+        "An audit trail must stay complete. An entry names only the trial's pseudonym.",
+        until="the database is deleted",
+    ),
+)
+BATCHES: Final = _table(
+    "batches", unowned=Unowned("A batch holds only the hashes of entries.", until="the database is deleted")
+)
+INVITATIONS: Final = _table(
+    "invitations",
+    unowned=Unowned("An invitation's recipients have rows of their own.", until="the database is deleted"),
+)
 RECIPIENTS: Final = _table("recipients", patient_column(primary_key=True), retainable=False)
 """The recipients of the invitation that has the same number."""
