@@ -61,8 +61,10 @@ class Fetcher:
         except (aiohttp.ClientError, TimeoutError) as error:
             raise Refused("smart.unreachable", f"{url}: {str(error) or 'no answer'}") from None
 
-    async def keys(self, url: str, required_kid: str | None = None) -> KeySet:
+    async def keys(self, url: str, required_kid: str | None = None, *, refresh: bool = False) -> KeySet:
         """Return the key set at a URL. Fetch it again if the cached set does not contain the key id `required_kid`.
+
+        With `refresh`, fetch it again in any case. A cached set that is younger than `REFRESH_MIN_S` is not replaced.
 
         Raises:
             Refused: `smart.bad_keys` or `smart.unreachable`.
@@ -72,9 +74,9 @@ class Fetcher:
             cache_entry = self._cache_by_url.get(url)
             if cache_entry is not None:
                 fetched_s, lifetime_s, key_set_at_url = cache_entry
-                has_required_key = required_kid is None or required_kid in kids_of(key_set_at_url)
+                lacks_key = required_kid is not None and required_kid not in kids_of(key_set_at_url)
                 if now_s - fetched_s < min(
-                    lifetime_s, CACHE_LIFETIME_S if has_required_key else REFRESH_MIN_S
+                    lifetime_s, REFRESH_MIN_S if refresh or lacks_key else CACHE_LIFETIME_S
                 ):
                     return key_set_at_url
             document, lifetime_s = await self._fetch(url)

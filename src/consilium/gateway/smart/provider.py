@@ -332,8 +332,8 @@ class OpenIdProvider:
                 return signed_tokens.verify(encoded_token, KeySet([secret_key]), SECRET_ALGORITHMS)
             with suppress(*signed_tokens.INVALID):
                 return signed_tokens.verify(encoded_token, await self._fetcher.keys(url), ALGORITHMS)
-            # The provider may have replaced a key, even under the same id. No key has the empty id.
-            current_keys = await self._fetcher.keys(url, "")
+            # The provider may have replaced a key, even under the same id.
+            current_keys = await self._fetcher.keys(url, refresh=True)
             # A key id is only a hint, and a published key need not have one.
             return signed_tokens.verify(encoded_token, current_keys, ALGORITHMS, any_key_id=True)
         except signed_tokens.INVALID as error:
