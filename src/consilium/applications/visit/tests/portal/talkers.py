@@ -13,7 +13,7 @@ from playwright.async_api import BrowserContext, Page, Route
 
 from consilium.applications.visit.tests.portal.alone import Alone, alone
 from scripts._portal import ROOT, WEB
-from tests.portal.visitor import PATIENCE_MS, Visitor
+from tests.portal.visitor import PATIENCE_MS, Visitor, new_context
 
 HERE: Final = Path(__file__).parent
 LOOPBACK: Final = HERE / "loopback.js"
@@ -63,8 +63,8 @@ class Room:
 
 async def visitor_at(there: Alone, folder: Path, **how: Any) -> Visitor:
     """Somebody at the portal, in a browser of their own."""
-    here = {"locale": "en-GB", "viewport": {"width": 1200, "height": 900}, **how}
-    context = await there.browser.new_context(permissions=ALLOWED, **here)
+    options = {"viewport": {"width": 1200, "height": 900}, **how}
+    context = await new_context(there.browser, permissions=ALLOWED, **options)
     await context.add_init_script(path=LOOPBACK)
     return Visitor(await context.new_page(), folder)
 
