@@ -20,7 +20,7 @@ from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config
 from consilium.database import Database
-from consilium.database.journal import POSITION
+from consilium.database.journal import POSITION, journaled_versions
 from consilium.ledger.errors import Refused
 from consilium.node.backup import folders, journal, key_store, keys, stores, tables
 from consilium.node.backup.owners import Owners
@@ -135,7 +135,13 @@ def create_backup(
             repository.seal(definitions),
         )
         repository.write(manifest_name(backup_number), manifest)
-        update_status(config.data_dir, newest=str(backup_number), newest_ms=time_ms, keys=saved_keys_digest)
+        update_status(
+            config.data_dir,
+            newest=str(backup_number),
+            newest_ms=time_ms,
+            keys=saved_keys_digest,
+            journaled=journaled_versions(schemas),
+        )
         key_store.destroy_other_copies(repository, key_store_copy, journal_segment)
         journal.prune(repository, journal_segment)
         database.keys.forget_destroyed(destroyed_keys)

@@ -1,14 +1,18 @@
 """Ship the changes of journaled tables to the target as numbered segments, and replay them after a restore.
 
-A segment holds the current values of the rows that have changed. The head names the last segment, so that a restore
-notices if the newest ones are missing.
+A *round* ships the values that the changed rows have in one snapshot of the database, in one or more segments. A
+restore applies only whole rounds, so its tables agree with each other. The head names the last round's last segment, so
+that a restore notices if the newest ones are missing.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import cache, lru_cache
 from typing import Any, Final, TypeAlias, TypeVar
 
 import msgspec
@@ -18,17 +22,22 @@ from consilium.appkit import plugins
 from consilium.config.loader import Config
 from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema, journal
 from consilium.database.journal import CHANGES, POSITION
-from consilium.database.keys import PATIENT_KEYS, key_id_of
+from consilium.database.keys import CIPHERTEXT_VERSIONS, HEADER_BYTES, PATIENT_KEYS, Key, key_id_of
 from consilium.database.schema import ERASURES, PATIENT, WRITTEN_ROWS
 from consilium.ledger.errors import Refused
 from consilium.node.backup.key_store import KeyPart, journal_keys_name, load_keys
 from consilium.node.backup.packs import PACK_BYTES, Item
 from consilium.node.backup.repository import JOURNAL, JOURNAL_HEAD, Repository, encode, open_repository
+from consilium.node.backup.staff_list import FILES, StaffListCopy
 from consilium.node.backup.tables import convert_row, key_of_rows
 from consilium.node.backup.workspace import journal_lock
 from consilium.runtime.clock import wall_ms
 
 SEGMENT_CHANGES_MAX: Final = 2_000
+KEYS_PER_QUERY: Final = 500
+CACHED_STATEMENTS_MAX: Final = 1_024
+TRIGGER_CHECK_EVERY_MS: Final = 5_000
+"""How often the shipper of an idle database checks that no migration has dropped a trigger."""
 COUNTS_EVERY_MS: Final = 5_000
 """How often the change journal's head object is uploaded if only tables that the journal does not cover have changed.
 """
@@ -37,6 +46,12 @@ Change: TypeAlias = tuple[str, dict[str, Any], bool]
 """A table's name, a row's values, and whether the row exists. A deleted row has only its primary key."""
 
 _T = TypeVar("_T")
+_IDLE_POSITION: Final = sa.select(POSITION.c.segment).where(
+    ~POSITION.c.has_gap, ~sa.exists(sa.select(CHANGES.c.source))
+)
+_DELETE_MARKER: Final = CHANGES.delete().where(
+    *(column == sa.bindparam(f"{column.name}_") for column in CHANGES.c)
+)
 _SEGMENT_NAME: Final = re.compile(rf"{JOURNAL}/([0-9]{{1,18}})")
 
 
@@ -45,9 +60,10 @@ class Segment(msgspec.Struct, frozen=True):
 
     Attributes:
         follows_gap: Whether changes went unrecorded before this segment.
-        is_partial: Whether more changes were waiting, so that the next segment completes a transaction.
+        is_partial: Whether the round continues in the next segment.
         has_keys: Whether the segment has an object with its patients' keys.
         versions: The version of the store of each changed table.
+        has_rounds: False for an earlier release, which read each segment from a snapshot of its own.
     """
 
     follows_gap: bool
@@ -55,6 +71,7 @@ class Segment(msgspec.Struct, frozen=True):
     has_keys: bool
     versions: dict[str, int]
     sealed: bytes
+    has_rounds: bool = False
 
 
 class Head(msgspec.Struct, frozen=True):
@@ -84,35 +101,53 @@ class Shipper:
         self._repository, self._database, self._clock = repository, database, clock
         self._head = Head(0, 0)
         self._tables = journal.journaled_tables(schemas)
-        self._versions = {table.name: schema.version for schema in schemas for table in schema.tables}
+        self._versions = journal.journaled_versions(schemas)
+        self._triggers_checked_ms: int | None = None
+        self._staff_list = StaffListCopy(database, database.folder) if FILES.name in self._tables else None
 
     def ship(self, *, always_writes_head: bool = False) -> int:
-        """Upload all waiting changes to the backup target, and return the number of the last segment."""
+        """Upload the changes that are waiting now to the backup target, and return the number of the last segment."""
+        if self._staff_list is not None:
+            self._staff_list.update()
+        if not always_writes_head and (idle_segment := self._last_segment_if_idle()) is not None:
+            return idle_segment
         self._ensure_recording()
-        is_partial = True
-        while is_partial:
-            time_ms = self._clock()
-            with self._database.read() as snapshot:
-                position = snapshot.execute(POSITION.select()).one()
-                change_markers, changes, is_partial = self._read_changes(snapshot)
-                row_counts = written_rows(snapshot)
+        time_ms = self._clock()
+        with ExitStack() as snapshot_stack:
+            snapshot = snapshot_stack.enter_context(self._database.read())
+            position = snapshot.execute(POSITION.select()).one()
             segment_number: int = position.segment
-            is_idle = not change_markers and not position.has_gap
-            is_outdated = (
-                row_counts != self._head.written_rows and time_ms - self._head.time_ms >= COUNTS_EVERY_MS
-            )
-            if is_idle and not (always_writes_head or is_outdated):
-                break
-            # If the target's disk has been unmounted, the writes would succeed in the empty mount point.
-            self._repository.require_owner(self._database.keys.database_id)
-            if is_idle:
-                self._write_head(Head(segment_number, time_ms, row_counts))
-                break
-            segment_number += 1
-            self._write_segment(segment_number, changes, follows_gap=position.has_gap, is_partial=is_partial)
-            self._write_head(Head(segment_number, time_ms, row_counts))
-            self._acknowledge(change_markers, segment_number, is_partial=is_partial)
+            row_counts = written_rows(snapshot)
+            for change_markers, changes, is_partial in self._read_round(snapshot):
+                if not is_partial:
+                    snapshot_stack.close()  # A slow target must not keep a snapshot open, which delays erasures.
+                has_changes = bool(change_markers) or position.has_gap
+                if not (has_changes or always_writes_head or self._has_outdated_counts(row_counts)):
+                    break
+                # If the target's disk has been unmounted, the writes would succeed in the empty mount point.
+                self._repository.require_owner(self._database.keys.database_id)
+                if has_changes:
+                    segment_number += 1
+                    self._write_segment(
+                        segment_number, changes, follows_gap=position.has_gap, is_partial=is_partial
+                    )
+                if not is_partial:
+                    self._write_head(Head(segment_number, time_ms, row_counts))
+                if has_changes:
+                    self._acknowledge(change_markers, segment_number, is_partial=is_partial)
         return segment_number
+
+    def _last_segment_if_idle(self) -> int | None:
+        """Return the number of the last segment if nothing is due. This is all that an idle node runs."""
+        checked_ms = self._triggers_checked_ms
+        if checked_ms is None or abs(self._clock() - checked_ms) >= TRIGGER_CHECK_EVERY_MS:
+            return None
+        with self._database.read() as snapshot:
+            segment_number: int | None = snapshot.execute(_IDLE_POSITION).scalar()
+        return segment_number
+
+    def _has_outdated_counts(self, row_counts: Mapping[str, int]) -> bool:
+        return row_counts != self._head.written_rows and self._clock() - self._head.time_ms >= COUNTS_EVERY_MS
 
     def _write_head(self, head: Head) -> None:
         self._repository.write(JOURNAL_HEAD, head)
@@ -120,6 +155,7 @@ class Shipper:
 
     def _ensure_recording(self) -> None:
         """Create missing triggers. Changes made without them are unknown, so the next segment reports a gap."""
+        self._triggers_checked_ms = self._clock()
         with self._database.read() as snapshot:
             position = snapshot.execute(POSITION.select()).first()
             if position is not None and journal.is_recording(snapshot, self._tables.values()):
@@ -130,68 +166,88 @@ class Shipper:
             rounds = position.rounds if position else 0
             transaction.upsert(POSITION, {"id": 1, "segment": last_number, "rounds": rounds, "has_gap": True})
 
-    def _read_changes(self, snapshot: DatabaseTransaction) -> tuple[list[sa.Row[Any]], list[Change], bool]:
-        """Return the markers of changed rows and the changes for one segment, and whether more are waiting."""
+    def _read_round(
+        self, snapshot: DatabaseTransaction
+    ) -> Iterator[tuple[list[sa.Row[Any]], list[Change], bool]]:
+        """Yield each segment's change markers and changes, and whether another segment follows."""
         # A restore must meet an erasure no later than its deletions, so the erasures are shipped first.
-        query, is_erasure = CHANGES.select().limit(SEGMENT_CHANGES_MAX + 1), CHANGES.c.source == ERASURES.name
-        change_markers = [
-            marker
-            for condition in (is_erasure, ~is_erasure)
-            for marker in snapshot.execute(query.where(condition))
-        ]
+        is_erasure = CHANGES.c.source == ERASURES.name
+        pages = (
+            page for condition in (is_erasure, ~is_erasure) for page in snapshot.pages(CHANGES, condition)
+        )
+        change_markers: list[sa.Row[Any]] = []
         changes: list[Change] = []
         segment_bytes = 0
-        for index, marker in enumerate(change_markers):
-            if index == SEGMENT_CHANGES_MAX or segment_bytes >= PACK_BYTES:
-                return change_markers[:index], changes, True
+        for marker in (marker for page in pages for marker in page):
+            if len(change_markers) == SEGMENT_CHANGES_MAX or segment_bytes >= PACK_BYTES:
+                yield change_markers, changes, True
+                change_markers, changes, segment_bytes = [], [], 0
+            change_markers.append(marker)
             if (table := self._tables.get(marker.source)) is None:
                 continue  # Its application has been removed. The next backup includes the table.
-            key_columns = [column.name for column in table.primary_key]
-            key = dict(zip(key_columns, journal.primary_key_of(table, marker.row_key), strict=True))
-            row = snapshot.execute(table.select().filter_by(**key)).first()
+            key = dict(
+                zip(
+                    (column.name for column in table.primary_key),
+                    journal.primary_key_of(table, marker.row_key),
+                    strict=True,
+                )
+            )
+            row = snapshot.execute(_select_row(table), _key_parameters(table, key)).first()
             changes.append((table.name, key, False) if row is None else (table.name, row._asdict(), True))
             segment_bytes += len(encode(changes[-1]))
-        return change_markers, changes, False
+        yield change_markers, changes, False
 
     def _write_segment(
         self, segment_number: int, changes: Sequence[Change], *, follows_gap: bool, is_partial: bool
     ) -> None:
         items: list[Item] = []
-        patient_refs: set[bytes] = set()
+        key_ids: set[bytes] = set()
+
+        @cache
+        def key_of(table_name: str, patient: PatientRef) -> Key | None:
+            keys = (
+                key_of_rows(self._database, self._tables[table_name], patient),
+                self._database.keys.of_patient(patient),
+            )
+            key_ids.update(key.id for key in keys if key is not None)
+            return keys[0]
+
         for change in changes:
             table_name, values, exists = change
-            encoded_change = encode(change)
-            if not exists or values.get(PATIENT) is None:
-                items.append((False, False, encoded_change))
-            elif key := key_of_rows(self._database, self._tables[table_name], PatientRef(values[PATIENT])):
-                items.append((True, False, key.encrypt(encoded_change)))
-                patient_refs.add(values[PATIENT])
+            if not exists or not isinstance(patient := values.get(PATIENT), bytes):
+                items.append((False, False, encode(change)))
+            elif key := key_of(table_name, PatientRef(patient)):
+                items.append((True, False, key.encrypt(encode(change))))
+            # A value may be encrypted under another key than its row. An id that names no key is ignored.
+            key_ids.update(key_id_of(value) for value in values.values() if _may_be_ciphertext(value))
         repository = self._repository
-        if patient_refs:
-            with self._database.keys.backend.connection() as connection:
-                rows = connection.execute(
-                    PATIENT_KEYS.select().where(PATIENT_KEYS.c.patient.in_(patient_refs))
-                )
-                keys = {PATIENT_KEYS.name: [row._asdict() for row in rows]}
+        if key_rows := self._key_rows(key_ids):
+            sealed_keys = repository.seal({PATIENT_KEYS.name: key_rows})
             repository.write(
-                journal_keys_name(segment_number),
-                KeyPart(segment_number, True, len(patient_refs), repository.seal(keys)),
+                journal_keys_name(segment_number), KeyPart(segment_number, True, len(key_rows), sealed_keys)
             )
         versions = {table_name: self._versions[table_name] for table_name, _, _ in changes}
-        segment = Segment(follows_gap, is_partial, bool(patient_refs), versions, repository.seal(items))
+        segment = Segment(follows_gap, is_partial, bool(key_rows), versions, repository.seal(items), True)
         repository.write(segment_name(segment_number), segment)
+
+    def _key_rows(self, key_ids: Collection[bytes]) -> list[dict[str, Any]]:
+        """Return the key store's rows for those of the ids that it has."""
+        sorted_ids = sorted(key_ids)
+        queries = (
+            PATIENT_KEYS.select().where(PATIENT_KEYS.c.id.in_(sorted_ids[start : start + KEYS_PER_QUERY]))
+            for start in range(0, len(sorted_ids), KEYS_PER_QUERY)
+        )
+        with self._database.keys.backend.connection() as connection:
+            return [row._asdict() for query in queries for row in connection.execute(query)]
 
     def _acknowledge(
         self, change_markers: Sequence[sa.Row[Any]], segment_number: int, *, is_partial: bool
     ) -> None:
         """Delete the shipped change markers, except those whose rows have changed again."""
-        delete_statement = CHANGES.delete().where(
-            *(column == sa.bindparam(f"{column.name}_") for column in CHANGES.c)
-        )
         with self._database.write() as transaction:
             if change_markers:
                 transaction.execute(
-                    delete_statement,
+                    _DELETE_MARKER,
                     [
                         {f"{name}_": value for name, value in marker._asdict().items()}
                         for marker in change_markers
@@ -201,6 +257,24 @@ class Shipper:
             transaction.execute(
                 POSITION.update().values(segment=segment_number, rounds=rounds, has_gap=False)
             )
+
+
+def _may_be_ciphertext(value: object) -> bool:
+    return isinstance(value, bytes) and len(value) > HEADER_BYTES and value[0] in CIPHERTEXT_VERSIONS
+
+
+def _has_key(table: sa.Table) -> list[sa.ColumnElement[bool]]:
+    return [column == sa.bindparam(f"key_{position}") for position, column in enumerate(table.primary_key)]
+
+
+def _key_parameters(table: sa.Table, values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the parameters with which the conditions of `_has_key` select a row."""
+    return {f"key_{position}": values[column.name] for position, column in enumerate(table.primary_key)}
+
+
+@lru_cache(CACHED_STATEMENTS_MAX)
+def _select_row(table: sa.Table) -> sa.Select[Any]:
+    return table.select().where(*_has_key(table))
 
 
 def written_rows(transaction: DatabaseTransaction) -> dict[str, int]:
@@ -241,6 +315,7 @@ class JournalReader:
         gaps: Other reasons why the segments do not contain every change.
         time_ms: The last time at which the node confirmed the journal.
         is_partial: Whether the node was still shipping changes after the last segment.
+        is_unfinished: Whether the segment that was yielded last belongs to a round that has no end.
         written_rows: The counts of the tables outside the journal at that time.
     """
 
@@ -251,6 +326,7 @@ class JournalReader:
     gaps: list[str] = field(default_factory=list)
     time_ms: int = 0
     is_partial: bool = False
+    is_unfinished: bool = False
     written_rows: dict[str, int] = field(default_factory=dict)
 
     def segments(self) -> Iterator[tuple[Segment, KeyPart | None]]:
@@ -259,7 +335,7 @@ class JournalReader:
         if head is not None:
             self.time_ms, self.written_rows = head.time_ms, head.written_rows
         segment_numbers = [number for number in _segments(self.repository) if number > self.after]
-        previous_number = self.after
+        previous_number, last_finished = self.after, self._last_finished(segment_numbers)
         for number in segment_numbers:
             self._note_missing(previous_number + 1, number - 1)
             previous_number = number
@@ -267,10 +343,18 @@ class JournalReader:
                 continue
             if segment.follows_gap:
                 self.gaps.append("the database was copied, restored or upgraded after the backup")
-            self.is_partial = segment.is_partial
+            self.is_partial, self.is_unfinished = segment.is_partial, number > last_finished
             has_keys = segment.has_keys and number > self.keys_until
             yield segment, self._read(journal_keys_name(number), KeyPart) if has_keys else None
         self._note_missing(previous_number + 1, head.segment if head else 0)
+
+    def _last_finished(self, segment_numbers: Sequence[int]) -> int:
+        """Return the number of the last segment before the unfinished round, if there is one."""
+        for number in reversed(segment_numbers):
+            segment = self._read(segment_name(number), Segment)
+            if segment is None or not (segment.has_rounds and segment.is_partial):
+                return number
+        return self.after
 
     def _note_missing(self, first_number: int, last_number: int) -> None:
         if first_number <= last_number:
@@ -289,14 +373,18 @@ def replay(
     versions: Mapping[str, int],
     schemas: Sequence[StoreSchema],
 ) -> int:
-    """Apply every usable journal segment, including those after a gap, and return the number of changes."""
+    """Apply every usable journal segment, including those after a gap, and return the number of changes.
+
+    Only the erasures of an unfinished last round are applied, because it may hold a claim without its lines.
+    """
     repository, applied_count = reader.repository, 0
+    conflicting_changes: list[Change] = []
     for segment, key_part in reader.segments():
         if key_part is not None:
             load_keys(repository, database.keys.backend, key_part)
-        changes = []
+        changes, key_by_id = [], cache(database.keys.by_id)
         for is_encrypted, _, raw in repository.unseal(segment.sealed, list[Item]):
-            key = database.keys.by_id(key_id_of(raw)) if is_encrypted else None
+            key = key_by_id(key_id_of(raw)) if is_encrypted else None
             if key is None and is_encrypted:
                 continue
             try:
@@ -313,23 +401,44 @@ def replay(
         if len(usable_changes) < len(changes):
             reader.gaps.append("some changes belong to tables that the backup has in another version")
         _repeat_erasures(reader, database, usable_changes, versions, schemas)
+        if reader.is_unfinished:
+            continue
         with database.write() as transaction:
-            rows = [
-                (tables[name], convert_row(tables[name], values.items()), exists)
-                for name, values, exists in usable_changes
-            ]
-            # All deletions come first, because a value of a unique column may have moved to another row.
-            for table, values, _ in rows:
-                transaction.execute(
-                    table.delete().where(*(column == values[column.name] for column in table.primary_key))
-                )
-            for table, values, exists in rows:
-                if exists and not transaction.insert_new(table, values):
-                    reader.gaps.append(f"a change conflicts with another row of {table.name}")
+            conflicting_changes = _apply(transaction, tables, [*conflicting_changes, *usable_changes])
         applied_count += len(usable_changes)
+    reader.gaps += [f"a change conflicts with another row of {name}" for name, _, _ in conflicting_changes]
     if reader.is_partial:
         reader.gaps.append("the node had not finished shipping its last changes")
     return applied_count
+
+
+def _apply(
+    transaction: DatabaseTransaction, tables: Mapping[str, sa.Table], changes: Sequence[Change]
+) -> list[Change]:
+    """Apply the last change to each row, and return the changes that conflict with another row in a unique column.
+
+    The caller retries those with the next segment, which may change the row that had the value before.
+    """
+    changes_by_table: dict[str, dict[bytes, Change]] = defaultdict(dict)
+    for change in changes:
+        name, values, _ = change
+        changes_by_table[name][encode(_key_parameters(tables[name], values))] = change
+    conflicting_changes = []
+    for name, changes_by_key in changes_by_table.items():
+        table = tables[name]
+        rows = [(change, convert_row(table, change[1].items())) for change in changes_by_key.values()]
+        # All deletions come first, because a value of a unique column may have moved to another row.
+        transaction.execute(
+            table.delete().where(*_has_key(table)), [_key_parameters(table, row) for _, row in rows]
+        )
+        new_rows = [(change, row) for change, row in rows if change[2]]
+        if transaction.insert_new(table, [row for _, row in new_rows]) != len(new_rows):
+            conflicting_changes += [
+                change
+                for change, row in new_rows
+                if transaction.execute(_select_row(table), _key_parameters(table, row)).first() is None
+            ]
+    return conflicting_changes
 
 
 def _repeat_erasures(

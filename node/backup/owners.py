@@ -12,7 +12,7 @@ from typing import Final
 import sqlalchemy as sa
 
 from consilium.contracts.records import records, tombstones
-from consilium.database import Database, PatientRef, StoreSchema
+from consilium.database import Database, PatientRef, StoreSchema, Unowned
 from consilium.database.keys import Key
 from consilium.ledger.trie_proof import key_hash
 from consilium.storage import schema
@@ -20,7 +20,12 @@ from consilium.storage.kv import KeyValueReader
 
 SCHEMA: Final = StoreSchema("backup")
 ITEM_KEYS: Final = SCHEMA.table(
-    "item_keys", sa.Column("item", sa.LargeBinary, primary_key=True), journaled=True
+    "item_keys",
+    sa.Column("item", sa.LargeBinary, primary_key=True),
+    unowned=Unowned(
+        "A row names an item for which the ledger names no patient.",
+        until="the first backup after the item's deletion",
+    ),
 )
 """The rows of the vault and the share store that are encrypted under a per-item key."""
 

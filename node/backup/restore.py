@@ -29,6 +29,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.backup import folders, journal, key_store, stores, tables
 from consilium.node.backup.packs import PackReader, Progress
 from consilium.node.backup.repository import Repository, Section
+from consilium.node.backup.staff_list import StaffListCopy
 from consilium.node.stores import backup, disk
 from consilium.runtime import files
 from consilium.runtime.locks import folder_lock
@@ -89,8 +90,9 @@ class Restore:
                 _claim_empty(config.data_dir, on_failure)
             with (
                 self._open_database(config) if keeps_database else self._restore_database(config, on_failure)
-            ):
+            ) as database:
                 self._restore_data(config, {"folder": folder, "data": config.data_dir})
+                StaffListCopy(database, folder).restore()
             (folder / UNFINISHED_CONFIG).rename(folder / CONFIG_FILE)
             files.sync_folder(folder)
             on_failure.pop_all()

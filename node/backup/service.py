@@ -27,6 +27,7 @@ from consilium.config import backup_status
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config
 from consilium.ledger.errors import InvariantBroken, Refused
+from consilium.node.backup.upgrade import upgrade_warning
 from consilium.node.rpc.streams import PIECE_TIMEOUT_S, Route
 from consilium.node.stores.disk import Stores
 from consilium.runtime import disk_errors
@@ -47,6 +48,7 @@ HEAD_EVERY_S: Final = 60.0
 STATUS_EVERY_S: Final = 5.0
 PROGRESS_EVERY_S: Final = 1.0
 PAUSE_MAX_S: Final = 1.0
+UPGRADE_RETRY_S: Final = 300.0
 CAUGHT_UP_POLL: Final = Retry(first_s=0.5)
 
 _log = structlog.get_logger("consilium.backup")
@@ -61,6 +63,9 @@ class BackupService:
         self._verified_ms = 0
         self._covered_ms: int | None = None
         self._missing_keys_warning = ""
+        self._upgrade_warning = ""
+        self._upgrade_due_s = 0.0
+        self._upgrade_lock = asyncio.Lock()
         self._unconfigured_warning = ""
         self._shipped_s = monotonic_s()
         self._reconfigured = asyncio.Event()
@@ -88,7 +93,7 @@ class BackupService:
         return {
             "configured": is_configured,
             "verified_ms": self._verified_ms or None,
-            "warning": (overdue_warning or self._missing_keys_warning)
+            "warning": (overdue_warning or self._missing_keys_warning or self._upgrade_warning)
             if is_configured
             else self._unconfigured_warning,
         }
@@ -98,8 +103,25 @@ class BackupService:
         return not self._config.backup.target and bool(self._unconfigured_warning)
 
     async def watch_status(self) -> None:
-        """Reread the backup status file periodically, because CLI commands also write to it."""
-        await periodically(STATUS_EVERY_S, lambda: asyncio.to_thread(self._read_status))
+        """Reread the backup status file, to which CLI commands also write, and take a backup after an upgrade."""
+
+        async def check() -> None:
+            await asyncio.to_thread(self._read_status)
+            if self._upgrade_warning and monotonic_s() >= self._upgrade_due_s:
+                await self._finish_upgrade()
+                self._upgrade_due_s = monotonic_s() + UPGRADE_RETRY_S
+
+        await periodically(STATUS_EVERY_S, check)
+
+    async def _finish_upgrade(self) -> None:
+        """Take a backup, which the journal of the new tables can continue. A failure is logged."""
+        progress_throttle = _ProgressThrottle()
+        try:
+            async with self._upgrade_lock:
+                with own_threads("backups"):
+                    await self._outcome(self._create, progress_throttle)
+        finally:
+            progress_throttle.cancelled.set()
 
     async def finish_restore(
         self, is_current: Callable[[], bool], reapply_erasures: Callable[[], object]
@@ -184,6 +206,7 @@ class BackupService:
         self._verified_ms = backup_status.read_status(self._config.data_dir).verified_ms
         self._covered_ms = backup_status.verified_or_configured_ms(self._config)
         self._missing_keys_warning = backup_status.lacks_keys(self._config)
+        self._upgrade_warning = upgrade_warning(self._config)
         self._unconfigured_warning = backup_status.not_configured(self._config, wall_ms())
 
     def _create(self, config: Config, progress: Callable[[int], None]) -> dict[str, Any]:
@@ -217,8 +240,14 @@ class BackupService:
         """Run the work in a thread and stream its progress. The work stops if the client disconnects."""
         response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
         progress_throttle = _ProgressThrottle()
+
+        async def run_after_upgrade() -> dict[str, Any]:
+            async with self._upgrade_lock:  # The operator's request waits for the node's own backup.
+                pass
+            return await self._outcome(work, progress_throttle)
+
         with own_threads("backups"):
-            job = asyncio.create_task(self._outcome(work, progress_throttle))
+            job = asyncio.create_task(run_after_upgrade())
         try:
             with suppress(TimeoutError, ConnectionError):
                 await response.prepare(request)

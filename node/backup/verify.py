@@ -26,6 +26,7 @@ from consilium.node.backup.repository import (
     manifest_name,
     open_repository,
 )
+from consilium.node.backup.upgrade import upgrade_warning
 from consilium.node.backup.workspace import backup_lock
 
 
@@ -108,6 +109,7 @@ def backup_state(config: Config, database: Database) -> dict[str, Any]:
         "erasures_waiting": len(database.keys.destroyed()),
         "journal_recording": has_triggers,
         "changes_waiting": change_count,
+        "backup_due": upgrade_warning(config),
     }
 
 

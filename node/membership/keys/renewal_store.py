@@ -27,7 +27,6 @@ PENDING: Final = SCHEMA.table(
     "pending",
     patient_column(primary_key=True),
     sa.Column("renewal", sa.LargeBinary, nullable=False),
-    journaled=True,
 )
 
 

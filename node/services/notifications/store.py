@@ -11,7 +11,7 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
 Kind = Literal["push", "email"]
 
@@ -25,7 +25,6 @@ CHANNELS: Final = SCHEMA.table(
     sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the person and the endpoint
     patient_column(),
     sa.Column("channel", sa.LargeBinary, nullable=False),
-    journaled=True,
     retainable=False,
 )
 QUEUE: Final = SCHEMA.table(
@@ -37,7 +36,6 @@ QUEUE: Final = SCHEMA.table(
     sa.Column("revision", sa.BigInteger, nullable=False),
     sa.Column("failures", sa.Integer, nullable=False),
     sa.Column("sent_ms", sa.BigInteger, nullable=False),
-    backed_up=False,
     retainable=False,
 )
 POSITION: Final = SCHEMA.table(
@@ -45,14 +43,15 @@ POSITION: Final = SCHEMA.table(
     sa.Column("id", sa.Integer, primary_key=True),
     sa.Column("height", sa.BigInteger, nullable=False),
     sa.Column("event", sa.BigInteger, nullable=False),
-    backed_up=False,
+    cache="The notifier reads the later events from the chain again.",
+    unowned=Unowned("The row holds only a position.", until="the database is deleted"),
 )
 """The last event that the notifier has handled."""
 KEYS: Final = SCHEMA.table(
     "keys",
     sa.Column("name", sa.Text, primary_key=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned("The key belongs to the institution.", until="the database is deleted"),
 )
 """The VAPID key, encrypted with the institution's key. Every push subscription is bound to the VAPID key."""
 

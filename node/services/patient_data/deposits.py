@@ -34,7 +34,6 @@ TEXTS: Final = SCHEMA.table(
         "last_day", sa.Integer, nullable=False, index=True
     ),  # The exact time would identify the object.
     sa.Column("deposit", sa.LargeBinary, nullable=False),
-    journaled=True,
 )
 
 

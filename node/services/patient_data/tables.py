@@ -20,7 +20,6 @@ ENTRIES: Final = SCHEMA.table(
     sa.Column("number", sa.BigInteger, primary_key=True),
     sa.Column("key", sa.LargeBinary, nullable=False, index=True),  # a keyed hash of patient and disclosure
     sa.Column("entry", sa.LargeBinary, nullable=False),  # with the sequence number of its leaf
-    journaled=True,
 )
 
 

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 import sqlalchemy as sa
 
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.database import Database, DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import Database, DatabaseTransaction, StoreSchema, Unowned, patient_column
 from consilium.ledger.errors import Refused
 from consilium.node.services.patient_index.api import LookupLogEntry
 
@@ -32,7 +32,6 @@ ENTRIES: Final = SCHEMA.table(
     sa.Column("locator", sa.LargeBinary, primary_key=True),
     patient_column(),
     sa.Column("entry", sa.LargeBinary, nullable=False),
-    journaled=True,  # A patient who has withdrawn must not become findable again.
 )
 REQUESTS: Final = SCHEMA.table(
     "requests",
@@ -42,6 +41,7 @@ REQUESTS: Final = SCHEMA.table(
     sa.Column("institution", sa.LargeBinary, nullable=False),
     sa.Column("asker", sa.LargeBinary, nullable=False),
     sa.Index("ix_discovery_requests_rate", "institution", "kind", "at_ms"),
+    unowned=Unowned("A request names who asked, and no patient.", until="a year has passed"),
 )
 MATCHES: Final = SCHEMA.table(
     "matches",

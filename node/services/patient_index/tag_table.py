@@ -25,7 +25,6 @@ LINKS: Final = SCHEMA.table(
     sa.Column("identifier", sa.LargeBinary, nullable=True, index=True),
     patient_column(nullable=True),
     sa.Column("link", sa.LargeBinary, nullable=False),
-    journaled=True,  # A restore must neither lose a link nor bring back a destroyed one.
 )
 LOOKUPS: Final = SCHEMA.table(
     "lookups",
@@ -33,7 +32,6 @@ LOOKUPS: Final = SCHEMA.table(
     sa.Column("request", sa.LargeBinary, primary_key=True),
     patient_column(nullable=True),
     sa.Column("lookup", sa.LargeBinary, nullable=False),
-    journaled=True,
 )
 
 

@@ -33,6 +33,7 @@ class BackupStatus(msgspec.Struct, frozen=True):
         verified_ms: When that backup was taken, so that verifying an old backup again does not make it look recent.
         damaged: The names of the objects that the last verification found damaged or missing.
         keys: The `keys_digest` of the newest backup.
+        journaled: The tables whose journal continues the newest backup, each with the version of its store.
     """
 
     newest: str = ""
@@ -41,6 +42,7 @@ class BackupStatus(msgspec.Struct, frozen=True):
     verified_ms: int = 0
     damaged: tuple[str, ...] = ()
     keys: str = ""
+    journaled: dict[str, int] = {}
 
 
 def read_status(data_dir: Path) -> BackupStatus:

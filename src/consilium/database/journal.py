@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -46,7 +47,7 @@ must report that changes went unrecorded.
 """
 
 SHIPPED_TIMEOUT_S: Final = 5.0
-_EVENTS: Final = {"insert": ("NEW",), "update": ("OLD", "NEW"), "delete": ("OLD",)}
+_EVENTS: Final = ("insert", "update", "delete")
 
 
 async def wait_until_shipped(database: Database, timeout_s: float = SHIPPED_TIMEOUT_S) -> bool:
@@ -84,26 +85,44 @@ def journaled_tables(schemas: Iterable[StoreSchema]) -> dict[str, sa.Table]:
     return {table.name: table for schema in schemas for table in schema.tables if table.info.get("journaled")}
 
 
+def journaled_versions(schemas: Iterable[StoreSchema]) -> dict[str, int]:
+    """Return the version of each journaled table's store, by the table's name."""
+    return {name: schema.version for schema in schemas for name in journaled_tables([schema])}
+
+
 def is_recording(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> bool:
     """Return whether all these tables have their triggers. A copy, a restore or a migration leaves the triggers out."""
-    return {name for table in tables for name in _trigger_names(table)} <= _triggers(transaction)
+    return {name for table in tables for name in _trigger_names(table.name)} <= _triggers(transaction)
 
 
 def create_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> None:
-    """Start recording the changes to these tables."""
-    connection = transaction.connection
+    """Start recording the changes to those of these tables that lack a trigger.
+
+    An update that changes no value is not recorded, so a task that stores the same state again causes no upload.
+    """
+    connection, existing_triggers = transaction.connection, _triggers(transaction)
     quote = connection.dialect.identifier_preparer.quote
     for table in tables:
+        if existing_triggers.issuperset(_trigger_names(table.name)):
+            continue
         drop_triggers(transaction, [table])
-        for trigger_name, (event, row_aliases) in zip(_trigger_names(table), _EVENTS.items(), strict=True):
-            body = "".join(_change_statement(connection, table, row_alias) for row_alias in row_aliases)
+        note_old, note_new = (_change_statement(connection, table, row_alias) for row_alias in ("OLD", "NEW"))
+        bodies = (note_new, note_old + note_new, note_old)
+        for trigger_name, event, body in zip(_trigger_names(table.name), _EVENTS, bodies, strict=True):
             trigger = f"CREATE TRIGGER {trigger_name} AFTER {event} ON {quote(table.name)} FOR EACH ROW"
             if _is_sqlite(connection):
-                connection.exec_driver_sql(f"{trigger} BEGIN {body} END")
+                old_row, new_row = (
+                    ", ".join(f"{row_alias}.{quote(column.name)} COLLATE BINARY" for column in table.c)
+                    for row_alias in ("OLD", "NEW")
+                )
+                condition = f"WHEN ({old_row}) IS NOT ({new_row})" if event == "update" else ""
+                connection.exec_driver_sql(f"{trigger} {condition} BEGIN {body} END")
             else:
+                # The operator *<> compares the stored bytes, so it also works for types without equality, such as JSON.
+                condition = "OLD *<> NEW" if event == "update" else "true"
                 connection.exec_driver_sql(
                     f"CREATE FUNCTION {trigger_name}() RETURNS trigger AS "
-                    f"$$ BEGIN {body} RETURN NULL; END $$ LANGUAGE plpgsql"
+                    f"$$ BEGIN IF {condition} THEN {body} END IF; RETURN NULL; END $$ LANGUAGE plpgsql"
                 )
                 connection.exec_driver_sql(f"{trigger} EXECUTE FUNCTION {trigger_name}()")
 
@@ -115,7 +134,7 @@ def drop_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) 
         "DROP TRIGGER IF EXISTS {}" if _is_sqlite(connection) else "DROP FUNCTION IF EXISTS {}() CASCADE"
     )
     for table in tables:
-        for name in _trigger_names(table):
+        for name in _trigger_names(table.name):
             connection.exec_driver_sql(statement.format(name))
 
 
@@ -149,9 +168,12 @@ def _change_statement(connection: sa.Connection, table: sa.Table, row_alias: str
     )
 
 
-def _trigger_names(table: sa.Table) -> list[str]:
+@cache
+def _trigger_names(table_name: str) -> tuple[str, ...]:
     """Return the names of a table's triggers. They contain a hash, because the table's name may be too long."""
-    return [f"journal_{event}_{hashlib.sha256(table.name.encode()).hexdigest()[:16]}" for event in _EVENTS]
+    return tuple(
+        f"journal_{event}_{hashlib.sha256(table_name.encode()).hexdigest()[:16]}" for event in _EVENTS
+    )
 
 
 def _triggers(transaction: DatabaseTransaction) -> set[str]:

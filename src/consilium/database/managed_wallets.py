@@ -41,7 +41,6 @@ WALLETS: Final = SCHEMA.table(
     sa.Column("person", sa.LargeBinary, nullable=False, index=True),
     sa.Column("prefix", sa.LargeBinary, nullable=False, index=True),
     sa.Column("wallet", sa.LargeBinary, nullable=False),
-    journaled=True,
 )
 _BY_PATIENT, _BY_PERSON, _BY_PREFIX = (
     sa.select(WALLETS.c.wallet).where(column == sa.bindparam("value"))

@@ -9,13 +9,14 @@ import sqlalchemy as sa
 
 from consilium.config.staff_names import note_login
 from consilium.database.connection import Database
-from consilium.database.schema import StoreSchema
+from consilium.database.schema import StoreSchema, Unowned
 
 SCHEMA: Final = StoreSchema("new_staff")
 NAMES: Final = SCHEMA.table(
     "names",
     sa.Column("number", sa.BigInteger, primary_key=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
+    unowned=Unowned("A row names a member of staff.", until="the node has added the name to its list"),
 )
 
 

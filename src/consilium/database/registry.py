@@ -47,6 +47,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     # Backups
     "consilium.database.journal",
     "consilium.node.backup.owners",
+    "consilium.node.backup.staff_list",
 )
 """The modules that each define a built-in store's `SCHEMA`."""
 

@@ -22,7 +22,7 @@ PATIENT: Final = "patient"
 NAME_CHARS_MAX: Final = 63
 """PostgreSQL's limit for the name of a table."""
 
-_JOURNAL_KEY_TYPES: Final = (sa.LargeBinary, sa.String, sa.Integer, sa.Boolean, sa.Date, sa.DateTime, sa.Uuid)
+_JOURNAL_KEY_TYPES: Final = (sa.LargeBinary, sa.String, sa.Integer, sa.Boolean, sa.Date, sa.Uuid)
 
 
 @dataclass(frozen=True)
@@ -167,7 +167,7 @@ class StoreSchema:
 
 
 def _has_journal_key(table: sa.Table) -> bool:
-    """Return whether the journal can find a row again from the text of its primary key. It cannot for a float."""
+    """Return whether the journal can find a row from the text of its primary key. A float or a time is not exact."""
     return all(
         isinstance(column.type, _JOURNAL_KEY_TYPES) and not isinstance(column.type, sa.Enum)
         for column in table.primary_key

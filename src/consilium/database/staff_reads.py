@@ -28,7 +28,6 @@ ENTRIES: Final = SCHEMA.table(
     sa.Column("period", sa.BigInteger, primary_key=True),
     sa.Column("key", sa.LargeBinary, primary_key=True),
     sa.Column("entry", sa.LargeBinary, nullable=False),
-    journaled=True,
     retainable=False,
 )
 

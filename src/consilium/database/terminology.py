@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
-from consilium.database.schema import StoreSchema
+from consilium.database.schema import StoreSchema, Unowned
 from consilium.database.transaction import DatabaseTransaction
 from consilium.formats.terminology.tables import Table, Tables
 
@@ -20,6 +20,7 @@ TABLES: Final = SCHEMA.table(
     sa.Column("name", sa.Text, primary_key=True),
     sa.Column("number", sa.BigInteger, nullable=False),
     sa.Column("value", sa.LargeBinary, nullable=False),
+    unowned=Unowned("A row holds a code table or a set of rules.", until="the operator replaces it"),
 )
 
 

@@ -50,7 +50,9 @@ class DatabaseTransaction:
         result = direct.execute(self.connection, statement, values)
         if isinstance(statement, sa.UpdateBase) and isinstance(table := statement.table, sa.Table):
             is_lost_on_restore = (
-                self.counts_rows and table.info.get("backed_up") and not table.info["journaled"]
+                self.counts_rows
+                and table.info.get("backed_up")
+                and not (table.info["journaled"] or table.info["cache"])
             )
             # A driver may not count the rows of a list.
             row_count = (

@@ -13,7 +13,7 @@ from typing import Final
 import sqlalchemy as sa
 
 from consilium.appkit.cli.idempotency_entry import SENT, TOLD, Kept, read_entry
-from consilium.database import DatabaseTransaction, StoreSchema
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned
 from consilium.runtime.files import names_in
 
 _NAME: Final = "commands"
@@ -21,13 +21,16 @@ _FILE_NAME: Final = re.compile(rf"[0-9a-f]{{32}}(\{SENT}|\{TOLD})")
 
 
 def declare(schema: StoreSchema) -> None:
-    """Add the table to a store. It is journaled, because a command whose entry is lost would take effect twice."""
+    """Add the table to a store."""
     schema.table(
         _NAME,
         sa.Column("key", sa.LargeBinary, primary_key=True),
         sa.Column("entry", sa.LargeBinary, nullable=False),
         sa.Column("reported_s", sa.Double, index=True),
-        journaled=True,
+        unowned=Unowned(
+            "A command's entry holds its signed transaction and codes, and must outlast an erasure.",
+            until="the next command, at least an hour after the result was shown",
+        ),
     )
 
 

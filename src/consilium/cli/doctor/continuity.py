@@ -11,6 +11,7 @@ from consilium.cli.doctor.own_files import configuration, secrets
 from consilium.cli.error_catalogue import load_all
 from consilium.config import backup_status
 from consilium.config.layout import wallet_path
+from consilium.node.backup.upgrade import upgrade_warning
 from consilium.runtime.clock import wall_ms
 
 
@@ -28,11 +29,11 @@ def recovery(node: ExaminedNode) -> Iterator[Finding]:
 
 @check(after=(configuration, secrets))
 def backups(node: ExaminedNode) -> Iterator[Finding]:
-    """Backups are set up, one from the last 26 hours has been verified, and the newest has the current keys."""
+    """Backups are set up, one from the last 26 hours has been verified, and the newest has all keys and tables."""
     if reason := backup_status.not_configured(node.config, wall_ms()):
         yield Finding("backup.not_configured", reason)
     overdue_reason = backup_status.overdue(backup_status.verified_or_configured_ms(node.config), wall_ms())
-    if reason := overdue_reason or backup_status.lacks_keys(node.config):
+    if reason := overdue_reason or backup_status.lacks_keys(node.config) or upgrade_warning(node.config):
         command = shell_command(["consilium", "backup", "create", node.folder, "--verify"])
         yield Finding("backup.overdue", reason, command)
 

@@ -155,6 +155,7 @@ def status(folder: FolderArgument) -> Answer:
         ("target", state["target"]),
         ("newest backup", describe_backup("newest")),
         ("newest verified backup", describe_backup("verified")),
+        *([("warning", state["backup_due"])] if state["backup_due"] else []),
         ("damaged objects", state["damaged_objects"]),
         (
             "erasures",

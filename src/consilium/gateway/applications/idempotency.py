@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Final, NamedTuple, TypeVar
 
+import msgspec
 import sqlalchemy as sa
 
 from consilium.client.rpc import Committed
@@ -21,7 +22,14 @@ from consilium.client.session import Keep, Session
 from consilium.client.transactions.outbox import Outbox
 from consilium.database import Database, DatabaseTransaction
 from consilium.database.leases import LeaseTable, new_holder
-from consilium.gateway.applications.schema import MENTIONS, REQUESTS, SCHEMA, STEPS
+from consilium.gateway.applications.schema import (
+    MENTIONS,
+    REQUESTS,
+    SCHEMA,
+    STEPS,
+    decrypt_response,
+    encrypt_response,
+)
 from consilium.gateway.shared import rows
 from consilium.gateway.shared.schema import LEASE_MS
 from consilium.ledger.errors import Refused
@@ -140,13 +148,16 @@ class _StoredAttempt(Attempt):
     def _finish(self, reply: Reply) -> None:
         with self._database.write() as transaction:
             should_store = not self._require_held(transaction) and len(reply.body) <= RESPONSE_BYTES_MAX
-            response = transaction.pack(None, reply) if should_store else None
+            response = None
+            if should_store:
+                patients = {self._database.patient_ref(patient) for patient in reply.patients}
+                encoded_reply = msgspec.msgpack.encode(reply)
+                response = encrypt_response(
+                    transaction, self._request_id, encoded_reply, patients, self._until_ms
+                )
             values = {"seed": None, "response": response, "names_patients": bool(reply.patients)}
             transaction.execute(REQUESTS.update().where(self._is_held).values(values))
             transaction.execute(STEPS.delete().where(STEPS.c.request == self._request_id))
-            mention = {"request": self._request_id, "until_ms": self._until_ms}
-            patients = {self._database.patient_ref(patient) for patient in reply.patients if should_store}
-            transaction.insert_new(MENTIONS, [{**mention, "patient": patient} for patient in patients])
 
     def _require_held(self, transaction: DatabaseTransaction) -> bool:
         """Check that no retry has taken over. Return whether an erasure has happened since this attempt began."""
@@ -201,9 +212,11 @@ class IdempotentRequests:
             elif row.fingerprint != fingerprint:
                 raise Refused("gateway.key_reused")
             elif row.seed is None:
-                if row.response is None:
+                if not (
+                    encoded_reply := row.response and decrypt_response(transaction, request_id, row.response)
+                ):
                     raise Refused("gateway.response_gone")
-                return transaction.unpack(row.response, Reply)
+                return msgspec.msgpack.decode(encoded_reply, type=Reply)
             elif _LEASES.holder_of(transaction, request_id) is not None:
                 return None
             else:

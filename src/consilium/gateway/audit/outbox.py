@@ -1,22 +1,39 @@
-"""The audit messages that the SIEM has not received yet. All of an institution's gateways share them."""
+"""The audit messages that the SIEM has not received yet. All of an institution's gateways share them.
+
+A message is encrypted under the key of the patient whom it names, and that patient's erasure deletes it.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
 import sqlalchemy as sa
 
-from consilium.database import Database, StoreSchema
+from consilium.database import (
+    Database,
+    DatabaseTransaction,
+    PatientRef,
+    StoreSchema,
+    patient_column,
+    staff_reads,
+)
+from consilium.gateway.audit.events import patient_in, user_in
+
+if TYPE_CHECKING:
+    from alembic.operations import Operations
 
 MESSAGES_MAX: Final = 1_000_000
+_COUNTER: Final = "audit.messages"
 
 SCHEMA: Final = StoreSchema("audit")
 MESSAGES: Final = SCHEMA.table(
     "messages",
     sa.Column("number", sa.BigInteger, primary_key=True),
     sa.Column("message", sa.LargeBinary, nullable=False),
-    backed_up=False,
+    patient_column(nullable=True),
+    retainable=False,
 )
 _FIRST, _LAST = (sa.select(end(MESSAGES.c.number)) for end in (sa.func.min, sa.func.max))
 
@@ -33,10 +50,10 @@ class AuditOutbox:
         with self._database.write() as transaction:
             if self.count_pending() + len(messages) > MESSAGES_MAX:
                 return False
-            last_number = transaction.execute(_LAST).scalar() or 0
+            # A number is never used again, because a delivery that is under way deletes messages by number.
+            first_number = transaction.next_number(_COUNTER, len(messages))
             rows = [
-                {"number": number, "message": transaction.encrypt(None, message)}
-                for number, message in enumerate(messages, last_number + 1)
+                _row(transaction, number, message) for number, message in enumerate(messages, first_number)
             ]
             transaction.insert(MESSAGES, rows)
         return True
@@ -53,10 +70,40 @@ class AuditOutbox:
             transaction.execute(MESSAGES.delete().where(MESSAGES.c.number <= last_number))
 
     def count_pending(self) -> int:
-        """Return the number of messages."""
+        """Return the number of messages. Erased ones count until the feed has passed them."""
         with self._database.read() as transaction:
             first_number, last_number = (
                 transaction.execute(_FIRST).scalar(),
                 transaction.execute(_LAST).scalar(),
             )
         return 0 if first_number is None or last_number is None else int(last_number - first_number + 1)
+
+
+def _row(transaction: DatabaseTransaction, number: int, message: bytes) -> dict[str, Any]:
+    owner = _owner_of(transaction, message)
+    return {"number": number, "patient": owner, "message": transaction.encrypt(owner, message)}
+
+
+def _owner_of(transaction: DatabaseTransaction, message: bytes) -> PatientRef | None:
+    """Return the patient whose key encrypts a syslog message, or None for the institution's key.
+
+    An erased patient gets no new key. Nor does an id in a request without a user, because anybody can invent such ids.
+    """
+    event = msgspec.json.decode(message[message.index(b"{") :])
+    if (patient := patient_in(event)) is None:
+        return None
+    owner = transaction.database.patient_ref(patient)
+    if transaction.database.keys.of_patient(owner) is not None:
+        return owner
+    return None if user_in(event) is None or staff_reads.erased_among(transaction, [patient]) else owner
+
+
+@SCHEMA.migration
+def _encrypt_messages_for_patients(operations: Operations, transaction: DatabaseTransaction) -> None:
+    operations.add_column(MESSAGES.name, patient_column(nullable=True))
+    operations.create_index("ix_audit_messages_patient", MESSAGES.name, ["patient"])
+    for page in transaction.pages(MESSAGES):
+        transaction.upsert(
+            MESSAGES, [_row(transaction, row.number, transaction.decrypt(row.message)) for row in page]
+        )
+    transaction.next_number(_COUNTER, transaction.execute(_LAST).scalar() or 0)

@@ -17,7 +17,7 @@ import sqlalchemy as sa
 import structlog
 
 from consilium.client.rpc.disclosure_log import StaffRead
-from consilium.database import Database, DatabaseTransaction, StoreSchema, staff_reads
+from consilium.database import Database, DatabaseTransaction, StoreSchema, Unowned, staff_reads
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.files import names_in, sync_folder, write_atomically
@@ -33,11 +33,17 @@ RECEIPTS: Final = SCHEMA.table(
     "receipts",
     sa.Column("id", sa.Text, primary_key=True),
     sa.Column("stored_ms", sa.BigInteger, nullable=False, index=True),
-    backed_up=False,
+    short_lived="A lost receipt at most repeats an event, which the feed allows.",
+    unowned=Unowned("A row holds only a random id.", until="an hour has passed"),
 )
 """The parcels that recently entered the feed's outbox. A commit can succeed after its parcel went to the spool."""
 PARTLY_ERASED: Final = SCHEMA.table(
-    "partly_erased", sa.Column("mark", sa.LargeBinary, primary_key=True), backed_up=False
+    "partly_erased",
+    sa.Column("mark", sa.LargeBinary, primary_key=True),
+    unowned=Unowned(
+        "A keyed hash keeps an erased patient's spooled entries out of the log.",
+        until="the database is deleted",
+    ),
 )
 """Keyed hashes of the erased patients for whom another store retains data. The database records only full erasures."""
 

@@ -9,7 +9,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import StoreSchema, patient_column
+from consilium.database import StoreSchema, Unowned, patient_column
 
 
 def _source() -> sa.Column[bytes]:
@@ -48,10 +48,18 @@ SUBJECT_MARKS: Final = SCHEMA.table(
 """The keyed hashes by which the ingestion queue identifies each source patient's reference and medical record numbers.
 """
 ERASED_SUBJECTS: Final = SCHEMA.table(
-    "erased_subjects", sa.Column("subject", sa.LargeBinary, primary_key=True), journaled=True
+    "erased_subjects",
+    sa.Column("subject", sa.LargeBinary, primary_key=True),
+    unowned=Unowned(
+        "A keyed hash keeps an erased patient from being imported again.", until="the database is deleted"
+    ),
 )
 PRESENT: Final = SCHEMA.table(
-    "present", _source(), sa.Column("name", sa.LargeBinary, primary_key=True), backed_up=False
+    "present",
+    _source(),
+    sa.Column("name", sa.LargeBinary, primary_key=True),
+    short_lived="Each reconciliation starts with an empty table.",
+    unowned=Unowned("A row holds only keyed hashes.", until="the next reconciliation"),
 )
 """The resources that the running reconciliation has found on the server."""
 BATCHES: Final = SCHEMA.table(
@@ -66,5 +74,10 @@ VALUES: Final = SCHEMA.table(
     sa.Column("name", sa.LargeBinary, primary_key=True),
     _source(),
     sa.Column("value", sa.LargeBinary, nullable=False),
+    unowned=Unowned("A row holds the connector's progress on a server.", until="the database is deleted"),
 )
-SOURCES: Final = SCHEMA.table("sources", _source())
+SOURCES: Final = SCHEMA.table(
+    "sources",
+    _source(),
+    unowned=Unowned("A row names a server.", until="the database is deleted"),
+)

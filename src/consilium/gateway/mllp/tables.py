@@ -6,7 +6,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 from consilium.ingest.queue.tables import NAMES
 
 SCHEMA: Final = StoreSchema(
@@ -25,8 +25,15 @@ RETRACTING: Final = SCHEMA.table(
     "retracting",
     sa.Column("batch", sa.LargeBinary, primary_key=True),
     sa.Column("mark", sa.LargeBinary, primary_key=True),
+    unowned=Unowned("A row holds only keyed hashes.", until="the queue has accepted or rejected the batch"),
 )
-RETRACTED: Final = SCHEMA.table("retracted", sa.Column("mark", sa.LargeBinary, primary_key=True))
+RETRACTED: Final = SCHEMA.table(
+    "retracted",
+    sa.Column("mark", sa.LargeBinary, primary_key=True),
+    unowned=Unowned(
+        "A keyed hash keeps a retracted reference from being used again.", until="the database is deleted"
+    ),
+)
 DEMOGRAPHICS: Final = SCHEMA.table(
     "demographics",
     sa.Column("mark", sa.LargeBinary, primary_key=True),

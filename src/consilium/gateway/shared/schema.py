@@ -6,7 +6,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import StoreSchema, patient_column
+from consilium.database import StoreSchema, Unowned, patient_column
 from consilium.database.leases import LeaseTable
 
 LEASE_MS: Final = 8_000
@@ -21,7 +21,7 @@ SECRETS: Final = SCHEMA.table(
     sa.Column("value", sa.LargeBinary, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
     sa.Index("ix_gateway_secrets_kind", "kind", "until_ms"),
-    backed_up=False,
+    short_lived="A restore must not revive a code that has been used.",
 )
 """Authorisation codes, launches, pending logins, WebSocket binding tokens and emergency declarations."""
 LEASES: Final = SCHEMA.table(
@@ -29,7 +29,8 @@ LEASES: Final = SCHEMA.table(
     sa.Column("name", sa.Text, primary_key=True),
     sa.Column("holder", sa.Text, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False),
-    backed_up=False,
+    short_lived="A lease lasts seconds.",
+    unowned=Unowned("A row names a job.", until="the lease is released"),
 )
 JOB_LEASES: Final = LeaseTable(LEASES, LEASE_MS)
 OPEN_CHARTS: Final = SCHEMA.table(
@@ -39,6 +40,6 @@ OPEN_CHARTS: Final = SCHEMA.table(
     sa.Column("gateway", sa.Text, nullable=False),
     sa.Column("value", sa.LargeBinary, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
-    backed_up=False,
+    short_lived="The charts themselves are only in memory.",
 )
 """Which charts each requester has open, and at which gateway. The charts themselves are only in memory."""

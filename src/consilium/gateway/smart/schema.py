@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column, suspensions
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column, suspensions
 
 if TYPE_CHECKING:
     from alembic.operations import Operations
@@ -19,33 +19,33 @@ CLIENTS: Final = SCHEMA.table(
     "clients",
     sa.Column("id", sa.LargeBinary, primary_key=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned("A client is a program.", until="the operator removes the client"),
 )
 ORIGINS: Final = SCHEMA.table(
     "origins",
     sa.Column("origin", sa.LargeBinary, primary_key=True),
     sa.Column("client", sa.LargeBinary, primary_key=True, index=True),
-    journaled=True,
+    unowned=Unowned("An origin belongs to a client.", until="the operator removes the client"),
 )
 STAFF: Final = SCHEMA.table(
     "staff",
     sa.Column("subject", sa.LargeBinary, primary_key=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned("A row describes a member of staff.", until="the operator removes the login"),
 )
 ACCOUNTS: Final = SCHEMA.table(
     "accounts",
     sa.Column("subject", sa.LargeBinary, primary_key=True),
     sa.Column("account", sa.LargeBinary, nullable=False, index=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned("A row describes a member of staff.", until="the operator removes the login"),
 )
 """The account at the identity provider that each staff login is bound to. `value` is the login's name."""
 SIGNING_KEYS: Final = SCHEMA.table(
     "signing_keys",
     sa.Column("purpose", sa.Text, primary_key=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
-    journaled=True,
+    unowned=Unowned("The keys belong to the institution.", until="the database is deleted"),
 )
 SESSION_KEYS: Final = SCHEMA.table(
     "session_keys",
@@ -53,7 +53,8 @@ SESSION_KEYS: Final = SCHEMA.table(
     sa.Column("practitioner", sa.LargeBinary, nullable=False, index=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
-    backed_up=False,
+    short_lived="A restore must not revive a login that has been revoked.",
+    unowned=Unowned("The key belongs to a member of staff.", until="the session expires"),
 )
 BROWSER_KEYS: Final = SCHEMA.table(
     "browser_keys",
@@ -63,6 +64,7 @@ BROWSER_KEYS: Final = SCHEMA.table(
     sa.Column("grant_id", sa.LargeBinary, nullable=False, index=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    unowned=Unowned("The key belongs to a member of staff.", until="the key is revoked or expires"),
 )
 """The browsers' public keys. They are backed up, so that a gateway revokes them after a restore."""
 GRANTS: Final = SCHEMA.table(
@@ -76,7 +78,7 @@ GRANTS: Final = SCHEMA.table(
     sa.Column("value", sa.LargeBinary, nullable=False),
     sa.Column("position", sa.BigInteger, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
-    backed_up=False,
+    short_lived="A restore must not revive a login that has been revoked.",
 )
 """A grant's `until_ms` column is the expiry of its last token, which is never after the end of the grant."""
 TOKENS: Final = SCHEMA.table(
@@ -89,13 +91,14 @@ TOKENS: Final = SCHEMA.table(
     sa.Column("since_ms", sa.BigInteger, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
     sa.Column("used", sa.Boolean, nullable=False),
-    backed_up=False,
+    short_lived="A restore must not revive a login that has been revoked.",
 )
 ASSERTIONS: Final = SCHEMA.table(
     "assertions",
     sa.Column("digest", sa.LargeBinary, primary_key=True),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
-    backed_up=False,
+    short_lived="An assertion is valid for minutes.",
+    unowned=Unowned("A row holds a digest of a client's assertion.", until="the assertion expires"),
 )
 
 

@@ -6,7 +6,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
 SCHEMA: Final = StoreSchema("workspace", legacy="consilium.gateway.staff.legacy")
 ITEMS: Final = SCHEMA.table(
@@ -40,6 +40,9 @@ HANDOVERS: Final = SCHEMA.table(
     sa.Column("taker", sa.LargeBinary, nullable=False, index=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    unowned=Unowned(
+        "A handover concerns several patients, who each own their line.", until="the handover expires"
+    ),
 )
 HANDOVER_LINES: Final = SCHEMA.table(
     "handover_lines",

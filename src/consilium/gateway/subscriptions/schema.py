@@ -9,7 +9,7 @@ from urllib.parse import unquote
 import msgspec
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 from consilium.gateway.subscriptions.models import OFF, Subscription
 from consilium.runtime.clock import wall_ms
 
@@ -36,21 +36,19 @@ SUBSCRIPTIONS: Final = SCHEMA.table(
     sa.Column("revision", sa.BigInteger, nullable=False),
     sa.Column("status", sa.Text, nullable=False),
     sa.Column("value", sa.LargeBinary, nullable=False),
-    journaled=True,
 )
 """The table of subscriptions. The patient column is set only if a subscription concerns exactly one patient."""
 MENTIONS: Final = SCHEMA.table(
     "mentions",
     sa.Column("subscription", sa.Text, primary_key=True),
     patient_column(primary_key=True),
-    journaled=True,
 )
 """The patients whom each subscription names."""
 EVENT_NUMBERS: Final = SCHEMA.table(
     "event_numbers",
     sa.Column("subscription", sa.Text, primary_key=True),
     sa.Column("last", sa.BigInteger, nullable=False),
-    journaled=True,
+    unowned=Unowned("A row holds only a number.", until="the subscription is deleted"),
 )
 QUEUE: Final = SCHEMA.table(
     "queue",
@@ -81,17 +79,23 @@ PROGRESS: Final = SCHEMA.table(
     "progress",
     sa.Column("name", sa.Text, primary_key=True),
     sa.Column("value", sa.Text, nullable=False),
+    unowned=Unowned("A row holds only a position.", until="the database is deleted"),
 )
 """The table of named progress values: the positions up to which ledger events and proposed consents have been queued,
 and a counter of changes to subscriptions.
 """
-QUEUED_PROPOSALS: Final = SCHEMA.table("queued_proposals", sa.Column("id", sa.Text, primary_key=True))
+QUEUED_PROPOSALS: Final = SCHEMA.table(
+    "queued_proposals",
+    sa.Column("id", sa.Text, primary_key=True),
+    unowned=Unowned("A row holds only a random id.", until="the gateway has passed the proposal"),
+)
 """The proposed consents that an earlier release had already queued."""
 CONNECTIONS: Final = SCHEMA.table(
     "connections",
     sa.Column("subscription", sa.Text, primary_key=True),
     sa.Column("gateway", sa.Text, nullable=False),
-    backed_up=False,
+    short_lived="A restore ends every connection.",
+    unowned=Unowned("A row names a gateway.", until="the subscription is deleted"),
 )
 """The gateway at which each subscription was last bound to a WebSocket."""
 

@@ -20,13 +20,11 @@ ACCOUNTS: Final = SCHEMA.table(
     "accounts",
     patient_column(primary_key=True),
     sa.Column("person", sa.LargeBinary, nullable=False),
-    journaled=True,
 )
 NUMBERS: Final = SCHEMA.table(
     "numbers",
     sa.Column("number", sa.LargeBinary, primary_key=True),
     patient_column(primary_key=True),
-    journaled=True,
 )
 CONFIRMATIONS: Final = SCHEMA.table(
     "confirmations",

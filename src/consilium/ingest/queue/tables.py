@@ -6,7 +6,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
 SCHEMA: Final = StoreSchema(
     "queue", legacy="consilium.ingest.queue.legacy_queue", after=("consilium.database.managed_wallets",)
@@ -54,6 +54,7 @@ IMPORT_LEASES: Final = SCHEMA.table(
     patient_column(primary_key=True),
     sa.Column("holder", sa.LargeBinary, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False),
+    short_lived="A restore ends every import.",
 )
 """The patients whose charts a file import is changing. The queue starts no group for them until `until_ms`."""
 RUNS: Final = SCHEMA.table(
@@ -89,21 +90,33 @@ SCHEDULED_ERASURES: Final = SCHEMA.table(
     sa.Column("mark", sa.LargeBinary, primary_key=True),
     sa.Column("erasure", sa.LargeBinary, nullable=False),
     sa.Column("due_ms", sa.BigInteger, nullable=False, index=True),
+    unowned=Unowned(
+        "The order must outlast the patient's rows and key.", until="the erasure has been carried out"
+    ),
 )
 ERASED_ACCOUNTS: Final = SCHEMA.table(
     "erased_accounts",
     sa.Column("account", sa.LargeBinary, primary_key=True),
     sa.Column("report", sa.LargeBinary),
-    journaled=True,
+    unowned=Unowned(
+        "A keyed hash refuses later writes for an erased account.", until="the database is deleted"
+    ),
 )
 """The erased accounts. `report` says what was erased, until `erasure unlink` has shown it to the operator."""
-BLOCKED: Final = SCHEMA.table("blocked", sa.Column("mark", sa.LargeBinary, primary_key=True), journaled=True)
+BLOCKED: Final = SCHEMA.table(
+    "blocked",
+    sa.Column("mark", sa.LargeBinary, primary_key=True),
+    unowned=Unowned(
+        "A keyed hash keeps an erased patient from being imported again.", until="the database is deleted"
+    ),
+)
 """The record numbers and source references of erased patients. They are not linked to any account."""
 TOTALS: Final = SCHEMA.table(
     "totals",
     sa.Column("one", sa.Integer, primary_key=True),
     sa.Column("pending_bytes", sa.BigInteger, nullable=False),
     sa.Column("last_number", sa.BigInteger, nullable=False),
+    unowned=Unowned("The row holds only sums.", until="the database is deleted"),
 )
 
 # Without row ids, SQLite does not reveal which blocked hashes were inserted together with which account.
@@ -115,7 +128,7 @@ for _table in (BLOCKED, ERASED_ACCOUNTS):
 def _recount(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
     """End all leases, and correct the totals for the parts of erased patients, which a restore omits."""
     transaction.execute(LEASES.update().values(holder=None, until_ms=0))
-    transaction.execute(IMPORT_LEASES.delete())
+    transaction.execute(IMPORT_LEASES.delete())  # The backups of earlier releases include them.
     total_size = sa.select(sa.func.coalesce(sa.func.sum(PARTS.c.size), 0)).scalar_subquery()
     transaction.execute(TOTALS.update().values(pending_bytes=total_size))
     part_count = (

@@ -2,8 +2,6 @@
 
 The patient column names the key that encrypts an item. That is the patient's key if the item certainly concerns one
 known patient. Otherwise the item has a key of its own, which the erasure of any of its patients destroys.
-
-The tables are journaled, because an item can be the only copy of content that its sender will not send again.
 """
 
 from __future__ import annotations
@@ -12,7 +10,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import Database, StoreSchema, patient_column
+from consilium.database import Database, StoreSchema, Unowned, patient_column
 
 SCHEMA: Final = StoreSchema("review", after=("consilium.ingest.matching.tables",))
 ITEMS: Final = SCHEMA.table(
@@ -29,7 +27,6 @@ ITEMS: Final = SCHEMA.table(
     sa.Column("decisions", sa.LargeBinary, nullable=False),
     sa.Index("ix_review_items_state", "state", "number"),
     sa.Index("ix_review_items_totals", "state", "kind", "held_ms", "size", "source"),
-    journaled=True,
 )
 ORIGINALS: Final = SCHEMA.table(
     "originals",
@@ -37,7 +34,6 @@ ORIGINALS: Final = SCHEMA.table(
     sa.Column("revision", sa.Integer, primary_key=True),
     patient_column(nullable=True),
     sa.Column("content", sa.LargeBinary, nullable=False),
-    journaled=True,
 )
 """Revision 0 is what the sender delivered. Later revisions are edited copies."""
 LINKS: Final = SCHEMA.table(
@@ -45,10 +41,15 @@ LINKS: Final = SCHEMA.table(
     sa.Column("mark", sa.LargeBinary, primary_key=True),
     sa.Column("number", sa.BigInteger, primary_key=True, index=True),
     patient_column(nullable=True),
-    journaled=True,
 )
 """The keyed hashes of the accounts and record numbers that each item concerns."""
-ERASED: Final = SCHEMA.table("erased", sa.Column("mark", sa.LargeBinary, primary_key=True), journaled=True)
+ERASED: Final = SCHEMA.table(
+    "erased",
+    sa.Column("mark", sa.LargeBinary, primary_key=True),
+    unowned=Unowned(
+        "A keyed hash keeps an erased patient from being imported again.", until="the database is deleted"
+    ),
+)
 """The keyed hashes of erased patients' accounts and record numbers. They block new items about those patients."""
 
 # Without row ids, SQLite does not reveal which hashes were inserted together.

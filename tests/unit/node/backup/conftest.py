@@ -31,6 +31,7 @@ def ward_schema():
         sa.Column("number", sa.BigInteger, primary_key=True),
         patient_column(),
         sa.Column("note", sa.LargeBinary, nullable=False),
+        journaled=False,
     )
     schema.table(
         "wallets", patient_column(primary_key=True), sa.Column("wallet", sa.LargeBinary), journaled=True

@@ -4,6 +4,7 @@ import pytest
 
 from consilium.database.registry import built_in_schemas
 from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.bulk.wards.schema import LISTS
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.review.items import Decision, State
 from consilium.ingest.review.store import ReviewQueue
@@ -75,9 +76,11 @@ def test_an_erasure_after_the_backup_removes_rows_linked_only_by_record_number(h
     hospital.back_up()
 
 
-def test_a_restore_reports_the_deletion_of_a_fhir_list_as_a_lost_change(hospital):
+def test_a_restore_keeps_the_deletion_of_a_fhir_list(hospital):
     lists_of(hospital.database).write("List", "ward", {"id": "ward"})
     hospital.back_up()
     lists_of(hospital.database).remove("List", "ward")
     hospital.ship()
-    assert list(hospital.lose_and_restore()["lost_changes"].values()) == [1]
+    assert hospital.lose_and_restore()["lost_changes"] == {}
+    with hospital.database.read() as transaction:
+        assert transaction.execute(LISTS.select()).all() == []

@@ -6,7 +6,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
 SCHEMA: Final = StoreSchema("exports", legacy="consilium.gateway.bulk.export.legacy")
 JOBS: Final = SCHEMA.table(
@@ -15,7 +15,10 @@ JOBS: Final = SCHEMA.table(
     sa.Column("run", sa.Text, nullable=False),
     sa.Column("order", sa.LargeBinary, nullable=False),
     sa.Column("state", sa.LargeBinary, nullable=False),
-    backed_up=False,
+    short_lived="An export lasts an hour, and a client can repeat it.",
+    unowned=Unowned(
+        "An export concerns several patients.", until="the export expires or one of them is erased"
+    ),
 )
 """The table of export jobs, of which there are at most `store.EXPORTS_MAX`. A *run* is one gateway's attempt at a job.
 """
@@ -24,7 +27,7 @@ PATIENTS: Final = SCHEMA.table(
     sa.Column("job", sa.Text, primary_key=True),
     patient_column(primary_key=True),
     sa.Column("has_others", sa.Boolean, nullable=False),
-    backed_up=False,
+    short_lived="An export lasts an hour, and a client can repeat it.",
 )
 CHUNKS: Final = SCHEMA.table(
     "chunks",
@@ -34,14 +37,15 @@ CHUNKS: Final = SCHEMA.table(
     patient_column(nullable=True),
     sa.Column("others", sa.Boolean, nullable=False),
     sa.Column("data", sa.LargeBinary, nullable=False),
-    backed_up=False,
+    short_lived="An export lasts an hour, and a client can repeat it.",
 )
 """The files' contents. An NDJSON chunk belongs to one patient. A Parquet chunk mixes patients, and belongs to none."""
 DISCARDED: Final = SCHEMA.table(
     "discarded",
     sa.Column("run", sa.Text, primary_key=True),
     sa.Column("only_others", sa.Boolean, nullable=False),
-    backed_up=False,
+    short_lived="An export lasts an hour, and a client can repeat it.",
+    unowned=Unowned("A row holds only a random id.", until="the run's chunks are deleted"),
 )
 """The export attempts (runs) whose file chunks are no longer served. The chunks are deleted a few at a time, to keep
 transactions short.
@@ -57,6 +61,7 @@ TRANSACTION_TIMES: Final = SCHEMA.table(
     "transaction_times",
     sa.Column("series", sa.LargeBinary, primary_key=True),
     sa.Column("time_ms", sa.BigInteger, primary_key=True),
+    unowned=Unowned("A row holds only a time.", until="the series has 10,000 newer exports"),
 )
 """The `transactionTime` of each export. A *series* is a keyed hash of a requester and a patient list."""
 VERSIONS: Final = SCHEMA.table(

@@ -6,7 +6,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 from consilium.ingest.matching.journal import IntakeJournal
 
 SCHEMA: Final = StoreSchema(
@@ -16,6 +16,10 @@ LISTS: Final = SCHEMA.table(
     "lists",
     sa.Column("id", sa.LargeBinary, primary_key=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
+    unowned=Unowned(
+        "A list concerns several patients, who each own their member's row.",
+        until="a client deletes the list",
+    ),
 )
 MEMBERS: Final = SCHEMA.table(
     "members",
