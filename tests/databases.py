@@ -22,7 +22,7 @@ STATEMENTS_MAX = 3_000
 SETTINGS = (
     "max_connections=300",
     "shared_buffers=32MB",
-    # The tests kill the server but never the machine, and they use no replica.
+    # The tests kill the server but never the machine, and most use no standby.
     "fsync=off",
     "full_page_writes=off",
     "wal_level=minimal",
@@ -36,37 +36,67 @@ SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_d
 DROP SCHEMA IF EXISTS public, consilium_keys CASCADE;
 CREATE SCHEMA public
 """
+REPLICATION_SETTINGS = (
+    "wal_level=replica",
+    "max_wal_senders=4",
+    "wal_keep_size=256MB",
+    "wal_retrieve_retry_interval=100ms",
+    "synchronous_standby_names=standby",
+)
 ENGINES = ["sqlite", pytest.param("postgresql", marks=pytest.mark.integration)]
 
 
 class PostgresqlServer:
-    """A private server on loopback. It runs as `nobody` if the tests run as root."""
+    """A private server on loopback. It runs as `nobody` if the tests run as root.
 
-    def __init__(self, programs: Path, folder: Path) -> None:
+    Attributes:
+        process_options: The arguments of `subprocess.run` that select the server's user.
+    """
+
+    def __init__(self, programs: Path, folder: Path, settings: tuple[str, ...] = ()) -> None:
         self._programs, self.folder, self._numbers = programs, folder, itertools.count()
-        self._user, self._spare_urls = {}, []
+        self._settings, self.process_options, self._spare_urls = (*SETTINGS, *settings), {}, []
         if os.geteuid() == 0:
             nobody = pwd.getpwnam("nobody")
             os.chown(folder, nobody.pw_uid, nobody.pw_gid)
-            self._user = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
+            self.process_options = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
+        self.port = 0
+
+    def initialise(self) -> None:
         self._run(
             "initdb", "--no-sync", "--auth=trust", "--username=consilium", "--encoding=UTF8", "--no-locale"
         )
-        self.port = 0
+
+    def start_as_standby(self, primary: PostgresqlServer, *, is_copied: bool) -> None:
+        """Start to stream from a primary. A server that has crashed, or has no data yet, needs `is_copied`."""
+        data = self.folder / "data"
+        if is_copied:
+            shutil.rmtree(data, ignore_errors=True)
+            options = ("--no-sync", "--checkpoint=fast", "--no-manifest")
+            self._run("pg_basebackup", "--dbname", primary.url("postgres"), "--pgdata", str(data), *options)
+        (data / "standby.signal").touch()
+        source = f"{primary.url('postgres')}?application_name=standby"
+        (data / "postgresql.auto.conf").write_text(f"primary_conninfo = '{source}'\n")
+        self.start()
+
+    def promote(self) -> None:
+        self._run("pg_ctl", "promote", "--wait")
 
     def start(self) -> None:
         """Start the server, on its earlier port if it ran before."""
         if not self.port:
-            self.port = _port_outside_the_ephemeral_range()
-        options = f"-h 127.0.0.1 -p {self.port} -k ''" + "".join(f" -c {setting}" for setting in SETTINGS)
+            self.port = port_outside_the_ephemeral_range()
+        options = f"-h 127.0.0.1 -p {self.port} -k ''" + "".join(
+            f" -c {setting}" for setting in self._settings
+        )
         self._run("pg_ctl", "start", "--wait", "--log", str(self.folder / "log"), "--options", options)
 
-    def stop(self) -> None:
-        """Stop the server as a crash would."""
+    def stop(self, *, is_crash: bool = True) -> None:
+        """Stop the server as a crash would, or else as a switchover does."""
         pid_file = self.folder / "data" / "postmaster.pid"
         if pid_file.exists():
             server = psutil.Process(int(pid_file.read_text().split()[0]))
-            server.send_signal(signal.SIGQUIT)
+            server.send_signal(signal.SIGQUIT if is_crash else signal.SIGINT)
             server.wait(START_TIMEOUT_S)
 
     def new_database(self) -> str:
@@ -107,7 +137,7 @@ class PostgresqlServer:
             text=True,
             timeout=START_TIMEOUT_S,
             check=False,
-            **self._user,
+            **self.process_options,
         )
         assert done.returncode == 0, done.stdout + done.stderr
 
@@ -124,7 +154,7 @@ class SharedStatementCache(dict):
         super().__setitem__((type(key[0]), *key[1:]), compiled)
 
 
-def _port_outside_the_ephemeral_range() -> int:
+def port_outside_the_ephemeral_range() -> int:
     """Return a free port that no other socket is assigned while the server is stopped."""
     for offset in range(10_000):
         port = 20_000 + (os.getpid() * 7 + offset) % 10_000
@@ -138,7 +168,7 @@ def _port_outside_the_ephemeral_range() -> int:
 
 
 @contextmanager
-def running_postgresql():
+def running_postgresql(settings: tuple[str, ...] = (), *, standby_of: PostgresqlServer | None = None):
     """Yield a running server, or skip the test if PostgreSQL is not installed."""
     found = [*Path("/usr/lib/postgresql").glob("*/bin/initdb"), *filter(None, [shutil.which("initdb")])]
     if not found:
@@ -146,9 +176,13 @@ def running_postgresql():
     # The user `nobody` may be unable to enter the usual temporary folder, so use the public one on the same device.
     parent = "/dev/shm" if Path(tempfile.gettempdir()).is_relative_to("/dev/shm") else "/tmp"
     with tempfile.TemporaryDirectory(prefix="postgresql-", dir=parent) as folder:
-        server = PostgresqlServer(Path(found[0]).resolve().parent, Path(folder))
+        server = PostgresqlServer(Path(found[0]).resolve().parent, Path(folder), settings)
         try:
-            server.start()
+            if standby_of is None:
+                server.initialise()
+                server.start()
+            else:
+                server.start_as_standby(standby_of, is_copied=True)
             yield server
         finally:
             server.stop()

@@ -22,6 +22,9 @@ from consilium.runtime.threads import own_threads
 
 RECOVERED_AFTER_S: Final = 30.0
 """A restarted task counts as recovered after running this long."""
+DATABASE_OUTAGES: Final = ("database.unreachable", "database.lock_lost")
+DATABASE_RESTART_MAX_S: Final = 10.0
+"""The longest delay before a component restarts after one of those errors, so that it resumes soon after a failover."""
 CALL_FAILURE_TTL_S: Final = 300.0
 """How long a failed call stays in the status."""
 REASON_CHARS_MAX: Final = 500
@@ -96,6 +99,8 @@ class Supervisor:
                         raise cause from None
                     failure_count = 1 if monotonic_s() - began_s > RECOVERED_AFTER_S else failure_count + 1
                     wait_s = RESTART.delay_s(failure_count)
+                    if isinstance(cause, Refused) and cause.code in DATABASE_OUTAGES:
+                        wait_s = min(wait_s, DATABASE_RESTART_MAX_S)
                     self.record_failure(component, cause, wait_s)
                 finally:
                     recovery_timer.cancel()

@@ -28,17 +28,18 @@ def publish_address(folder: Path, address: Word) -> None:
 
 def remove_address(folder: Path, address: Word) -> None:
     """Remove a stopping gateway's address, unless another gateway has published its own since."""
-    if _published(folder) == address:
+    if published(folder) == address:
         (folder / FILE).unlink(missing_ok=True)
 
 
 def read(folder: Path, configured_url: str = "") -> str:
     """Return the gateway's published URL, or `configured_url` if the address file is missing or invalid."""
-    address = _published(folder)
+    address = published(folder)
     return configured_url.rstrip("/") if address is None else address.url
 
 
-def _published(folder: Path) -> Word | None:
+def published(folder: Path) -> Word | None:
+    """Return the address that a gateway has published, or None if the file is missing or invalid."""
     try:
         return msgspec.json.decode(read_bounded(folder / FILE, BYTES_MAX), type=Word)
     except (OSError, Refused, msgspec.DecodeError):

@@ -289,8 +289,8 @@ class DatabaseSection(Section, frozen=True):
         str,
         Meta(
             max_length=1_024,
-            description="A PostgreSQL database, as postgresql://USER@HOST/NAME. Empty: SQLite in the folder "
-            "`database`.",
+            description="A PostgreSQL database, as a libpq connection string such as postgresql://USER@HOST/NAME. "
+            "Empty: SQLite in the folder `database`.",
         ),
     ] = ""
     password_file: Annotated[

@@ -3,7 +3,9 @@
 Both run one write transaction at a time, so a store can read and then write without further locking. Readers see a
 snapshot and never wait for the writer.
 
-Sources: sqlite.org/pragma.html and sqlite.org/wal.html; PostgreSQL's manual, "Advisory Locks" and "Error Codes".
+The package `database.postgresql` has the parts that let a process survive a failover.
+
+Sources: sqlite.org/pragma.html and sqlite.org/wal.html; PostgreSQL's manual, "Advisory Locks".
 """
 
 from __future__ import annotations
@@ -13,20 +15,22 @@ import os
 import sqlite3
 import threading
 import weakref
-import zlib
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
 import sqlalchemy as sa
+import structlog
 from sqlalchemy.dialects import sqlite
 
 from consilium.database import direct
 from consilium.ledger.errors import Refused
+from consilium.runtime import held_locks
 from consilium.runtime.files import SECRET_MODE, sync_folder
+from consilium.runtime.logging.throttle import LogThrottle
 
 LOCK_TIMEOUT_S: Final = 10.0
 BLOCKED_TIMEOUT_S: Final = 0.5
@@ -34,8 +38,7 @@ BLOCKED_TIMEOUT_S: Final = 0.5
 
 The next writer still waits for the full timeout, but the writers queued behind it wait only this long.
 """
-CONNECT_TIMEOUT_S: Final = 5
-IDLE_WRITER_TIMEOUT_S: Final = 60
+IDLE_WRITER_TIMEOUT_S: Final = 45
 """After this long, PostgreSQL ends the write transaction of a frozen process, so that others can continue."""
 IDLE_CONNECTIONS_MAX: Final = 4
 CONNECTIONS_MAX: Final = 16
@@ -66,17 +69,7 @@ _SQLITE_CODES: Final = {
         "database.unreachable",
     ),
 }
-_POSTGRESQL_CODES: Final = {
-    "53100": "database.full",
-    "55P03": "database.locked",
-    "40P01": "database.locked",
-    "42P01": "database.missing",
-    "XX001": "database.damaged",
-    "XX002": "database.damaged",
-    **dict.fromkeys(("25006", "25P03", "42501"), "database.unreachable"),
-}
 _ADVISORY_LOCKS: Final = {None: 0x636F6E73_00000001, KEYS_SCHEMA: 0x636F6E73_00000002}
-_NAMED_LOCKS_FIRST: Final = 0x636F6E74_00000000
 
 
 class Backend(ABC):
@@ -88,18 +81,21 @@ class Backend(ABC):
     _begin_read: tuple[str, ...]
     _begin_write: tuple[str, ...]
 
-    def __init__(self, engine: sa.Engine, name: str) -> None:
+    def __init__(self, engine: sa.Engine, name: str, on_close: Callable[[], None] = lambda: None) -> None:
         self.engine = engine
         self.name = name
         """The file or the server's address, without a password, for messages."""
         self._write_lock = threading.Lock()
         self._is_blocked = False
         self._idle: deque[sa.Connection] = deque()
-        self.close = weakref.finalize(self, _dispose, engine, self._idle)
+        self.close = weakref.finalize(self, _dispose, engine, self._idle, on_close)
 
     @contextmanager
-    def transaction(self, *, write: bool) -> Iterator[sa.Connection]:
-        """Yield a connection in a transaction, which is durable when the block ends without an exception."""
+    def transaction(self, *, write: bool, commit: bool = True) -> Iterator[sa.Connection]:
+        """Yield a connection in a transaction, which is durable when the block ends without an exception.
+
+        Without `commit`, the transaction is always rolled back.
+        """
         with self._only_writer() if write else nullcontext(), self.connection() as connection:
             try:
                 for statement in self._begin_write if write else self._begin_read:
@@ -107,7 +103,10 @@ class Backend(ABC):
                 if write:
                     self._is_blocked = False
                 yield connection
-                direct.control(connection, "COMMIT")
+                if write and commit:
+                    self._commit(connection)
+                else:
+                    direct.control(connection, "COMMIT" if commit else "ROLLBACK")
             except BaseException:
                 with suppress(sa.exc.SQLAlchemyError):  # The engine may have rolled back or disconnected.
                     connection.exec_driver_sql("ROLLBACK")
@@ -152,9 +151,9 @@ class Backend(ABC):
             # A grouped call has caught the error of a lost connection, and the others or the commit have continued.
             raise Refused("database.unreachable", f"{self.name}: the connection was lost") from None
         except sa.exc.DBAPIError as error:
-            if (code := self._code_of(error)) is None:
+            if (refusal := self._refusal_of(error)) is None:
                 raise
-            raise Refused(code, f"{self.name}: {str(error.orig).splitlines()[0]}") from None
+            raise refusal from None
 
     def disconnect(self) -> None:
         """Close the idle connections. Later calls open new ones."""
@@ -165,10 +164,19 @@ class Backend(ABC):
         with self.connection() as connection:
             return sa.inspect(connection).has_table(name, self.schema)
 
+    def require_privileges(self, tables: list[str]) -> None:  # noqa: B027 (SQLite has no privileges)
+        """Check that the user may read and change those of the tables that exist. Raises Refused `database.denied`."""
+
+    def _commit(self, connection: sa.Connection) -> None:
+        direct.control(connection, "COMMIT")
+
+    def _busy_refusal(self) -> Refused:
+        return Refused("database.locked", f"{self.name}: another write has not finished")
+
     @contextmanager
     def _only_writer(self) -> Iterator[None]:
         if not self._write_lock.acquire(timeout=BLOCKED_TIMEOUT_S if self._is_blocked else LOCK_TIMEOUT_S):
-            raise Refused("database.locked", f"{self.name}: another write has not finished")
+            raise self._busy_refusal()
         try:
             yield
         except Refused as refusal:
@@ -195,8 +203,8 @@ class Backend(ABC):
         """Take a named lock that ends with the process. Return its release function, or None if the lock is held."""
 
     @abstractmethod
-    def _code_of(self, error: sa.exc.DBAPIError) -> str | None:
-        """Return the code for a failure of the engine, or None for a fault in the statement."""
+    def _refusal_of(self, error: sa.exc.DBAPIError) -> Refused | None:
+        """Return the error for a failure of the engine, or None for a fault in the statement."""
 
 
 class SqliteBackend(Backend):
@@ -261,10 +269,12 @@ class SqliteBackend(Backend):
         except OSError as error:
             raise Refused("database.unreachable", f"{path}: {error.strerror}") from None
 
-    def _code_of(self, error: sa.exc.DBAPIError) -> str | None:
-        if str(error.orig).startswith("no such table"):
-            return "database.missing"
-        return _SQLITE_CODES.get(getattr(error.orig, "sqlite_errorcode", 0) & 0xFF)
+    def _refusal_of(self, error: sa.exc.DBAPIError) -> Refused | None:
+        message = str(error.orig).partition("\n")[0]
+        code = _SQLITE_CODES.get(getattr(error.orig, "sqlite_errorcode", 0) & 0xFF)
+        if message.startswith("no such table"):
+            code = "database.missing"
+        return None if code is None else Refused(code, f"{self.name}: {message}")
 
 
 class PostgresqlBackend(Backend):
@@ -275,29 +285,27 @@ class PostgresqlBackend(Backend):
     def __init__(self, url: str, password: str = "", schema: str | None = None) -> None:
         """Configure the connection pool.
 
-        Raises Refused `config.invalid_value` if the URL is invalid or the driver is not installed.
+        Raises Refused `config.invalid_value` if libpq does not accept `url`, or the driver is not installed.
         """
-        address = _postgresql_url(url)
-        name = address.set(query={}).render_as_string(hide_password=True)
-        defaults = {
-            "connect_timeout": CONNECT_TIMEOUT_S,
-            "tcp_user_timeout": IDLE_WRITER_TIMEOUT_S * 1_000,
-            "client_encoding": "utf8",  # Without it, the driver returns bytes for the text of an SQL_ASCII database.
-        }
-        try:
-            engine = sa.create_engine(
-                address.set(drivername="postgresql+psycopg", password=password or address.password),
-                connect_args={key: value for key, value in defaults.items() if key not in address.query},
-                execution_options={"schema_translate_map": {None: schema}} if schema else {},
-                pool_pre_ping=True,
-                **_POOL,
-            )
-        except ImportError:
-            raise Refused(
-                "config.invalid_value",
-                "[database] url needs the PostgreSQL driver: install Consilium with the extra `postgresql`",
-            ) from None
-        super().__init__(engine, name)
+        require_postgresql_driver()
+        from consilium.database.postgresql.commits import Committer
+        from consilium.database.postgresql.connections import Connector
+
+        self._connector = connector = Connector(url, password)
+        self._committer = Committer(connector, schema, _ADVISORY_LOCKS[schema])
+        self._log_throttle, self._log_lock = LogThrottle(), threading.Lock()
+        engine = sa.create_engine(
+            "postgresql+psycopg://",
+            execution_options={"schema_translate_map": {None: schema}} if schema else {},
+            pool_pre_ping=True,
+            use_native_hstore=False,
+            **_POOL,
+        )
+        sa.event.listen(
+            engine, "do_connect", lambda _dialect, _record, _args, options: connector.connect(**options)
+        )
+        sa.event.listen(engine, "handle_error", _discard_standby_connections)
+        super().__init__(engine, connector.name, self._committer.stop)
         self.schema = schema
         self._begin_write = (
             "BEGIN ISOLATION LEVEL READ COMMITTED;"
@@ -321,32 +329,95 @@ class PostgresqlBackend(Backend):
     def scrub(self, timeout_s: float) -> bool:
         return True  # The server reclaims deleted rows in its own time.
 
+    def has_table(self, name: str) -> bool:
+        from consilium.database.postgresql import privileges
+
+        if super().has_table(name):
+            return True
+        with self.connection() as connection:
+            if cause := privileges.hidden_table(connection, name):
+                raise Refused("database.denied", f"{self.name}: {cause}")
+        return False
+
+    def require_privileges(self, tables: list[str]) -> None:
+        from consilium.database.postgresql import privileges
+
+        with self.connection() as connection:
+            if cause := privileges.missing_privilege(connection, tables):
+                raise Refused("database.denied", f"{self.name}: {cause}")
+
     def try_lock(self, name: str) -> Callable[[], None] | None:
-        lock_id = _NAMED_LOCKS_FIRST + zlib.crc32(name.encode())
+        from consilium.database.postgresql.locks import SessionLock
+
+        lock = SessionLock(self, name)
         with self._engine_errors(), ExitStack() as stack:
             connection = stack.enter_context(self.engine.connect())
-            if not connection.exec_driver_sql(f"SELECT pg_try_advisory_lock({lock_id})").scalar():
+            if not lock.try_acquire(connection):
                 return None
-            connection.detach()  # Closing it now ends the session, and with it the lock.
-            return stack.pop_all().close
+            lock.keep_alive(connection)
+            stack.pop_all()
+        return lock
 
-    def _code_of(self, error: sa.exc.DBAPIError) -> str | None:
-        if code := _POSTGRESQL_CODES.get(getattr(error.orig, "sqlstate", None) or ""):
-            return code
-        is_outage = error.connection_invalidated or isinstance(error, sa.exc.OperationalError)
-        return "database.unreachable" if is_outage else None
+    @contextmanager
+    def _only_writer(self) -> Iterator[None]:
+        with held_locks.kept(), super()._only_writer():
+            yield
+
+    def _commit(self, connection: sa.Connection) -> None:
+        from consilium.database.postgresql.locks import SessionLock
+
+        for hold in held_locks.current():
+            if isinstance(hold.release, SessionLock) and hold.release.owner is self:
+                hold.release.require(connection)
+        self._committer.commit(connection)
+
+    def _busy_refusal(self) -> Refused:
+        if self._committer.is_inquiring:
+            return Refused("database.unreachable", f"{self.name}: an earlier COMMIT has not been confirmed")
+        return super()._busy_refusal()
+
+    def _refusal_of(self, error: sa.exc.DBAPIError) -> Refused | None:
+        import psycopg
+
+        from consilium.database.postgresql import causes
+
+        if (code := causes.code_of(error)) is None:
+            return None
+        cause = causes.describe(error.orig)
+        if causes.sqlstate_of(error.orig) == causes.LOCK_TIMEOUT:
+            with suppress(psycopg.Error), closing(self._connector.connect_briefly()) as connection:
+                cause = causes.describe_lock_holder(connection, _ADVISORY_LOCKS[self.schema]) or cause
+        # Callers throttle their logs by error code, which several causes share. A command has no log.
+        with self._log_lock:
+            if structlog.is_configured() and self._log_throttle.due(cause) is not None:
+                structlog.get_logger("database").warning("database.failed", code=code, detail=cause)
+        return Refused(code, f"{self.name}: {cause}")
 
 
-def _dispose(engine: sa.Engine, idle_connections: deque[sa.Connection]) -> None:
+def require_postgresql_driver() -> None:
+    """Raise Refused `config.invalid_value` if the optional driver is not installed."""
+    try:
+        import psycopg  # noqa: F401
+    except ImportError:
+        raise Refused(
+            "config.invalid_value",
+            "[database] url needs the PostgreSQL driver: install Consilium with the extra `postgresql`",
+        ) from None
+
+
+def _discard_standby_connections(context: sa.engine.ExceptionContext) -> None:
+    """Empty the pool if a server refuses writes, because its address may lead to the new primary by now."""
+    from consilium.database.postgresql import causes
+
+    if causes.sqlstate_of(context.original_exception) == causes.READ_ONLY:
+        context.is_disconnect = True
+
+
+def _dispose(
+    engine: sa.Engine, idle_connections: deque[sa.Connection], on_close: Callable[[], None] = lambda: None
+) -> None:
+    on_close()
     with suppress(IndexError):
         while True:
             idle_connections.pop().close()
     engine.dispose()
-
-
-def _postgresql_url(url: str) -> sa.URL:
-    with suppress(sa.exc.ArgumentError, ValueError):
-        address = sa.make_url(url)
-        if address.drivername in ("postgresql", "postgres"):
-            return address.set(drivername="postgresql")
-    raise Refused("config.invalid_value", "[database] url: expected postgresql://USER@HOST:PORT/DATABASE")

@@ -54,6 +54,7 @@ def probe(config: Config, schemas: Sequence[StoreSchema]) -> list[str]:
         ):
             if not backend.has_table(table.name):
                 raise Refused("database.missing", f"{backend.name} has no table {table.name}")
+        main_store.require_privileges([table.name for schema in schemas for table in schema.tables])
         with main_store.transaction(write=True) as connection:
             identity_row = connection.execute(IDENTITY.select()).first()
             if identity_row is None:

@@ -21,6 +21,7 @@ from consilium.database.keys import KeyStore, PatientRef
 from consilium.database.schema import ERASURES, IDENTITY, PATIENT, RETIRED_KEYS, WRITTEN_ROWS, StoreSchema
 from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
+from consilium.runtime import held_locks
 from consilium.runtime.batching import Batcher
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import Bulkhead
@@ -221,7 +222,8 @@ class Database:
     async def exclusive(self, name: str, timeout_s: float) -> AsyncIterator[None]:
         """Hold a named lock across awaits, against all tasks and processes. It does not delay any transaction.
 
-        The lock is released if its holder is killed or loses its connection to the server.
+        The lock is released if its holder is killed or loses its connection to the server. A write under a lost lock
+        raises Refused `database.lock_lost`, and stores nothing.
 
         Raises:
             Refused: `database.locked` if another holder keeps the lock for `timeout_s`.
@@ -229,10 +231,8 @@ class Database:
         release = await LOCK_POLL._replace(within_s=timeout_s).poll(lambda: self._try_lock(name))
         if release is None:
             raise Refused("database.locked", f"another task has held the lock `{name}` for {timeout_s:g} s")
-        try:
+        with held_locks.holding(release):
             yield
-        finally:
-            release()
 
     async def _try_lock(self, name: str) -> Callable[[], None] | None:
         # This is a future and not a task, because an event loop that ends cancels its tasks, which would lose the lock.

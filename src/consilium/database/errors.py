@@ -7,13 +7,26 @@ from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 AREAS: Final = {
     "The institution's database": {
         "database.unreachable": CatalogueEntry(
-            "The database server did not answer or refused the login, or the database file cannot be opened.",
+            "The database server did not answer, refused the login or is a standby, or the database file cannot be "
+            "opened.",
             "Check that the server runs, the settings in [database], and the permissions of the `database` "
             "folder. Then retry.",
         ),
         "database.locked": CatalogueEntry(
             "Another process has held the database's write lock for too long, or too many requests are waiting.",
             "Retry. If the error persists, end the process or the database session that holds the lock.",
+        ),
+        "database.lock_lost": CatalogueEntry(
+            "The process lost a lock with its connection to the database server, so the write was not stored.",
+            "Retry.",
+        ),
+        "database.denied": CatalogueEntry(
+            "The database's user lacks a privilege.",
+            "Grant the privilege that the message names, or make the user the owner of the database and its tables.",
+        ),
+        "database.pooling": CatalogueEntry(
+            "A connection pooler shares server sessions between clients, which breaks Consilium's locks.",
+            "Set PgBouncer's pool_mode to `session`, or connect to PostgreSQL directly.",
         ),
         "database.full": CatalogueEntry(
             "The database's disk is full, so the write was not stored.",
@@ -72,6 +85,14 @@ declare_areas(AREAS)
 
 CODES: Final = frozenset(code for area in AREAS.values() for code in area)
 TRANSIENT: Final = frozenset(
-    ("database.unreachable", "database.locked", "database.full", "database.wallet_outdated")
+    (
+        "database.unreachable",
+        "database.locked",
+        "database.lock_lost",
+        "database.denied",
+        "database.pooling",
+        "database.full",
+        "database.wallet_outdated",
+    )
 )
 """The codes after which the same request may succeed later. HTTP servers answer them with 503."""

@@ -92,6 +92,11 @@ AREAS: Final = {
             "Check that a gateway or connector is running, and that the network commits blocks. The lines "
             "`receiving.put_off` in its log give the cause. After a large import, the queue may only need time.",
         ),
+        "receiving.cannot_record": CatalogueEntry(
+            "A running gateway cannot write to its database, or its recorder process does not work.",
+            "Read the lines `database.failed` and `receiving.*` in the gateway's log, and repair the cause that they "
+            "name. The gateway then continues without a restart.",
+        ),
         "receiving.taken_over": CatalogueEntry(
             "Another process has taken over the recording of a patient's queued records, or the patient was erased.",
             "No action is needed. If it happens often, check the gateways' clocks and their database connections.",

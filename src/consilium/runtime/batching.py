@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 from consilium.ledger.errors import Refused
+from consilium.runtime import held_locks
 
 WAITING_CALLS_MAX: Final = 4_096
 
@@ -21,6 +22,8 @@ _O = TypeVar("_O")
 
 class Batcher(Generic[_I, _O]):
     """Runs one batch at a time, in the order of the calls. Use it from one event loop.
+
+    A batch works under the locks of all its callers (`held_locks`).
 
     Args:
         work: Returns a result or an exception for each item. If it raises an exception, all of those calls raise it.
@@ -34,7 +37,7 @@ class Batcher(Generic[_I, _O]):
         self._work = work
         self._size_max = size_max
         self._busy_code = busy_code
-        self._waiting: deque[tuple[_I, asyncio.Future[_O]]] = deque()
+        self._waiting: deque[tuple[_I, asyncio.Future[_O], tuple[held_locks.Hold, ...]]] = deque()
         self._caller_count = 0
         self._task: asyncio.Task[None] | None = None
 
@@ -43,7 +46,7 @@ class Batcher(Generic[_I, _O]):
         if len(self._waiting) >= WAITING_CALLS_MAX:
             raise Refused(self._busy_code, f"{WAITING_CALLS_MAX} calls are already waiting")
         future: asyncio.Future[_O] = asyncio.get_running_loop().create_future()
-        self._waiting.append((item, future))
+        self._waiting.append((item, future, held_locks.current()))
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._run(), name="batcher")
         self._caller_count += 1
@@ -59,17 +62,18 @@ class Batcher(Generic[_I, _O]):
     async def _run(self) -> None:
         while self._waiting:
             dequeued_calls = (self._waiting.popleft() for _ in range(min(len(self._waiting), self._size_max)))
-            batch = [(item, future) for item, future in dequeued_calls if not future.done()]
+            batch = [(item, future, holds) for item, future, holds in dequeued_calls if not future.done()]
             outcomes: Sequence[_O | BaseException]
             try:
-                outcomes = await self._work([item for item, _ in batch]) if batch else ()
+                with held_locks.on_behalf_of([hold for _, _, holds in batch for hold in holds]):
+                    outcomes = await self._work([item for item, _, _ in batch]) if batch else ()
             except (asyncio.CancelledError, GeneratorExit):
-                for _, future in batch:
+                for _, future, _ in batch:
                     future.cancel()
                 raise
             except BaseException as error:  # noqa: BLE001 (each caller raises it)
                 outcomes = [error] * len(batch)
-            for (_, future), outcome in zip(batch, outcomes, strict=True):
+            for (_, future, _), outcome in zip(batch, outcomes, strict=True):
                 if future.done():
                     continue
                 if isinstance(outcome, BaseException):

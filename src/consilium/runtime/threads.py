@@ -31,6 +31,7 @@ from functools import partial
 from typing import Any, Final, ParamSpec, Protocol, TypeVar
 
 from consilium.ledger.errors import Refused
+from consilium.runtime import held_locks
 
 DURABLE_THREADS: Final = 8
 """The size of the pool for durable writes. A node needs one thread, but tests run several nodes in a process."""
@@ -144,7 +145,10 @@ class Bulkhead:
             raise Refused(
                 self._code, f"{self._waiting_max} requests are already waiting for the {self._component}"
             )
-        future = _pool_of(self._component).submit(work, *args, **kwargs)
+        call = partial(work, *args, **kwargs)
+        if holds := held_locks.current():
+            call = partial(held_locks.call_under, holds, call)
+        future = _pool_of(self._component).submit(call)
         self._running.add(future)
         future.add_done_callback(self._running.discard)
         try:

@@ -6,6 +6,7 @@ from consilium.cli.doctor import (
     certificates,
     continuity,
     database_checks,
+    gateway_checks,
     hospital,
     host_checks,
     network,
@@ -27,6 +28,7 @@ MODULES = (
     network,
     continuity,
     hospital,
+    gateway_checks,
     records,
     staff,
 )

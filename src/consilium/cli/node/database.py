@@ -6,7 +6,6 @@ import os
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
-from urllib.parse import urlsplit
 
 import msgspec
 
@@ -161,12 +160,20 @@ def _open_database(config: Config) -> Database:
 def _url_of(destination: str) -> str:
     if destination == SQLITE:
         return ""
+    from consilium.database.backends import require_postgresql_driver
+
+    require_postgresql_driver()
+    from consilium.database.postgresql import address
+
     try:
-        parts = urlsplit(destination)
-    except ValueError:
-        parts = urlsplit("")
-    if not parts.scheme:
-        raise Refused("cli.bad_value", "--to: expected `sqlite` or postgresql://USER@HOST:PORT/DATABASE")
-    if parts.password or "password=" in parts.query:
+        parameters = address.parse(destination)
+    except Refused:
+        parameters = None
+    if parameters is None or not destination.strip():
+        raise Refused(
+            "cli.bad_value",
+            "--to: expected `sqlite`, or a libpq connection string such as postgresql://USER@HOST:PORT/DATABASE",
+        )
+    if not address.SECRET_PARAMETERS.isdisjoint(parameters):
         raise Refused("cli.bad_value", "--to: leave the password out of the URL, and use --password-file")
     return destination

@@ -7,13 +7,15 @@ import signal
 import ssl
 from collections.abc import Coroutine, Iterable, Mapping
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Any, Final
 
 import structlog
 
 from consilium.client.operations.consent.preferences import preferences_of
 from consilium.client.session import Session
-from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_task
+from consilium.database import TRANSIENT
+from consilium.gateway.app.sidecar import SidecarConfig, SidecarConnections, connect_sidecar, end_task
 from consilium.gateway.connector.metrics import serving_metrics
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.wiring import open_connector
@@ -25,9 +27,11 @@ from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
+from consilium.runtime.retry import Retry
 from consilium.runtime.signals import Deadline, handle_signals
 from consilium.runtime.threads import ComponentExecutor, share_interpreter
 
+REOPEN: Final = Retry(first_s=1.0, max_s=5.0)
 _SECRET: Final = Tag("consilium/following/1")
 _log: Final = structlog.get_logger("gateway")
 
@@ -87,6 +91,29 @@ async def _follow(
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(tracing.exporting(config.telemetry.traces_url, "consilium-connector"))
         connection = await stack.enter_async_context(connect_sidecar(sidecar))
+        sync = partial(_sync, sidecar, connection, source, tls, is_once=is_once, is_confirmed=is_confirmed)
+        try:
+            return await sync()
+        except Refused as refusal:
+            if is_once or refusal.code != "database.lock_lost":
+                raise
+            _log.warning("following.waits", code=refusal.code, detail=refusal.detail)
+        # Another connector may have run meanwhile, so read the state again. If it still runs, this one ends.
+        return await REOPEN.call(sync, *TRANSIENT)
+
+
+async def _sync(
+    sidecar: SidecarConfig,
+    connection: SidecarConnections,
+    source: Source,
+    tls: ssl.SSLContext | None,
+    *,
+    is_once: bool,
+    is_confirmed: bool,
+) -> int:
+    """Take the source's lock, and run the connector under it."""
+    config = sidecar.config
+    async with AsyncExitStack() as stack:
         connector = await stack.enter_async_context(
             open_connector(
                 source,

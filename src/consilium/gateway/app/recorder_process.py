@@ -22,6 +22,7 @@ from consilium.gateway.app.recorder_supervisor import (
     ALIVE,
     DECIDED,
     HEARTBEAT_S,
+    STALLED,
     STOP_TIMEOUT_S,
     RecorderSetup,
     RecorderUpdate,
@@ -136,7 +137,7 @@ def _apply(update: RecorderUpdate, wallet: HeldWallet, connection: PipelineConne
 
 
 async def _report(pipeline: IngestionPipeline) -> None:
-    """Tell the gateway that this process is alive, and when a batch has an outcome."""
+    """Tell the gateway that this process is alive, whether it is stalled, and when a batch has an outcome."""
     output, status_byte = sys.stdout.fileno(), ALIVE
     os.set_blocking(output, False)
     while True:
@@ -146,7 +147,7 @@ async def _report(pipeline: IngestionPipeline) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(HEARTBEAT_S):
                 await outcome_event.wait()
-        status_byte = DECIDED if outcome_event.is_set() else ALIVE
+        status_byte = DECIDED if outcome_event.is_set() else STALLED if pipeline.is_stalled else ALIVE
 
 
 if __name__ == "__main__":

@@ -30,9 +30,9 @@ from consilium.runtime.hardening import SECRETS
 from consilium.runtime.retry import Retry
 
 PROGRAM: Final = (sys.executable, "-P", "-m", "consilium.gateway.app.recorder_process")
-ALIVE, DECIDED = b".", b"!"
+ALIVE, DECIDED, STALLED = b".", b"!", b"?"
 """The bytes that the child process sends: ALIVE is a heartbeat, and DECIDED also means that it has recorded or rejected
-a batch.
+a batch. STALLED is the heartbeat of a process whose recent work has failed because of the database.
 """
 HEARTBEAT_S: Final = 1.0
 SILENCE_TIMEOUT_S: Final = 60.0
@@ -44,6 +44,8 @@ STABLE_S: Final = 60.0
 """If a process ends sooner than this, the delay before the next one grows."""
 UNHEALTHY_AFTER_S: Final = 30.0
 """The gateway is unhealthy if it has had no recorder for this long."""
+STALLED_UNHEALTHY_AFTER_S: Final = 10.0
+"""The gateway is unhealthy if its recorder has been unable to use the database for this long."""
 READ_BYTES: Final = 4_096
 
 _log: Final = structlog.get_logger("gateway")
@@ -84,6 +86,7 @@ class RecorderSupervisor:
         self._pipeline = pipeline
         self._log_settings: LogSection | None = None
         self._down_since_s: float | None = monotonic_s()
+        self._stalled_since_s: float | None = None
         self.restarts = 0
 
     @property
@@ -94,6 +97,9 @@ class RecorderSupervisor:
     @property
     def problem(self) -> str:
         """Why the gateway is unhealthy, or an empty string."""
+        stalled_s = 0.0 if self._stalled_since_s is None else monotonic_s() - self._stalled_since_s
+        if self.is_running and stalled_s >= STALLED_UNHEALTHY_AFTER_S:
+            return "the recorder process cannot use the database, so accepted writes stay in the queue"
         if self._down_since_s is None or monotonic_s() - self._down_since_s < UNHEALTHY_AFTER_S:
             return ""
         return "the recorder process is not running, so accepted writes stay in the queue"
@@ -159,6 +165,8 @@ class RecorderSupervisor:
             if not status_bytes:
                 return
             self._down_since_s, self._pipeline.leases.is_recording = None, True
+            is_stalled = status_bytes.endswith(STALLED)
+            self._stalled_since_s = (self._stalled_since_s or monotonic_s()) if is_stalled else None
             if DECIDED in status_bytes:
                 self._pipeline.notify_outcome()
 

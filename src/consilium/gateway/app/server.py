@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -18,10 +17,10 @@ from consilium.appkit.routes import Routes
 from consilium.appkit.staff_actions import StaffActionsByApplication
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
-from consilium.database import Database
 from consilium.database.leases import RENEW_EVERY_S
-from consilium.database.schema import IDENTITY
+from consilium.database.registry import built_in_schemas
 from consilium.gateway import us_core
+from consilium.gateway.app.health import GatewayHealth
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
 from consilium.gateway.app.stores import EndpointStores
 from consilium.gateway.applications.context import Services
@@ -69,7 +68,6 @@ from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
 from consilium.gateway.writes import routes as writing, validate_routes
 from consilium.ingest.queue.api import IngestionQueue
-from consilium.ledger.errors import Refused
 from consilium.runtime.periodic import periodically
 
 SWEEP_INTERVAL_S: Final = 1.0
@@ -82,7 +80,6 @@ SYNC_WAIT_S: Final = 5.0
 """How long start-up waits for a quorum to confirm that the node is in sync."""
 SHUTDOWN_S: Final = 5.0
 KEEPALIVE_S: Final = 60.0
-HEALTH_S: Final = 2.0
 
 SERVED: Final[Sequence[DeclaredCapabilities]] = (
     reads.SERVED,
@@ -277,11 +274,13 @@ async def serve(
         settings.privacy_officers,
         settings.audit_log_days,
     )
-    health = partial(_health, session.rpc, charts, database, context.recorder)
+    health = GatewayHealth(
+        session.rpc, charts, database, await asyncio.to_thread(built_in_schemas), context.recorder
+    )
     routes = routes_of(
         token_resolver,
         stores.charts,
-        health,
+        health.report,
         smart.routes if smart else (),
         subscriptions.routes,
         audit_log.routes(
@@ -334,7 +333,7 @@ async def serve(
     app[searching.PATIENT_FINDER] = exchange.search
     app[SENDERS] = stores.senders
     registries = [decision_support.metrics, *([context.audit.metrics] if context.audit else [])]
-    add_metrics(app, health, BacklogMetrics(database), *registries)
+    add_metrics(app, health.report, BacklogMetrics(database), *registries)
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
     revocation_watcher = RevocationWatcher(session.rpc, session.chain_id, charts)
@@ -378,48 +377,10 @@ async def serve(
             *own_tasks, *(listener.close() for listener in listeners), return_exceptions=True
         )
         await runner.cleanup()
+        await health.close()
         await exports.close()
         await foreign_charts.close()
 
 
 async def _sweep(charts: OpenCharts) -> None:
     charts.close_ended()
-
-
-async def _database_problem(database: Database) -> str:
-    """Return why the database cannot be read, without the server's name, or an empty string."""
-
-    def read() -> None:
-        with database.read() as transaction:
-            transaction.execute(IDENTITY.select()).all()
-
-    try:
-        async with asyncio.timeout(HEALTH_S):
-            await database.query(read)
-    except Refused as refusal:
-        return f"the database does not answer: {refusal.code}"
-    except TimeoutError:
-        return "the database does not answer in time"
-    return ""
-
-
-async def _health(
-    rpc: RpcClient, charts: OpenCharts, database: Database, recorder: RecorderSupervisor | None = None
-) -> dict[str, Any]:
-    """Return the endpoint's health. It needs a healthy node, revocation events, the database and the recorder."""
-    try:
-        async with asyncio.timeout(HEALTH_S):
-            status = await rpc.status()
-        reason = "" if status["healthy"] else str(status["reason"])
-    except (Refused, TimeoutError) as error:
-        reason = f"the node does not answer{f': {error}' if str(error) else ' in time'}"
-    if not reason and not charts.is_receiving_events:
-        reason = "the node is not delivering revocation events"
-    reason = reason or await _database_problem(database) or (recorder.problem if recorder else "")
-    return {
-        "healthy": not reason,
-        "reason": reason,
-        "charts": len(charts),
-        "memory_bytes": charts.memory_bytes,
-        **({"recorder": {"running": recorder.is_running, "restarts": recorder.restarts}} if recorder else {}),
-    }

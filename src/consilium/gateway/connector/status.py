@@ -66,7 +66,8 @@ class StatusWriter:
         try:
             self._state_store.save_status(self.report())
         except Refused as refusal:
-            if refusal.code not in TRANSIENT:  # The connector must outlast an outage, which its log reports.
+            # The connector must outlast an outage, which its log reports, but must not continue without its lock.
+            if refusal.code not in TRANSIENT or refusal.code == "database.lock_lost":
                 raise
 
 

@@ -13,6 +13,7 @@ from typing import Final
 
 import structlog
 
+from consilium.database import TRANSIENT
 from consilium.gateway.connector.bulk_export import FAILED, BulkExportClient, ExportUnavailable
 from consilium.gateway.connector.capabilities import ServerCapabilities, fetch_capabilities
 from consilium.gateway.connector.deletions import Deletions
@@ -26,8 +27,10 @@ from consilium.gateway.connector.status import StatusWriter
 from consilium.gateway.connector.submission import ChangeSubmitter
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
-from consilium.runtime.periodic import Failure, Tolerance, periodically
+from consilium.runtime.periodic import Failure, Pause, Tolerance, periodically
 
+DATABASE_RETRY_S: Final = 5.0
+"""The pause after a failure of the database. It does not grow, so that the connector resumes soon after a failover."""
 _TYPE_ERROR_CODES: Final = frozenset({"following.bad_answer", "following.denied", "following.many_gone"})
 """Errors that affect one resource type and do not stop the cycle."""
 _log: Final = structlog.get_logger("gateway")
@@ -60,15 +63,27 @@ class SyncLoop:
         self._errors_by_type: dict[str, Refused] = {}
 
     async def run(self) -> None:
-        """Run sync cycles until cancelled."""
+        """Run sync cycles until cancelled. Raises Refused `database.lock_lost` if the source's lock has been lost."""
         tolerance = Tolerance((Refused,), self._report, BACKOFF._replace(jitter=None))
         # Exports are expensive, so let the server rest for at least as long as the cycle took.
         await periodically(
-            self._components.client.source.every_s, self.run_cycle, rest_factor=1, tolerance=tolerance
+            self._components.client.source.every_s, self._run_round, rest_factor=1, tolerance=tolerance
         )
+
+    async def _run_round(self) -> Pause | None:
+        try:
+            await self.run_cycle()
+        except Refused as refusal:
+            if refusal.code not in TRANSIENT or refusal.code == "database.lock_lost":
+                raise
+            await self._report(Failure(refusal, is_new=True, pause_s=DATABASE_RETRY_S))
+            return Pause(DATABASE_RETRY_S)
+        return None
 
     async def _report(self, failure: Failure) -> None:
         refusal, pause_s = failure.error, failure.pause_s
+        if refusal.code == "database.lock_lost":
+            raise refusal
         _log.warning("following.waits", code=refusal.code, detail=refusal.detail, pause_s=pause_s)
         await asyncio.to_thread(self._components.status.record_retry, refusal, pause_s)
         self._capabilities = None

@@ -52,6 +52,8 @@ STORED_AT_ONCE_MAX: Final = 256
 POLL_INTERVAL_S: Final = 0.5
 """The polling interval for batches that another process has queued."""
 TRY_AGAIN_MS: Final = 2_000
+STALLED_FOR_S: Final = 5.0
+"""How long the pipeline counts as stalled after a failure of the database. It retries sooner than that."""
 SWEEP_EVERY_S: Final = 600.0
 HELD_WAIT_S: Final = 60.0
 BATCH_BYTES: Final = 16
@@ -169,6 +171,7 @@ class IngestionPipeline:
         """The number of per-patient batch parts whose recording started in the loop's current round."""
         self._last_delay: tuple[float, str] | None = None
         """The monotonic time and error of the last delay."""
+        self._stalled_until_s = 0.0
 
     # --- enqueuing ----------------------------------------------------------------------------------------------------
 
@@ -244,6 +247,11 @@ class IngestionPipeline:
         """Wake the tasks that are waiting for a batch's outcome."""
         self._outcome_event.set()
         self._outcome_event = asyncio.Event()
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether recording has just failed because of the database."""
+        return monotonic_s() < self._stalled_until_s
 
     def describe_delay(self, within_s: float) -> str:
         """Describe what has delayed batches in the last `within_s` seconds, as far as this process knows."""
@@ -396,6 +404,8 @@ class IngestionPipeline:
     def _log_delay(self, event: str, refusal: Refused) -> None:
         """Log a delay, with throttling because one cause usually affects thousands of patients."""
         self._last_delay = monotonic_s(), f"{refusal.code}: {refusal.detail}"
+        if refusal.code in database_errors.TRANSIENT or refusal.code == "database.missing":
+            self._stalled_until_s = monotonic_s() + STALLED_FOR_S
         if (suppressed_count := self._throttle.due((event, refusal.code))) is not None:
             _log.warning(event, code=refusal.code, detail=refusal.detail, unsaid=suppressed_count)
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakValueDictionary
 
@@ -17,6 +17,10 @@ from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
     from consilium.database import Database
+
+SHARED_LOCKS: Final = 32
+"""The number of locks among which the gateways divide the subjects. Each needs a connection while it is held."""
+LOCK_TIMEOUT_S: Final = 30.0
 
 
 class Institution(Protocol):
@@ -36,6 +40,7 @@ class ClaimsService:
 
     def __init__(self, session: Session, database: Database) -> None:
         self.session = session
+        self._database = database
         self.office = ClaimsContext(batching(session), ClaimsDatabase(database), SyncResult())
         self.large_file = asyncio.Lock()
         """The lock that is held while a large file is checked. The job that submits queued claims pauses meanwhile, so
@@ -68,7 +73,7 @@ class ClaimsService:
         """Submit one batch of queued claims with `intake.submit_batch`. Concurrent calls run one at a time, in
         order.
         """
-        async with self.lock("queue"):
+        async with self._local_lock("queue"):
             return await intake.submit_batch(self.office.billing, card_codes)
 
     async def submit_queued_within(self, card_codes: Sequence[bytes], timeout_s: float) -> None:
@@ -84,8 +89,23 @@ class ClaimsService:
         if (await asyncio.wait([task], timeout=timeout_s))[0]:
             task.result()
 
-    def lock(self, subject: object) -> asyncio.Lock:
-        """Return the lock that serialises this process's requests that pass the same `subject` as their key."""
+    @asynccontextmanager
+    async def lock(self, subject: str | bytes | Sequence[str]) -> AsyncIterator[None]:
+        """Serialise the requests about one subject. On PostgreSQL, this includes other gateways' requests.
+
+        Do not nest these locks, because two subjects may share one. Raises Refused `database.*`.
+        """
+        database = self._database
+        if database.config is None or not database.config.database.url:
+            async with self._local_lock(subject):
+                yield
+            return
+        parts = (subject,) if isinstance(subject, str | bytes) else subject
+        name = f"subject-{database.lookup('claims.lock', *parts)[0] % SHARED_LOCKS}"
+        async with self._local_lock(name), self.office.book.exclusive(name, LOCK_TIMEOUT_S):
+            yield
+
+    def _local_lock(self, subject: object) -> asyncio.Lock:
         return self._locks.setdefault(subject, asyncio.Lock())
 
 
