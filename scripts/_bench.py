@@ -26,6 +26,7 @@ from scripts.benchmark import (  # noqa: E402
     fhir,
     files,
     genomes,
+    journal,
     observers,
     overload,
     patients,
@@ -73,7 +74,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|patients|state",
+        metavar="cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|state",
     )
     rounds.add_options(
         commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory")
@@ -109,6 +110,9 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     genomes.options(commands.add_parser("genomes", help="a whole-genome VCF: time and peak memory"))
     claims.options(commands.add_parser("claims", help="one large X12 file of claims, sent over HTTP"))
     advice.options(commands.add_parser("advice", help="decision support on an open chart"))
+    journal.options(
+        commands.add_parser("journal", help="what the backup journal adds to claims and readings")
+    )
     patients.options(commands.add_parser("patients", help="a million patients, compared with a thousand"))
     # This command parses its own options; see `main`.
     commands.add_parser("state", help="the state trie with its store, without a network", add_help=False)
@@ -336,6 +340,8 @@ def main() -> int:
         measurements = asyncio.run(claims.run(options, progress))
     elif options.command == "advice":
         measurements = asyncio.run(advice.run(options, progress))
+    elif options.command == "journal":
+        measurements = asyncio.run(journal.run(options, progress))
     elif options.command == "patients":
         measurements = asyncio.run(patients.run(options, progress))
     elif options.command == "steps":

@@ -89,14 +89,14 @@ async def fhir_answers(endpoint, patient, subscription):
 
 
 def stored_rows(folder):
-    """Return the rows of the applications' tables that a backup includes."""
+    """Return the rows of the applications' tables that the journal covers."""
     config = node_config(folder)
     with open_database(config, open_wallet(config)) as database, database.read() as transaction:
         return {
             schema.name: {
                 table.name: [tuple(row) for page in transaction.pages(table) for row in page]
                 for table in schema.tables
-                if table.info["backed_up"]
+                if table.info["journaled"]
             }
             for schema in plugins.schemas()
             if schema.name
@@ -159,8 +159,6 @@ async def test_a_lost_institution_is_restored_with_one_command(
             if first == 1:
                 await command("backup", "init", west, "--to", backups, "--recovery-key", recovery_key)
             assert (await command("backup", "create", west, "--verify"))["intact"] == [*range(1, first + 1)]
-            rows = await asyncio.to_thread(stored_rows, west)
-            assert [store for store, tables in rows.items() if not any(tables.values())] == []
 
             # Only the journal knows of these changes.
             written = await send(endpoint, "POST", "", chart(first + 1), 200)
@@ -173,6 +171,8 @@ async def test_a_lost_institution_is_restored_with_one_command(
         # With the node down, the command ships the change.
         await command("gateway", "clients", "remove", f"stolen-{first}")
         clients = await command("gateway", "clients", "list")
+        rows = await asyncio.to_thread(stored_rows, west)
+        assert [store for store, tables in rows.items() if not any(tables.values())] == []
 
         is_postgresql = bool(node_config(west).database.url)
         shutil.rmtree(west)
