@@ -97,7 +97,9 @@ class Services:
             peer_capabilities=mesh.about_peer,
         )
         self.custody = self.institution.custody
-        self.backups = BackupService(config, resources.stores, self.institution.database)
+        self.backups = BackupService(
+            config, resources.stores, self.institution.database, resources.executor.store
+        )
         self.housekeeper = Housekeeper(
             store,
             resources.stores.chain,

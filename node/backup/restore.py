@@ -15,6 +15,7 @@ from typing import Any, Final
 import sqlalchemy as sa
 
 from consilium.appkit import plugins
+from consilium.config import unconfirmed_periods
 from consilium.config.backup_status import RESTORED_FILE
 from consilium.config.editor import change_config
 from consilium.config.institution_wallet import open_wallet
@@ -22,6 +23,7 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config
 from consilium.database import Database, layout, open_database, versions
 from consilium.database.backends import Backend, SqliteBackend
+from consilium.database.journal import journaled_tables
 from consilium.database.keys import KeyStore, owner_secret_of
 from consilium.database.opening import backends_of
 from consilium.database.schema import IDENTITY
@@ -32,6 +34,7 @@ from consilium.node.backup.repository import Repository, Section
 from consilium.node.backup.staff_list import StaffListCopy
 from consilium.node.stores import backup, disk
 from consilium.runtime import files
+from consilium.runtime.clock import wall_ms
 from consilium.runtime.locks import folder_lock
 
 UNFINISHED_CONFIG: Final = f"{CONFIG_FILE}.restoring"
@@ -74,6 +77,7 @@ class Restore:
         self._notes: list[str] = []
         self._missing_envelopes: list[bytes] = []
         self._lost_rows_by_table: dict[str, int] = {}
+        self._is_current = True
         self._journal: dict[str, Any] | None = None
 
     def restore_all(
@@ -232,6 +236,10 @@ class Restore:
             versions.upgrade(database, schema)
         config.data_dir.mkdir(0o700, parents=True, exist_ok=True)
         files.write_atomically(config.data_dir / RESTORED_FILE, b"")
+        # The journal of an earlier release did not cover the applications' tables.
+        self._is_current = not gaps and self._lost_rows_by_table.keys().isdisjoint(journaled_tables(schemas))
+        end_ms = max(self._manifest.time_ms, reader.time_ms if self._is_current else 0)
+        unconfirmed_periods.save(config.data_dir, unconfirmed_periods.UnconfirmedPeriod(end_ms, wall_ms()))
         with database.write() as transaction:
             for hook in (hook for schema in schemas for hook in schema.restore_hooks):
                 self._notes += hook(transaction, not gaps)
@@ -249,6 +257,7 @@ class Restore:
             "height": self._manifest.height,
             "journal": self._journal,
             "lost_changes": self._lost_rows_by_table,
+            "lacks_work_since_backup": not self._is_current,
             "erased": {name: self._reader.erased[section] for section, name in _ITEM_NAMES.items()},
             "missing_envelopes": [digest.hex() for digest in self._missing_envelopes],
             "skipped": [f"{section.name.lower()}: {detail}" for section, detail in self._reader.skipped],

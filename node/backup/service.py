@@ -2,7 +2,7 @@
 
     POST /backups           take a backup
     POST /backups/verify    verify the backups
-    POST /backups/missing   list the records that a restore has not brought back
+    POST /backups/missing   list the records and the work that a restore has not brought back
 
 All respond with lines of JSON: `{"done": N}` each second, and then `{"result": …}` or `{"error": …}`. The database's
 libraries are imported only if backups are configured.
@@ -39,6 +39,7 @@ from consilium.runtime.threads import own_threads
 if TYPE_CHECKING:
     from consilium.database import Database
     from consilium.node.backup.journal import Shipper
+    from consilium.storage.chain import ChainStore
 
 CREATE_PATH: Final = "/backups"
 VERIFY_PATH: Final = "/backups/verify"
@@ -57,7 +58,14 @@ _log = structlog.get_logger("consilium.backup")
 class BackupService:
     """Serves the backup routes, and runs the journal's task. `database` is None if the node has no wallet."""
 
-    def __init__(self, config: Config, stores: Stores, database: Callable[[], Database] | None) -> None:
+    def __init__(
+        self,
+        config: Config,
+        stores: Stores,
+        database: Callable[[], Database] | None,
+        chain: ChainStore | None = None,
+    ) -> None:
+        self._chain = chain
         self._config, self._stores, self._database = config, stores, database
         self._is_current: Callable[[], bool] = lambda: False
         self._verified_ms = 0
@@ -127,7 +135,7 @@ class BackupService:
         self, is_current: Callable[[], bool], reapply_erasures: Callable[[], object]
     ) -> None:
         """Apply the ledger's erasures to restored or migrated rows, both immediately and after the node has caught
-        up.
+        up. Then find the work that the restore has lost.
         """
         self._is_current = is_current
         marker_path = self._config.data_dir / backup_status.RESTORED_FILE
@@ -143,6 +151,10 @@ class BackupService:
             await asyncio.to_thread(reapply_erasures)
             if await asyncio.to_thread(_version_of, marker_path) != marker_version:
                 return Pause(0)  # Another process has imported more files meanwhile.
+            try:
+                await asyncio.to_thread(self._compare_with_ledger)
+            except Refused as refusal:  # `consilium backup missing` tries again, and shows the error.
+                _log.warning("backup.failed", code=refusal.code, reason=refusal.detail)
             await asyncio.to_thread(marker_path.unlink)
             _log.info("backup.erasures_reapplied")
             return None
@@ -224,7 +236,16 @@ class BackupService:
         self._read_status()
         return report
 
+    def _compare_with_ledger(self) -> None:
+        if self._chain is None or self._database is None or (wallet := self._database().wallet) is None:
+            return
+        from consilium.node.backup.losses import compare_with_ledger
+        from consilium.node.backup.owners import NewestState
+
+        compare_with_ledger(self._database(), self._chain, NewestState(self._stores.chain), wallet.identity)
+
     def _list_missing(self, _: Config, progress: Callable[[int], None]) -> dict[str, Any]:
+        from consilium.node.backup.losses import list_losses
         from consilium.node.backup.missing import list_missing
         from consilium.node.backup.owners import NewestState
 
@@ -232,7 +253,11 @@ class BackupService:
             raise Refused("backup.not_configured", "the node has no institution wallet")
         if not self._is_current():
             raise Refused("vault.behind", "the node has not caught up yet")
-        return list_missing(self._stores, NewestState(self._stores.chain), wallet.identity, progress)
+        self._compare_with_ledger()
+        state = NewestState(self._stores.chain)
+        return list_missing(self._stores, state, wallet.identity, progress) | list_losses(
+            self._open_database(), state
+        )
 
     async def _respond(
         self, work: Callable[[Config, Callable[[int], None]], dict[str, Any]], request: web.Request

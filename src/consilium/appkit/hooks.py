@@ -12,7 +12,7 @@ every start-up, so it imports the types in its signatures only for type checkers
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from consilium.appkit import plugins
@@ -28,9 +28,10 @@ if TYPE_CHECKING:
     from consilium.client.operations.identity.carried import Carried
     from consilium.client.session import Session
     from consilium.client.wallet import Wallet
-    from consilium.database import Database
+    from consilium.database import CommittedOperation, Database, DatabaseTransaction
     from consilium.ledger.codec import Wire
     from consilium.ledger.crypto import SigningKey
+    from consilium.ledger.state import StateReader
 
 _Function = TypeVar("_Function", bound=Callable[..., object])
 
@@ -551,6 +552,36 @@ class MakeTagPolicy(Protocol):
         """Return the rules."""
 
 
+class Loss(NamedTuple):
+    """Work that is on the ledger, and that a restore did not bring back. No field may identify a patient.
+
+    Attributes:
+        kind: What users call it, such as "claim".
+        id: The id by which the application's commands name it.
+        details: What else the ledger knows about it.
+        advice: Complete sentences that tell the user what to do.
+    """
+
+    operation: CommittedOperation
+    kind: str
+    id: str
+    details: str
+    advice: str
+
+
+class FindLosses(Protocol):
+    """Hook `losses`: compare an application's restored store with the ledger. The node calls it in a thread."""
+
+    def __call__(
+        self, transaction: DatabaseTransaction, state: StateReader, operations: Sequence[CommittedOperation]
+    ) -> Iterable[Loss]:
+        """Yield a loss for each of the application's operations whose details the store lacks.
+
+        `operations` are the institution's own, and include those of other applications. The node passes a lost
+        operation again for each `consilium backup missing`, until the hook no longer yields it.
+        """
+
+
 BIND: Final = Hook[Bind]("bind")
 BUDGET: Final = Hook[FindBudget]("budget")
 COLLECT: Final = Hook[Collect]("collect")
@@ -572,6 +603,7 @@ GIFT: Final = Hook[GiveMoney]("gift")
 GIVE_BACK: Final = Hook[GiveBack]("give_back")
 ISSUE: Final = Hook[Issue]("issue")
 ISSUER_OF: Final = Hook[FindIssuer]("issuer_of")
+LOSSES: Final = Hook[FindLosses]("losses")
 PACKS: Final = Hook[Packs]("packs")
 PAYMENTS: Final = Hook[Payments]("payments")
 PLEDGE: Final = Hook[Pledge]("pledge")

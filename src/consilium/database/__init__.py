@@ -10,23 +10,26 @@ from consilium.database import errors  # noqa: F401 (declares the package's erro
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
-    from consilium.database import filings
+    from consilium.database import filings, lost_operations
     from consilium.database.connection import Database
     from consilium.database.errors import TRANSIENT
     from consilium.database.keys import PatientRef
     from consilium.database.legacy import read_sqlite
+    from consilium.database.lost_operations import CommittedOperation
     from consilium.database.opening import open_at, open_database
     from consilium.database.schema import StoreSchema, Unowned, patient_column
     from consilium.database.transaction import DatabaseTransaction
 
 __all__: Final = [
     "TRANSIENT",
+    "CommittedOperation",
     "Database",
     "DatabaseTransaction",
     "PatientRef",
     "StoreSchema",
     "Unowned",
     "filings",
+    "lost_operations",
     "open_at",
     "open_database",
     "patient_column",
@@ -35,6 +38,7 @@ __all__: Final = [
 
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "filings": ("SCHEMA", "ChangedChart", "changed", "clear"),
+    "lost_operations": ("SCHEMA", "named", "wait_until_known"),
 }
 
 __getattr__ = lazy_exports(__name__)

@@ -46,6 +46,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.database.filings",
     # Backups
     "consilium.database.journal",
+    "consilium.database.lost_operations",
     "consilium.node.backup.owners",
     "consilium.node.backup.staff_list",
 )

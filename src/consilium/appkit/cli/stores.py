@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.client.wallet import Wallet
@@ -19,7 +19,9 @@ from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
     from consilium.client.session import Session
-    from consilium.database import Database, DatabaseTransaction, StoreSchema
+    from consilium.database import CommittedOperation, Database, DatabaseTransaction, StoreSchema
+
+BACKUP_WAIT_S: Final = 2.0
 
 _T = TypeVar("_T")
 
@@ -149,6 +151,22 @@ class LazyStore:
         """Run a function in a transaction, in the database's threads."""
         database = await asyncio.to_thread(self._open) if self._database is None else self._database
         return await database.run(self.transact, work, write=write)
+
+    async def wait_until_backed_up(self) -> None:
+        """Wait a bounded time until the backup target has the store's changes. Without backups, return immediately.
+
+        Call it before telling a user about something that the ledger cannot reconstruct.
+        """
+        from consilium.database.journal import wait_until_shipped
+
+        await wait_until_shipped(await asyncio.to_thread(self._open), BACKUP_WAIT_S)
+
+    async def lost_operations(self, name: str) -> list[CommittedOperation]:
+        """Return the institution's ledger operations with this name whose details a restore has lost."""
+        from consilium.database import lost_operations
+
+        await lost_operations.wait_until_known(await asyncio.to_thread(self._open))
+        return await self.run(lambda transaction: lost_operations.named(transaction, name))
 
     def _open(self) -> Database:
         with self._lock:

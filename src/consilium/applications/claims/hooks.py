@@ -1,13 +1,46 @@
-"""The hook that lets other applications estimate a patient's share of a price (`appkit.hooks`)."""
+"""The hooks that estimate a patient's share of a price, and name the claims that a restore has lost."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from datetime import date
+from typing import TYPE_CHECKING, Final
 
 from consilium.appkit import Estimate, hooks
 from consilium.applications.claims.model.plan_terms import Plan
+from consilium.applications.claims.workflows.lost_claims import missing_submissions
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import Session
+from consilium.ledger.api import StateReader
+
+if TYPE_CHECKING:
+    from consilium.database import CommittedOperation, DatabaseTransaction
+
+CLAIM_ADVICE: Final = (
+    "Run `consilium claims list`, which fetches it from the nodes. If it stays missing, its member card was lost too: "
+    "submit the claim again with the card. That brings back the same claim, and bills nothing twice."
+)
+CARD_ADVICE: Final = (
+    "Compare the coverages of that time with your enrolment system. If a member's card is unknown here, run "
+    "`consilium claims cover` and give them the new card."
+)
+
+
+@hooks.LOSSES.implement
+def losses(
+    transaction: DatabaseTransaction, state: StateReader, operations: Sequence[CommittedOperation]
+) -> Iterator[hooks.Loss]:
+    """Yield the lost claims and member cards. The next synchronisation fetches decisions and payments again."""
+    from consilium.applications.claims.database.tables import ClaimsTables
+
+    for operation, body in missing_submissions(ClaimsTables(transaction), operations):
+        kind = "claim" if body.use == "claim" else "authorisation request"
+        yield hooks.Loss(operation, kind, body.claim.hex(), f"sent to {body.payer.hex()}", CLAIM_ADVICE)
+    for operation in operations:
+        if operation.name == "claims.cover" and operation.is_after_journal:
+            yield hooks.Loss(
+                operation, "coverage", operation.transaction.hex(), "issued or changed", CARD_ADVICE
+            )
 
 
 @hooks.ESTIMATE.implement

@@ -13,7 +13,7 @@ APPLICATION = Application(
         Store("claims.sqlite", "Member cards, claim documents and adjudications.", schema="database.schema"),
     ),
     hooks="hooks",
-    provides=(hooks.ESTIMATE,),
+    provides=(hooks.ESTIMATE, hooks.LOSSES),
     uses=(hooks.CURRENCY, hooks.PAYMENTS),
     routes="routes",
     converter="formats.converter",

@@ -9,6 +9,8 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
+    hooks="hooks",
+    provides=(hooks.LOSSES,),
     uses=(hooks.PACKS,),
     stores=(Store("slips", "The prescription tokens that the institution holds.", schema="database.schema"),),
     privacy="privacy",

@@ -152,6 +152,12 @@ NOT_MADE_HERE: Final = Refusal(
     "The product's manufacturer is not a member of this network, so its authenticity cannot be checked here.",
     "Check it with the national verification system, or contact the supplier.",
 )
+SERIALS_LOST: Final = Refusal(
+    "supply.serials_lost",
+    "The pack cannot be verified, because a restore has lost the serial numbers of some of this manufacturer's lots.",
+    "Set the pack aside. `consilium backup missing` lists the lots. Commission their packs again from your "
+    "production records.",
+)
 NOT_TAKEN_BACK: Final = Refusal(
     "supply.not_taken_back",
     "An error declaration cannot undo this event, because it cancelled a shipment, received goods from "
@@ -243,6 +249,7 @@ REFUSALS: Final = declared(
     NO_KEY,
     OTHER_LOT,
     REPEATED_EVENT,
+    SERIALS_LOST,
     ROUNDED_NUMBER,
     SERIAL_TAKEN,
     TOO_LONG,

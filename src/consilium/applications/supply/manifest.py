@@ -19,7 +19,7 @@ APPLICATION = Application(
     ),
     converter="formats.converter",
     hooks="hooks",
-    provides=(hooks.PACKS,),
+    provides=(hooks.LOSSES, hooks.PACKS),
     routes="routes",
     portal="portal",
     demo_data="demo.data",

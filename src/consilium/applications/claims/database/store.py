@@ -41,7 +41,7 @@ from consilium.ledger.api import Refused, refused_by_others
 
 if TYPE_CHECKING:  # Commands without a database also import this module, and must not load SQLAlchemy.
     from consilium.applications.claims.database.tables import ClaimsTables
-    from consilium.database import Database
+    from consilium.database import CommittedOperation, Database
 
 
 Kind = Literal["claim", "coverage", "line", "number", "own", "payment", "reply"]
@@ -82,6 +82,8 @@ class ClaimsDatabase:
         self.path = self._location.path if isinstance(self._location, StoreLocation) else Path(BOOK_FILE)
         self.in_flight: set[bytes] = set()
         """The ids of the claims that this process is submitting, whose outbox entries need no resuming."""
+        self.searched_ids: set[bytes] = set()
+        """The ids of the lost claims for which this process has searched all coverages."""
         self._thread = ThreadPoolExecutor(1, "claims-store")
         self._database: Database
         self._tables: type[ClaimsTables]
@@ -128,6 +130,17 @@ class ClaimsDatabase:
     def exclusive(self, name: str, timeout_s: float) -> AbstractAsyncContextManager[None]:
         """Hold a named lock against all tasks and processes. Raises Refused `database.locked`."""
         return self._database.exclusive(f"claims.{name}", timeout_s)
+
+    async def lost_operations(self, name: str) -> list[CommittedOperation]:
+        """Return the institution's ledger operations with this name whose details a restore has lost."""
+        from consilium.database import lost_operations
+
+        def read() -> list[CommittedOperation]:
+            with self._database.read() as transaction:
+                return lost_operations.named(transaction, name)
+
+        await lost_operations.wait_until_known(self._database)
+        return await self._run(read)
 
     # --- coverages ----------------------------------------------------------------------------------------------------
 

@@ -75,7 +75,7 @@ from consilium.applications.claims.model.documents import (
 from consilium.applications.claims.model.nullifiers import mark_of
 from consilium.applications.claims.model.private_data import BillText, SignedReply
 from consilium.applications.claims.model.services import EARLIEST_ZONE_LEAD, LATEST_ZONE_LAG
-from consilium.applications.claims.workflows import coverage_match, duplicates
+from consilium.applications.claims.workflows import coverage_match, duplicates, lost_claims
 from consilium.applications.claims.workflows.payer_match import PayerCheck
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import Session, Wallet, require_not_erased
@@ -112,7 +112,14 @@ class Billing:
                 await self.book.keep_cover(known_cover)
             raise CARD_REPLACED()
         await self.book.keep_cover(known_cover, provider_names)
+        await self.recover_claims(known_cover)
         return known_cover
+
+    async def recover_claims(self, known_cover: KnownCover | None = None) -> None:
+        """Bring back the claims that a restore has lost, with their responses, on one coverage or on all."""
+        for claim in await lost_claims.recover(self.session, self.book, known_cover):
+            with suppress(Refused):  # A response that is unreadable now must not hide the claim.
+                await self.read_reply(claim)
 
     async def latest_cover(self, known_cover: KnownCover) -> KnownCover:
         """Return the latest version of a registered coverage, under the new card if its card was replaced.

@@ -36,6 +36,7 @@ class SyncResult:
 
 async def catch_up(session: Session, database: ClaimsDatabase) -> SyncResult:
     """Bring an institution's claims database up to date. Raises Refused `rpc.*`."""
+    await Billing(session, database).recover_claims()
     bookmark = await Bookmark.resume(session.rpc, await database.cursor())
     cursor = EventCursor(session.rpc, (CHANGED.name,), session.identity, after=bookmark.position)
     changed_claims: dict[bytes, None] = {}

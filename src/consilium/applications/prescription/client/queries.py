@@ -17,6 +17,7 @@ from weakref import WeakKeyDictionary
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.model import amounts, checks, document
 from consilium.applications.prescription.model.document import Note, Text
+from consilium.applications.prescription.model.lost_slips import LostSlip
 from consilium.applications.prescription.model.slip import Slip, View
 from consilium.client import (
     BEFORE_ALL,
@@ -162,7 +163,7 @@ async def show(session: Session, slip: View | SlipStatus, *, others: Sequence[Rp
         state.pharmacy,
         last_dispenser,
     )
-    if not is_reader or state.text == contract.NO_TEXT:
+    if not is_reader or isinstance(status.slip, LostSlip) or state.text == contract.NO_TEXT:
         return replace(status, text=None, note=None)
     prescription_text = status.slip.opened.get(state.text)
     if prescription_text is None:

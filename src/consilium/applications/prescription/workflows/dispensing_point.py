@@ -184,7 +184,7 @@ class DispensingPoint:
     async def issue(self, submit: Callable[[Keep], Awaitable[SlipStatus]]) -> SlipStatus:
         """Issue a prescription. If the outcome is unknown, save the slip and tell the user how to check it."""
         try:
-            return await submit(self.slips)
+            status = await submit(self.slips)
         except Interrupted as interrupted:
             local_name = await self.slips.save_summary(interrupted.unfinished.slip())
             self.report.note(
@@ -192,6 +192,8 @@ class DispensingPoint:
                 f"`consilium prescription show --slip {local_name}` checks and shows the slip."
             )
             raise
+        await self.slips.wait_until_backed_up()  # Only the slip can tell what was prescribed, and for whom.
+        return status
 
     async def show(self, slip_reference: str, *, save_full_slip: bool) -> tuple[SlipStatus, Answer]:
         """Return a slip's content and status. With `save_full_slip`, save the full slip and not only its view."""

@@ -18,6 +18,7 @@ from consilium.applications.prescription.formats import chart, interactions
 from consilium.applications.prescription.formats.interactions import InteractionReport
 from consilium.applications.prescription.formats.slip_files import Kept
 from consilium.applications.prescription.model.last_seen import Seen
+from consilium.applications.prescription.model.lost_slips import LostSlip
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, summary_json
 from consilium.client import in_parts
@@ -26,6 +27,7 @@ from consilium.ledger.api import Refused
 
 COLUMNS: Final = ("medicine", "status", "last day", "slip")
 COLUMNS_WITH_PATIENT: Final = ("patient", "medicine", "status", "last day", "slip")
+LOST_MEDICINE: Final = "unknown, because a restore has lost the slip"
 
 
 class Medicine(NamedTuple):
@@ -70,9 +72,19 @@ async def of_slips(dispensing_point: DispensingPoint, doctor: bytes | None = Non
         _, summary = await dispensing_point.save(status)
         return local_name, summary
 
+    async def describe_lost(slip: LostSlip) -> tuple[str, Seen | None]:
+        try:
+            summary = status_text.summarise(await client.look(dispensing_point.session, slip), time_ms)
+        except Refused as refusal:
+            if refusal.code != contract.UNKNOWN.code:
+                raise
+            return slip.reference, None
+        return slip.reference, msgspec.structs.replace(summary, medicine=LOST_MEDICINE)
+
     named_summaries = await in_parts(
         await dispensing_point.slips.all_slips(), lambda named_slip: refresh(*named_slip)
     )
+    named_summaries += await in_parts(await dispensing_point.slips.lost_slips(), describe_lost)
     return [
         _of_slip(local_name, summary)
         for local_name, summary in named_summaries

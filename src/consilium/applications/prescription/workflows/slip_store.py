@@ -26,9 +26,10 @@ from consilium.applications.prescription.formats.slip_files import (
     local_names,
     read_saved,
 )
-from consilium.applications.prescription.model import refills, slip as slips
+from consilium.applications.prescription.model import lost_slips, refills, slip as slips
 from consilium.applications.prescription.model.document import Prescription, account_of
 from consilium.applications.prescription.model.last_seen import Seen
+from consilium.applications.prescription.model.lost_slips import LostSlip
 from consilium.applications.prescription.model.slip import View
 from consilium.client import Outcome, named_file
 from consilium.formats import secret_codes
@@ -97,6 +98,10 @@ class SlipStore:
 
         Raises Refused `prescription.bad_code`, `cli.ambiguous`, `config.*`.
         """
+        if slip_reference.startswith(lost_slips.PREFIX):
+            for lost_slip in await self.lost_slips():
+                if lost_slip.reference == slip_reference:
+                    return lost_slip
 
         def find(records: SlipRecords) -> View:
             try:
@@ -112,6 +117,19 @@ class SlipStore:
     async def all_slips(self) -> list[tuple[str, Kept]]:
         """Return every saved slip with its local name."""
         return await self._run(lambda records: records.all_slips())
+
+    async def lost_slips(self) -> list[LostSlip]:
+        """Return a stand-in for each slip that the institution has issued and that a restore has lost."""
+        if isinstance(self._storage, SlipFiles):
+            return []
+        operations = await self._storage.lost_operations("prescription.issue")
+        saved_slips = [stored_slip.slip() for _, stored_slip in await self.all_slips()] if operations else []
+        return [lost_slip for _, lost_slip in lost_slips.among(operations, saved_slips)]
+
+    async def wait_until_backed_up(self) -> None:
+        """Wait a bounded time until the institution's backup target has the saved slips."""
+        if isinstance(self._storage, LazyStore):
+            await self._storage.wait_until_backed_up()
 
     async def held_by(self, pharmacy: bytes) -> list[Kept]:
         """Return the slips that a pharmacy had claimed when they were last seen."""
@@ -186,6 +204,8 @@ class SlipStore:
         If one of `patient_identifiers` is an id on the ledger, that patient's erasure deletes the slip from the
         institution's database.
         """
+        if isinstance(slip, LostSlip):
+            return slip.reference
         patient_id = account_of(patient_identifiers)
 
         def write_slip(records: SlipRecords) -> str:

@@ -29,9 +29,10 @@ if TYPE_CHECKING:
 class LookupNeeded(Exception):
     """A signal that a pack is not in the database and must be looked up in its manufacturer's list."""
 
-    def __init__(self, pack: gs1_keys.Pack) -> None:
+    def __init__(self, pack: gs1_keys.Pack, *more_packs: gs1_keys.Pack) -> None:
         super().__init__(str(pack))
-        self.pack = pack
+        self.packs = (pack, *more_packs)
+        """The packs to look up, all of one product."""
 
 
 @dataclass

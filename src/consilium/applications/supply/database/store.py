@@ -93,6 +93,12 @@ class InventoryDatabase:
         store = change.store if change and change.store else unit_of_work.Inventory(self.database)
         return await self.database.run(store.run, function)
 
+    async def wait_for_losses(self) -> None:
+        """Just after a restore, wait until the node has found what the inventory lacks (`lost_lots`)."""
+        from consilium.database import lost_operations
+
+        await lost_operations.wait_until_known(self.database)
+
     # --- queries ------------------------------------------------------------------------------------------------------
 
     async def pack(self, key: gs1_keys.Pack) -> Pack | None:
@@ -162,6 +168,7 @@ class InventoryDatabase:
 
         `keep` commits them early. With `discard`, they are never committed.
         """
+        await self.wait_for_losses()
         async with self._writer_lock, AsyncExitStack() as lock:
             await lock.enter_async_context(self.database.exclusive("supply", LOCK_TIMEOUT_S))
             change = self._latest_change = _Change(unit_of_work.Inventory(self.database), lock)
@@ -252,10 +259,12 @@ class InventoryDatabase:
         return await self.database.run(write)
 
     def _open(self) -> Database:
-        if isinstance(self.source, StoreLocation):
-            return self.source.open(schema.SCHEMA)
-        self.source.prepare(schema.SCHEMA)
-        return self.source
+        from consilium.database import lost_operations
+
+        database = self.source.open(schema.SCHEMA) if isinstance(self.source, StoreLocation) else self.source
+        for store_schema in (schema.SCHEMA, lost_operations.SCHEMA):
+            database.prepare(store_schema)
+        return database
 
 
 class DatabaseOutbox(NamedTuple):

@@ -6,7 +6,7 @@ import { type LotLine, lotTitle, productName, quantityText } from "./lots.ts";
 
 export interface ScanResult {
   verdict: "good" | "recalled" | "expired" | "duplicate" | "dispensed" | "blocked" | "mismatch" | "unknown" | "unverifiable"
-    | "not_expected" | "in_transit" | "needs_quantity" | "needs_serial" | "unreadable";
+    | "serials_lost" | "not_expected" | "in_transit" | "needs_quantity" | "needs_serial" | "unreadable";
   error: string;
   gtin: string;
   product: string;
@@ -20,7 +20,7 @@ export interface ScanResult {
   is_outside: boolean;
 }
 
-const WARNINGS = new Set(["duplicate", "unverifiable", "in_transit", "needs_quantity", "needs_serial", "unreadable"]);
+const WARNINGS = new Set(["duplicate", "unverifiable", "serials_lost", "in_transit", "needs_quantity", "needs_serial", "unreadable"]);
 /** These errors are faults of the scanner, for which the user needs a specific remedy. */
 const SCANNER_FAULTS = new Set(["supply.caps_lock", "supply.keyboard_layout", "supply.lost_separator", "supply.bad_check_digit"]);
 

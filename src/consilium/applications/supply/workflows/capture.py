@@ -419,8 +419,8 @@ class _EventBatch:
             try:
                 return await self._inventory_db.try_change(lambda store: decide(store, reported_event, facts))
             except stock.LookupNeeded as lookup:
-                pack = lookup.pack
-                facts.listed[pack] = await serial_lookup.find(self._session, pack, self._other_nodes)
+                match = await serial_lookup.find_any(self._session, lookup.packs, self._other_nodes)
+                facts.listed.update([match] if match else dict.fromkeys(lookup.packs).items())
             except MissingInformation as missing:
                 await self._look_up(missing)
 

@@ -19,7 +19,7 @@ import msgspec
 from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
 from consilium.applications.supply.contract.packs import PACKS_MAX
-from consilium.applications.supply.database import stock, tally, trades
+from consilium.applications.supply.database import lost_lots, stock, tally, trades
 from consilium.applications.supply.database.records import (
     Case,
     Note,
@@ -365,6 +365,7 @@ def _commission(
         for existing_pack in stock.known_packs(store, new_packs):
             if existing_pack.state != "void":
                 raise SERIAL_TAKEN(f"{existing_pack.gtin} {existing_pack.serial}: {existing_pack.state}")
+        _require_unlisted(store, new_packs, facts)
         counted_lots = lots_of(store, gtin, label.lot, told="sales", origin="made")
         by_count = isinstance(event, Commissioning) and event.by_count
         is_counted = by_count or any(lot.until_ms > facts.time_ms for lot in counted_lots)
@@ -387,6 +388,18 @@ def _commission(
             operations.append(new_lots.grow(store, lot, steps, prefix, ingredient_lot_ids))
             tally.add(store, PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, steps))
     return operations
+
+
+def _require_unlisted(store: Inventory, new_packs: Sequence[gs1_keys.Pack], facts: Facts) -> None:
+    """Reject the serial numbers of shipped packs that a restore has lost. Only the published list still has them."""
+    if not lost_lots.page_ids(store):
+        return
+    unknown_packs = [pack for pack in new_packs if store.packs.get(pack.gtin, pack.serial) is None]
+    for pack in unknown_packs:
+        if facts.listed.get(pack) is not None:
+            raise SERIAL_TAKEN(f"{pack.gtin} {pack.serial}: sent")
+    if unchecked_packs := [pack for pack in unknown_packs if pack not in facts.listed]:
+        raise stock.LookupNeeded(*unchecked_packs)
 
 
 def _convert_lots(store: Inventory, amounts: Iterable[Amount], facts: Facts) -> list[PendingOperation]:

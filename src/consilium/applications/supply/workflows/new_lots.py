@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, cast
 from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
 from consilium.applications.supply.contract.packs import PACKS_MAX
+from consilium.applications.supply.database import lost_lots
 from consilium.applications.supply.database.records import Lot, Origin
 from consilium.applications.supply.database.stock import lots_of
 from consilium.applications.supply.model import expiry, measures
@@ -44,7 +45,9 @@ def lot_for(
                 f"lot {label.lot} has the expiry date {expiry_dates[-1]}, not {last_day}"
             )
         last_day = expiry_dates[-1]
-    for lot in reversed(matching_lots):
+    # The ledger has given the next pack numbers of these lots to packs that a restore has lost.
+    outdated_ids = {commission.lot for commission in lost_lots.commissions(store)} if matching_lots else set()
+    for lot in reversed([lot for lot in matching_lots if lot.id not in outdated_ids]):
         steps = lot.step.steps_in(quantity, amount.unit)
         has_same_expiry = lot.last_day == last_day and (last_day is not None or lot.until_ms > time_ms)
         if has_same_expiry and steps is not None and (not lot.unit or lot.made + steps <= PACKS_MAX):

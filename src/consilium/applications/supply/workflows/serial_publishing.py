@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from consilium.applications.supply import client, contract
 from consilium.applications.supply.contract.packs import Span
+from consilium.applications.supply.database import lost_lots
 from consilium.applications.supply.database.records import ListedRange, PendingPrivateData
 from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.model import serial_lookup
@@ -42,12 +43,25 @@ async def prepare_pages(
             lambda store: _update_pages(store, shipment_ids, taken_pages, facts.pages)
         )
         foreign_pages = await _pages_of_others(session, changed_pages)
+        foreign_pages |= await _pages_with_lost_packs(session, inventory_db, changed_pages)
         if not foreign_pages:
             break
         await inventory_db.undo_last_change()
         taken_pages.update(foreign_pages)
     publications = [_page_publication(session, page) for page in changed_pages]
     return [operation for operation, _ in publications], [pending_data for _, pending_data in publications]
+
+
+async def _pages_with_lost_packs(
+    session: Session, inventory_db: InventoryDatabase, pages: Sequence[_Page]
+) -> set[_PageId]:
+    """Return the pages that must not be published again, because that would unlist packs that a restore has lost."""
+    lost_ids = await inventory_db.ask(lost_lots.page_ids) if pages else set()
+    return {
+        (page.gtin, page.number)
+        for page in pages
+        if serial_lookup.name_of(session.identity, page.gtin, page.number) in lost_ids
+    }
 
 
 async def _pages_of_others(session: Session, changed_pages: Sequence[_Page]) -> set[_PageId]:
@@ -74,6 +88,8 @@ async def describe_again(session: Session, inventory_db: InventoryDatabase, gtin
     pages = [await inventory_db.ask(partial(_page, gtin=gtin, number=number)) for number in page_numbers]
     if not pages:
         raise contract.UNKNOWN(gtin)
+    incomplete_ids = await _pages_with_lost_packs(session, inventory_db, pages)
+    pages = [page for page in pages if (page.gtin, page.number) not in incomplete_ids]
     for page in pages:
         operation, pending_data = _page_publication(session, page)
         await client.describe(session, operation)
@@ -113,7 +129,7 @@ def _update_pages(
                 if pack.place not in listed_numbers[lot.id]:
                     unlisted_numbers.setdefault((pack.gtin, lot.id), []).append(pack.place)
         unlisted_numbers |= _unlisted_counted_packs(store, shipment_id)
-    changed_pages: dict[_PageId, None] = dict.fromkeys(sorted(already_changed))
+    changed_pages: dict[_PageId, None] = dict.fromkeys(sorted({*already_changed}.difference(taken_pages)))
     for (gtin, lot_id), pack_numbers in unlisted_numbers.items():
         for span in spans_of(pack_numbers):
             changed_pages |= dict.fromkeys(

@@ -14,9 +14,16 @@ from typing import Final, Literal, NamedTuple
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import Goods, packs
 from consilium.applications.supply.contract.packs import Party, Span
+from consilium.applications.supply.database import lost_lots
 from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.database.trades import COUNTED, of_lot
-from consilium.applications.supply.errors import NO_SERIAL, NOT_AS_PRINTED, NOT_LISTED, NOT_MADE_HERE
+from consilium.applications.supply.errors import (
+    NO_SERIAL,
+    NOT_AS_PRINTED,
+    NOT_LISTED,
+    NOT_MADE_HERE,
+    SERIALS_LOST,
+)
 from consilium.applications.supply.formats import scanner_faults
 from consilium.applications.supply.formats.codes import Scan
 from consilium.applications.supply.model import expiry, gs1_keys, serial_lookup
@@ -74,7 +81,7 @@ async def verify(
     verdict = Verdict(scan.key, None)
     try:
         verdict = (
-            await _find_pack(session, inventory_db, scan.key, other_nodes)
+            await _find_pack(session, inventory_db, scan.key, scan.expiry, other_nodes)
             if isinstance(scan.key, gs1_keys.Pack)
             else await _find_counted_lot(session, inventory_db, scan.key, other_nodes)
         )
@@ -102,11 +109,12 @@ async def _find_pack(
     session: Session,
     inventory_db: InventoryDatabase | None,
     pack: gs1_keys.Pack,
+    printed_expiry: date | None,
     other_nodes: Sequence[RpcClient],
 ) -> Verdict:
     """Find a pack in the database or its manufacturer's list.
 
-    Raises Refused `supply.not_listed`, `supply.not_made_here`.
+    Raises Refused `supply.not_listed`, `supply.not_made_here`, `supply.serials_lost`.
     """
     for key in (pack, gs1_keys.in_capitals(pack)):  # a user who typed lower case may have meant upper case
         if isinstance(key, gs1_keys.Pack):
@@ -116,9 +124,29 @@ async def _find_pack(
             if verdict is not None:
                 return verdict
     await check_scanner_faults(session, inventory_db, pack, other_nodes)
-    if await serial_lookup.manufacturer_of(session, pack.gtin) is None:
+    manufacturer = await serial_lookup.manufacturer_of(session, pack.gtin)
+    if manufacturer is None:
         raise NOT_MADE_HERE(str(pack))
+    if inventory_db is not None and await _may_be_lost(inventory_db, manufacturer.prefix, printed_expiry):
+        raise SERIALS_LOST(str(pack))
     raise NOT_LISTED(str(pack))
+
+
+async def _may_be_lost(
+    inventory_db: InventoryDatabase, company_prefix: str, printed_expiry: date | None
+) -> bool:
+    """Return whether an unknown pack may belong to a lot whose serial numbers a restore has lost."""
+    await inventory_db.wait_for_losses()
+    commissions = await inventory_db.ask(lambda store: lost_lots.commissions(store, with_dismissed=False))
+    last_days = [
+        expiry.last_day_of(commission.until_ms, is_outside=False)
+        for commission in commissions
+        if commission.prefix == company_prefix and commission.told != "never"
+    ]
+    return any(
+        printed_expiry is None or last_day is None or abs(printed_expiry - last_day) <= timedelta(days=1)
+        for last_day in last_days
+    )
 
 
 async def check_scanner_faults(

@@ -157,6 +157,9 @@ export default {
   "verdict.unverifiable": "Nicht prüfbar",
   "verdict.unverifiable.advice":
     "Der Hersteller gehört nicht zum Netzwerk, und kein Lieferant hat diese Packung angekündigt. Prüfen Sie sie im nationalen Verifizierungssystem.",
+  "verdict.serials_lost": "Seriennummern sind verloren gegangen",
+  "verdict.serials_lost.advice":
+    "Diese Packung ist nicht prüfbar, weil bei der Wiederherstellung des Systems Seriennummern verloren gegangen sind. Legen Sie sie beiseite, bis ihre Charge neu erfasst ist.",
   "verdict.not_expected": "Nicht an Sie versandt",
   "verdict.not_expected.advice": "Diese Ware gehört weder zu Ihrem Bestand noch zu einer erwarteten Lieferung. Wenden Sie sich an den Lieferanten.",
   "verdict.in_transit": "Noch nicht eingebucht",

@@ -151,6 +151,8 @@ export default {
   "verdict.unverifiable": "Cannot be verified",
   "verdict.unverifiable.advice":
     "The manufacturer is outside the network, and no supplier has announced this pack. Check it with the national verification system.",
+  "verdict.serials_lost": "Serial numbers were lost",
+  "verdict.serials_lost.advice": "This pack cannot be verified, because some serial numbers were lost when the system was restored. Set it aside until its lot has been recorded again.",
   "verdict.not_expected": "Not shipped to you",
   "verdict.not_expected.advice": "These goods are not in your stock or in an expected delivery. Contact the supplier.",
   "verdict.in_transit": "Not received yet",
