@@ -31,7 +31,7 @@ LISTED_MAX: Final = 10_000
 _LEAF_BYTES_MAX: Final = (OPERATIONS_MAX + 1) * (RESULT_BYTES_MAX + 128)
 _BLOCKS_MISSING: Final = "blocks_missing"
 """The name of a placeholder operation, which stands for blocks that the node could not compare."""
-_DEFAULT_ADVICE: Final = "It took effect on the ledger, so do not repeat it without checking. The application may lack its details."
+_DEFAULT_ADVICE: Final = "It took effect, so do not repeat it. The application may lack its details."
 
 
 def compare_with_ledger(

@@ -12,7 +12,7 @@ every start-up, so it imports the types in its signatures only for type checkers
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from consilium.appkit import plugins
@@ -580,6 +580,24 @@ class FindLosses(Protocol):
         `operations` are the institution's own, and include those of other applications. The node passes a lost
         operation again for each `consilium backup missing`, until the hook no longer yields it.
         """
+
+
+def losses_after_journal(kinds_and_advice: Mapping[str, tuple[str, str]]) -> FindLosses:
+    """Build the hook `losses` for a store in which an operation cannot be looked up.
+
+    The argument maps operation names to a loss's kind and advice. The hook reports each of these operations that was
+    committed after the end of the restored data.
+    """
+
+    def losses(
+        transaction: DatabaseTransaction, state: StateReader, operations: Sequence[CommittedOperation]
+    ) -> Iterator[Loss]:
+        for operation in operations:
+            if operation.is_after_journal and operation.name in kinds_and_advice:
+                kind, advice = kinds_and_advice[operation.name]
+                yield Loss(operation, kind, operation.transaction.hex(), "", advice)
+
+    return losses
 
 
 BIND: Final = Hook[Bind]("bind")

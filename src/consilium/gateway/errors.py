@@ -114,6 +114,11 @@ AREAS: Final = {
             "The read was refused, because neither the database nor the gateway's disk could store its log entry.",
             "Retry later. The operator must restore the database, or free space in the gateway's folder.",
         ),
+        "gateway.records_missing": CatalogueEntry(
+            "Records that you may read are missing from the institutions that should hold them, and this request "
+            "needs the whole chart.",
+            "Ask the records' author to send them again. Its operator lists them with `consilium backup missing`.",
+        ),
         "gateway.unreachable": CatalogueEntry(
             "The institution's node is not responding, or the network cannot make access decisions at "
             "present. Charts that are already open and held by this institution remain readable.",

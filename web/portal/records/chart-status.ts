@@ -8,6 +8,9 @@ import type { ClinicianSource } from "./clinician-source.ts";
 import "./large-file.ts";
 import { SourceElement } from "./source-element.ts";
 
+/** The institutions are working, but lack the records or their keys. */
+const LOST = new Set(["custodian.no_share", "gateway.records_missing", "vault.unknown"]);
+
 class ChartStatus extends SourceElement {
   static override properties = { isRetrying: { state: true } };
 
@@ -43,6 +46,7 @@ class ChartStatus extends SourceElement {
     const { failure } = this.source;
     const cause = html`<cs-refusal .error=${failure}></cs-refusal>`;
     if ((failure as { code?: string }).code === "policy.denied") return cause; // Trying again cannot help.
+    if (LOST.has((failure as { code?: string }).code ?? "")) return html`<p class="chart-notice strong" role="alert">${t("source.lost")}</p>`;
     // The error catalogue addresses operators, so its texts start collapsed.
     const hasPlainText = has(`refused.${(failure as { code?: string }).code}`);
     return html`<div class="chart-notice strong"><p role="alert">${t("source.failed")}</p>

@@ -21,6 +21,7 @@ interface OpenedChart {
   scope: Scope;
   write_basis: boolean;
   incomplete: boolean;
+  lost?: boolean;
   linked?: string[];
   role_purpose?: string;
   sensitive: string[];
@@ -107,7 +108,7 @@ export class ClinicianSource extends ChartSource {
       this.large = status.large.filter(({ record }) => !this.records.some((one) => one.recordId === record)).map((one) => ({
         recordId: one.record, source: one.author, recordedMs: one.recorded_ms, confirmed: one.confirmed, isPatientSupplied: one.author === this.patient,
         categories: status.sensitive.includes(one.record) ? ["restricted"] : [] }));
-      this.failure = status.incomplete ? new Refused("gateway.unreachable") : null;
+      this.failure = status.incomplete ? new Refused(status.lost ? "gateway.records_missing" : "gateway.unreachable") : null;
     } catch (error) {
       if (!isAway(error)) this.#keepOnly(() => false); // The login or the permission is gone.
       throw error;

@@ -305,3 +305,20 @@ async def budget(session: Session, programme: bytes, currency: bytes) -> Budget 
         tuple(restriction.places),
         restriction.lifetime_ms,
     )
+
+
+losses = hooks.LOSSES.implement(
+    hooks.losses_after_journal(
+        {
+            "accounts.transfer": (
+                "payment",
+                "The money has moved, so do not pay it again. The payment's private note may be lost.",
+            ),
+            "accounts.hold": (
+                "voucher or escrow",
+                "Codes that were handed out stay valid. If a code is lost, the money can be released when it expires.",
+            ),
+        }
+    )
+)
+"""The hook that names what a restore may have lost."""

@@ -32,6 +32,7 @@ APPLICATION = Application(
         hooks.GIVE_BACK,
         hooks.ISSUE,
         hooks.ISSUER_OF,
+        hooks.LOSSES,
         hooks.PAYMENTS,
         hooks.PLEDGE,
         hooks.PRICES,

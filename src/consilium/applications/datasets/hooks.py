@@ -11,3 +11,16 @@ async def demo_sale(stage: Stage) -> str:
     from consilium.applications.datasets.demo import story as demo
 
     return await demo.short_sale(stage)
+
+
+losses = hooks.LOSSES.implement(
+    hooks.losses_after_journal(
+        {
+            "datasets.deliver": (
+                "dataset delivery",
+                "The list of its patients may be lost, so check their payout before you run `consilium datasets pay`.",
+            ),
+        }
+    )
+)
+"""The hook that names what a restore may have lost."""

@@ -15,7 +15,7 @@ APPLICATION = Application(
     privacy="workflows.calls",
     patient_calls="workflows.calls",
     hooks="hooks",
-    provides=(hooks.DEMO_SALE,),
+    provides=(hooks.DEMO_SALE, hooks.LOSSES),
     uses=(
         hooks.COLLECT,
         hooks.CURRENCY_OF_PRICE,

@@ -1,6 +1,6 @@
 """The manifest of the devices application."""
 
-from consilium.appkit import Application, Store
+from consilium.appkit import Application, Store, hooks
 
 APPLICATION = Application(
     name="devices",
@@ -10,6 +10,8 @@ APPLICATION = Application(
     commands="cli.commands",
     converter="formats.converter",
     errors="errors",
+    hooks="hooks",
+    provides=(hooks.LOSSES,),
     stores=(Store("devices.sqlite", "Device assignments, readings and alerts.", schema="database.schema"),),
     privacy="privacy",
     routes="routes",

@@ -1,6 +1,6 @@
 """The manifest of the questions application."""
 
-from consilium.appkit import Application, Store
+from consilium.appkit import Application, Store, hooks
 
 APPLICATION = Application(
     name="questions",
@@ -9,6 +9,8 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
+    hooks="hooks",
+    provides=(hooks.LOSSES,),
     stores=(
         Store(
             "questions",

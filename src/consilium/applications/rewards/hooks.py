@@ -47,3 +47,16 @@ class ProgrammeTags:
 def tag_policy() -> TagPolicy:
     """Return the rules for the enrolment tags of reward programmes."""
     return ProgrammeTags()
+
+
+losses = hooks.LOSSES.implement(
+    hooks.losses_after_journal(
+        {
+            "rewards.confirm": (
+                "confirmed activity",
+                "Its code stays valid. Confirm the activity again only if the member never received the code.",
+            ),
+        }
+    )
+)
+"""The hook that names what a restore may have lost."""

@@ -15,7 +15,7 @@ APPLICATION = Application(
         ),
     ),
     hooks="hooks",
-    provides=(hooks.TAG_POLICY,),
+    provides=(hooks.TAG_POLICY, hooks.LOSSES),
     uses=(
         hooks.BIND,
         hooks.BUDGET,

@@ -58,3 +58,25 @@ def _excludes(state: StateReader, trial_id: bytes, other_trial_id: bytes) -> boo
     return ledger_trial is not None and any(
         exclusion.trial == other_trial_id for exclusion in ledger_trial.apart
     )
+
+
+losses = hooks.LOSSES.implement(
+    hooks.losses_after_journal(
+        {
+            "trials.record": (
+                "batch of trial data",
+                "Run `consilium trials record`, which fetches the batch from the nodes.",
+            ),
+            "trials.consent": (
+                "participant's consent",
+                "The consent stays valid. If `consilium trials people` lacks the name, use the participant id on "
+                "their slip.",
+            ),
+            "trials.invite": (
+                "trial invitation",
+                "The invitation stays valid, but the list of its recipients may be lost.",
+            ),
+        }
+    )
+)
+"""The hook that names what a restore may have lost."""

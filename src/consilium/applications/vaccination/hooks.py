@@ -30,3 +30,20 @@ def earning_key(text: str) -> SigningKey | None:
     if not is_certificate:
         return None
     return certificate.signing_key(certificate.read(read_given(path, certificate.FILE_BYTES_MAX)))
+
+
+losses = hooks.LOSSES.implement(
+    hooks.losses_after_journal(
+        {
+            "vaccination.certify": (
+                "vaccination certificate",
+                "The certificate stays valid. Let the source system send the dose again, so that staff can find it.",
+            ),
+            "vaccination.correct": (
+                "corrected certificate",
+                "The corrected certificate stays valid. Let the source system send the correction again.",
+            ),
+        }
+    )
+)
+"""The hook that names what a restore may have lost."""

@@ -17,7 +17,7 @@ APPLICATION = Application(
     "remain so that a card can still be revoked.",
     routes="routes",
     hooks="hooks",
-    provides=(hooks.EARNED_BY, hooks.EARNING_KEY),
+    provides=(hooks.EARNED_BY, hooks.EARNING_KEY, hooks.LOSSES),
     portal="portal",
     demo="demo.story",
     demo_data="demo.data",

@@ -18,6 +18,7 @@ from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.timestamps import when
 from consilium.cli.context.nodes import node_config, target
+from consilium.cli.node.missing_report import missing_answer
 from consilium.client.rpc.streaming import download
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.loader import Config
@@ -291,35 +292,33 @@ def restore(
 
 @app.command("missing", epilog=example("consilium backup missing ./node"))
 @reported
-def missing(report: Report, node: NodeArgument, node_token: NodeToken = None) -> Answer:
-    """List the records that a running node should hold and lacks. Exit with status 1 if there are any.
+def missing(
+    report: Report,
+    node: NodeArgument,
+    dismiss: Annotated[
+        bool, option("--dismiss", "Stop listing the applications' lost work, after staff have dealt with it.")
+    ] = False,
+    node_token: NodeToken = None,
+) -> Answer:
+    """List the records, claims, lots and prescriptions that a running node lacks. Exit with status 1 if there are any.
 
-    Run it after a restore. The node fetches envelopes from their other holders; send the other records again from
-    their source systems.
+    Run it after a restore, once the node has caught up. It says how to get each item back.
     """
     from consilium.node.backup.service import MISSING_PATH
 
+    if dismiss and not _is_folder(node):
+        raise Refused("cli.bad_value", "--dismiss needs the node's folder")
     with report.progress("records") as progress:
         missing_report = asyncio.run(
             _run_on_node(node, node_token, MISSING_PATH, lambda record_count: progress(record_count, 0))
         )
-    if not missing_report["total"]:
-        return Answer(
-            missing_report, "The node has the envelope and the key share of every record that it should hold."
-        )
-    rows = [
-        (
-            record["patient"],
-            record["record"],
-            when(record["time_ms"]),
-            ", ".join(record["lacks"]),
-            record["other_holders"],
-        )
-        for record in missing_report["missing"]
-    ]
-    title = f"Missing records ({len(rows)} of {missing_report['total']})"
-    columns = ("patient", "record", "recorded", "missing", "other holders")
-    return Answer(missing_report, table(title, columns, rows), ExitStatus.REFUSED)
+    if dismiss:
+        from consilium.database.lost_operations import dismiss_all
+
+        with _open_database(node_config(Path(node))) as database:
+            report.note(f"Dismissed {plural(dismiss_all(database), 'item')}.")
+        missing_report |= {"losses_total": 0, "losses": []}
+    return missing_answer(missing_report)
 
 
 def _open_database(config: Config) -> Database:
@@ -454,8 +453,8 @@ def _restore_lines(folder: Path, restore_result: dict[str, Any]) -> Iterator[str
     if (journal := restore_result["journal"]) is not None and journal["complete"]:
         yield (
             f"Replayed {plural(journal['changes'], 'change')} from the journal, which ends at "
-            f"{when(journal['until_ms'])}. If the institution was still working more than a minute later, restore "
-            "again with --stale-journal."
+            f"{when(journal['until_ms'])}. Later changes are lost, which is normally the last second of work. If the "
+            "institution was still working more than a minute later, restore again with --stale-journal."
         )
     elif journal is not None:
         yield f"The journal is incomplete: {'; '.join(journal['gaps'])}."
@@ -466,18 +465,15 @@ def _restore_lines(folder: Path, restore_result: dict[str, Any]) -> Iterator[str
     yield from missing_lines(restore_result["missing_envelopes"])
     yield from (f"Skipped: {skipped_part}" for skipped_part in restore_result["skipped"])
     yield from restore_result["notes"]
-    if restore_result["lost_changes"]:
+    if restore_result["lacks_work_since_backup"]:
         yield (
-            f"These tables are as they were at {when(restore_result['time_ms'])}, and lack later changes. Ask "
-            "senders to resend what they wrote after that time, and staff to repeat that work:"
-        )
-        yield from (
-            f"  {name}: {plural(row_count, 'row')}"
-            for name, row_count in restore_result["lost_changes"].items()
+            f"Work after {when(restore_result['time_ms'])} may be lost. Ask senders to resend their later messages "
+            "and readings, and staff to check their later drafts and device assignments."
         )
     yield (
-        "Start the node. It catches up and applies the ledger's erasures. Then run "
-        f"`consilium backup missing {folder}` to list the records that are lost, and create a new backup."
+        "Start the node. It catches up, applies the ledger's erasures, and compares its stores with the ledger. Then "
+        f"run `consilium backup missing {folder}`, which names any lost records, claims, lots and prescriptions and "
+        "says how to get them back. Finally, create a new backup."
     )
 
 

@@ -231,7 +231,7 @@ class RouteContext(ApplicationContext):
             raise Refused("gateway.denied")
         chart = await self.services.senders.writes.open(requester, patient)
         if chart.is_incomplete:
-            raise Refused("gateway.unreachable", "some of the chart's records cannot be retrieved at present")
+            raise chart.incompleteness_error()
         entries = await self._released(requester, chart.of_types(types))
         request_facts.report(records=[entry.record for entry in entries if entry.record])
         request_facts.report_access(read=[patient])

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from consilium.gateway.core.requester import FhirRequester
+from consilium.ledger.errors import Refused
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -57,7 +58,7 @@ class OpenChart:
 
     The chart expires at block time `until_ms`. `older` holds earlier versions by type and id, newest first. `index`
     caches search indexes for the chart's lifetime. `is_incomplete` is true if a record that the requester may read
-    could not be retrieved.
+    could not be retrieved, and `has_lost_records` if the reason is that its custodians lack it.
     """
 
     patient: bytes
@@ -66,6 +67,7 @@ class OpenChart:
     older: Mapping[tuple[str, str], Sequence[Entry]] = field(default_factory=dict)
     index: dict[Any, Any] = field(default_factory=dict)
     is_incomplete: bool = False
+    has_lost_records: bool = False
     _places: dict[tuple[str, str], Entry] = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
@@ -73,6 +75,12 @@ class OpenChart:
 
     def __iter__(self) -> Iterator[Entry]:
         return iter(self.entries)
+
+    def incompleteness_error(self) -> Refused:
+        """Return the error for a request that needs the whole chart. Only an outage asks the client to retry."""
+        if self.has_lost_records:
+            return Refused("gateway.records_missing")
+        return Refused("gateway.unreachable", "some of the chart's records cannot be retrieved at present")
 
     def find(self, resource_type: str, identifier: str) -> Entry | None:
         """Return the current version of a resource, or None."""

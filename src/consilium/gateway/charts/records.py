@@ -21,7 +21,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.client.operations.charts import access as reading, charts, own_records
-from consilium.client.operations.charts.access import Opened
+from consilium.client.operations.charts.access import Fetched, Opened
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.operations.records.corrections import newest_lines
@@ -63,8 +63,8 @@ class ReadChart:
     """A chart and its source records.
 
     `denied` records are not requested again. `is_behind` means some may be missing. Among the denied, `failed` records
-    were allowed but did not open, and `large` ones were allowed but exceed the size limit. `sensitive` lists the
-    readable and large records that are not general.
+    were allowed but did not open, and `large` ones were allowed but exceed the size limit. `lost` lists the failed
+    records that their custodians lack, and `sensitive` the readable and large records that are not general.
     """
 
     chart: OpenChart
@@ -75,6 +75,7 @@ class ReadChart:
     failed: frozenset[bytes] = frozenset()
     large: Sequence[RecordLine] = ()
     sensitive: frozenset[bytes] = frozenset()
+    lost: frozenset[bytes] = frozenset()
     bytes: int = field(init=False)
     """The estimated memory use."""
     has_others: bool = field(init=False)
@@ -115,6 +116,7 @@ class _ExternalRead:
     denied: set[bytes] = field(default_factory=set)
     is_incomplete: bool = False
     failed: set[bytes] = field(default_factory=set)
+    lost: set[bytes] = field(default_factory=set)
     large: set[bytes] = field(default_factory=set)
 
 
@@ -198,12 +200,13 @@ class ChartReader:
         ]
         # Without records of its own, only a decision can open the chart.
         compartments = sorted(requested_scope.permitted) if not own_ids and previous_chart is None else []
-        own_opened, external_read = await asyncio.gather(
+        own_read, external_read = await asyncio.gather(
             _read_own(requester, patient, own_ids),
             self._read_external(
                 requester, requested_lines, compartments, is_receiving_events=is_receiving_events
             ),
         )
+        own_opened, own_lost_ids = own_read.opened, _lost_ids(own_read.withheld)
         is_behind = isinstance(external_read, Refused) or external_read.is_incomplete or bool(uncertified_ids)
         # A record outside the reader's scope must not show that it exists, even during an outage.
         unreached_ids = (
@@ -215,7 +218,7 @@ class ChartReader:
             if not own_opened and previous_chart is None:
                 raise external_read
             external_read = _ExternalRead()
-        elif not own_opened and external_read.until_ms is None and previous_chart is None:
+        elif not (own_opened or own_lost_ids) and external_read.until_ms is None and previous_chart is None:
             raise Refused("gateway.denied")
         reads = [*reused_reads, *((record, None) for record in own_opened), *external_read.reads]
 
@@ -243,12 +246,18 @@ class ChartReader:
             record_line.record for record_line in (previous_chart.large if previous_chart else ())
         )
         is_incomplete = bool(failed_ids or unreached_ids or large_ids & current_ids)
+        lost_ids = failed_ids & (
+            own_lost_ids
+            | external_read.lost
+            | (denied_ids & previous_chart.lost if previous_chart else set())
+        )
         chart = OpenChart(
             served_as or patient,
             assembled_chart.entries,
             until_ms,
             assembled_chart.older,
             is_incomplete=is_incomplete,
+            has_lost_records=bool(lost_ids) and lost_ids == failed_ids and not is_behind,
         )
         readable_ids = large_ids.union(record.record for record, _ in reads)
         return ReadChart(
@@ -276,6 +285,7 @@ class ChartReader:
                 for record_line in shown_lines
                 if record_line.record in readable_ids and record_line.compartment in scope.sensitive
             ),
+            frozenset(lost_ids),
         )
 
     async def _read_external(
@@ -358,6 +368,7 @@ class ChartReader:
                     for withheld_record in part.withheld
                     if withheld_record.record is not None
                 )
+                external_read.lost |= _lost_ids(part.withheld)
                 external_read.large.update(part.files)
                 undecided_ids.difference_update(
                     *(verdict.records or () for verdict in part.asked.decision.verdicts)
@@ -402,7 +413,7 @@ async def read_own_records(
         for record_line in shown_lines
         if record_line.record in record_ids and record_line.author == institution
     ]
-    reads = [(record, None) for record in await _read_own(requester, patient, own_ids)]
+    reads = [(record, None) for record in (await _read_own(requester, patient, own_ids)).opened]
 
     def assemble() -> OpenChart:
         current_ids = {record_line.record for record_line in newest_lines(record_lines, shown_lines)}
@@ -454,15 +465,18 @@ async def _uncertified_corrections(
     }
 
 
-async def _read_own(
-    requester: FhirRequester, patient: bytes, record_ids: Sequence[bytes]
-) -> Sequence[Opened]:
+async def _read_own(requester: FhirRequester, patient: bytes, record_ids: Sequence[bytes]) -> Fetched:
     if not record_ids:
-        return ()
-    own_read = await own_records.read_own(
-        requester.session, requester.purpose, patient, record_ids, partial=True
-    )
-    return own_read.opened
+        return Fetched((), ())
+    return await own_records.read_own(requester.session, requester.purpose, patient, record_ids, partial=True)
+
+
+def _lost_ids(withheld: Iterable[reading.Withheld]) -> set[bytes]:
+    return {
+        withheld_record.record
+        for withheld_record in withheld
+        if withheld_record.record is not None and withheld_record.refusal.code in reading.LOST
+    }
 
 
 async def _request_compartments(

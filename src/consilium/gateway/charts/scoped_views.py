@@ -50,5 +50,10 @@ def _filter_chart(chart: OpenChart, scopes: Scopes) -> OpenChart:
                 version for version in versions if version.deleted or scopes.covers(version)
             ]
     return OpenChart(
-        chart.patient, entries, chart.until_ms, older_versions, is_incomplete=chart.is_incomplete
+        chart.patient,
+        entries,
+        chart.until_ms,
+        older_versions,
+        is_incomplete=chart.is_incomplete,
+        has_lost_records=chart.has_lost_records,
     )

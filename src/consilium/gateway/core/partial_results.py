@@ -26,8 +26,9 @@ MISSING: Final = (
     "allergy, medication or condition is absent."
 )
 MISSING_REMEDY: Final = (
-    "Try again in a few minutes. Another institution's record of more than 4 MiB is available only in the portal "
-    "or with `consilium records read`. If there is none and the warning stays, tell your node operator."
+    "The institutions that should hold these records have not supplied them. Ask the patient or the records' author, "
+    "and tell your node operator. Another institution's record of more than 4 MiB is available only in the portal or "
+    "with `consilium records read`."
 )
 TAG: Final = {"system": "urn:consilium:search-outcome", "code": "may-be-incomplete", "display": TEXT}
 """The warning for clients that would mistake an outcome entry for a match."""

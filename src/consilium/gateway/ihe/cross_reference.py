@@ -87,7 +87,7 @@ class _Lookup:
         ):  # Only other institutions' records can have more.
             chart = next(iter(await self._open(chart.patient)), chart)
         if chart.is_incomplete and self._missing_domains(chart, target_systems):
-            raise Refused("gateway.unreachable", "some of the patient's records could not be retrieved")
+            raise chart.incompleteness_error()
         if await self._unknown_domains(target_systems, [chart, *open_charts]):
             raise _error(403, "code-invalid", "targetSystem not found")
         for entry in self._patient_entries(chart):

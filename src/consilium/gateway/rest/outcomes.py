@@ -49,6 +49,7 @@ STATUSES_BY_CODE: Final[Mapping[str, ErrorStatus]] = {
     "gateway.key_reused": ErrorStatus(422, "conflict"),
     "policy.denied": ErrorStatus(403, "forbidden"),
     "gateway.no_permission": ErrorStatus(403, "forbidden"),
+    "gateway.records_missing": ErrorStatus(409, "incomplete"),
     "gateway.response_gone": ErrorStatus(410, "deleted"),
     "gateway.too_large": ErrorStatus(413, "too-long"),
     "gateway.no_format": ErrorStatus(406, "not-supported"),

@@ -118,6 +118,7 @@ def routes(
                 },
                 "incomplete": is_unreachable
                 or (chart_read is not None and (chart_read.is_behind or bool(chart_read.failed))),
+                **({"lost": True} if chart_read is not None and chart_read.chart.has_lost_records else {}),
                 "linked": [account.hex() for account in linked_accounts],
                 **({"role_purpose": requester.purpose} if is_limited else {}),
                 "write_basis": await _has_write_basis(session, institution, patient),

@@ -149,6 +149,7 @@ class PendingWrites:
             chart.until_ms,
             older_by_key,
             is_incomplete=chart.is_incomplete,
+            has_lost_records=chart.has_lost_records,
         )
 
     # --- single resources ---------------------------------------------------------------------------------------------

@@ -164,6 +164,21 @@ async def test_an_outage_is_not_reported_as_a_missing_consent(care: MemoryNetwor
         assert (opened["mark"], opened["incomplete"], opened["scope"]["general"]) == ("", True, "all")
 
 
+@pytest.mark.parametrize("code", ["vault.unknown", "custodian.no_share"])
+async def test_lost_records_are_not_reported_as_an_outage(care: MemoryNetwork, code: str) -> None:
+    await record(care, care.petra)
+    await permit(care, care.petra)
+    await care.pass_time(60_000)  # Nobody is still copying the record.
+    care.rpc.fail["release"] = [Refused(code) for _ in range(20)]
+    async with portal(care, charts_of(care), care.south) as call:
+        chart_status = await call(automated=False)
+        assert (bool(chart_status["mark"]), chart_status["incomplete"], chart_status["lost"]) == (
+            True,
+            True,
+            True,
+        )
+
+
 async def test_a_record_too_large_for_the_chart_is_listed_in_the_chart_status(
     care: MemoryNetwork, monkeypatch
 ) -> None:

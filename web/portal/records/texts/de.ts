@@ -14,6 +14,7 @@ export default {
   "source.role": "Ihre Rolle zeigt nur einen Teil dieser Akte. Was hier fehlt, kann trotzdem vorhanden sein.",
   "source.role.payment": "Ihre Rolle zeigt nur, was die Abrechnung braucht. Im Protokoll steht, dass Sie es zur Abrechnung gelesen haben.",
   "source.failed": "Einige Einträge konnten nicht geladen werden. Diese Akte ist möglicherweise unvollständig oder veraltet.",
+  "source.lost": "Einige Einträge fehlen bei den Kliniken, die sie aufbewahren sollten. Diese Akte ist daher unvollständig. Fragen Sie die Klinik, die sie erstellt hat.",
   "source.failed.details": "Technische Details",
   "source.denied.clinician": "Sie haben keine Einwilligung für diese Akte. Sie sehen nur, was Ihre Einrichtung dokumentiert hat. Eine leere Liste bedeutet daher nicht, dass es nichts gibt.",
   "source.denied.representative": "Diese Unterlagen werden zurückgehalten. Nur die Person selbst und Sorgeberechtigte können sie lesen. Bitten Sie die Person um einen Link.",

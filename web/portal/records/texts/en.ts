@@ -14,6 +14,7 @@ export default {
   "source.role": "Your role shows only part of this chart. What is not listed here may still exist.",
   "source.role.payment": "Your role shows only what billing needs. The patient's log says that you read it for payment.",
   "source.failed": "Some records could not be loaded. This chart may be incomplete or out of date.",
+  "source.lost": "Some records are missing at the hospitals that should keep them, so this chart is incomplete. Ask the hospital that wrote them.",
   "source.failed.details": "Technical details",
   "source.denied.clinician": "You have no consent to read this chart. You see only what your own institution recorded, so an empty list does not mean that there is nothing.",
   "source.denied.representative": "These records are withheld. Only the patient and a guardian can read them. Ask the patient to send you a link.",

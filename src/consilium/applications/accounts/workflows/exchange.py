@@ -58,6 +58,7 @@ async def exchange(session: Session, store: LazyStore, old_voucher: Voucher) -> 
     """
     replacements = await store.run(lambda transaction: stock.reserved(transaction, old_voucher.hold))
     replacements = replacements or await _reserve(session, store, old_voucher)
+    await store.wait_until_backed_up()  # A restore must not return these vouchers to the stock.
     reference = replacements[0].reference
     if await _is_paid(session, old_voucher, reference):
         return replacements

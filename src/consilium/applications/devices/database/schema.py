@@ -224,14 +224,17 @@ CURSORS: Final = SCHEMA.table(
 """Each responder's position in the ledger's events, and the flag that `http_use` stores."""
 
 
+SKIPPED_ALERT_NUMBERS: Final = 1_000_000
+"""Subscribers may have seen the numbers of lost alerts, and would overlook new alerts with the same numbers."""
+
+
 @SCHEMA.after_restore
 def _advise(transaction: DatabaseTransaction, was_replayed: bool) -> list[str]:
-    if transaction.execute(sa.select(DEVICES.c.id).limit(1)).first() is None:
+    transaction.next_number("devices.alerts", SKIPPED_ALERT_NUMBERS)
+    if was_replayed or transaction.execute(sa.select(DEVICES.c.id).limit(1)).first() is None:
         return []
-    advice = [
+    return [
         "Repeat any device assignments and releases since the backup before you start the device gateway. "
-        "Then let the devices send their later readings again."
+        "Then let the devices send their later readings again.",
+        "If a device gateway has run since the backup, enrol a new one to replace it.",
     ]
-    if not was_replayed:
-        advice.append("If a device gateway has run since the backup, enrol a new one to replace it.")
-    return advice

@@ -236,8 +236,8 @@ def _add_event_log(operations: Operations, transaction: DatabaseTransaction) -> 
 
 
 @SCHEMA.after_restore
-def _restore_warnings(transaction: DatabaseTransaction, _: bool) -> list[str]:
-    if transaction.execute(LOTS.select.limit(1)).first() is None:
+def _restore_warnings(transaction: DatabaseTransaction, was_replayed: bool) -> list[str]:
+    if was_replayed or transaction.execute(LOTS.select.limit(1)).first() is None:
         return []
     return [
         "The supply inventory lacks the events since the backup. Compare `consilium supply stock` with your goods."

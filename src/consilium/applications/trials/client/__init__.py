@@ -28,6 +28,7 @@ from consilium.applications.trials.client import (
     recruiting,
     unblinded,
 )
+from consilium.applications.trials.client.data_entry import recover_entries
 from consilium.applications.trials.client.national_identifiers import Tagger
 from consilium.applications.trials.client.recruiting import PatientInvitation
 from consilium.applications.trials.contract import (
@@ -518,6 +519,7 @@ async def record(session: Session, which: bytes, book: SiteLog) -> list[Committe
     reader_ids += [overview.trial.drawing.monitors] if overview.trial.drawing else []
     transactions: list[Committed] = []
     site = overview.sites.get(session.identity) or trial.Site(session.identity, 0)
+    await recover_entries(session, which, book)
     if site.entries > len(book.entries):
         raise BAD_BOOK(
             f"the ledger has {site.entries} entries, and {book.path} {len(book.entries)}: an older copy?"

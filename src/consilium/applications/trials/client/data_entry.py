@@ -78,6 +78,7 @@ async def enter(
     """
     ledger_participant, progress, now_ms = await (recent or ParticipantCache()).of(session, participant)
     participants.require_taking_part(ledger_participant, progress, now_ms)
+    await recover_entries(session, ledger_participant.trial, book)
     require_own_consent(book, participant, now_ms)
     _require_new(book, participant, what)
     for patient in book.accounts_of([participant]):
@@ -113,7 +114,10 @@ async def correct(
     if not 0 < number <= len(book.entries):
         raise BROKEN_TRAIL(f"there is no entry {number}; the log has {len(book.entries)}")
     original_entry = book.entries[number - 1]
-    _, _, now_ms = await (recent or ParticipantCache()).of(session, original_entry.participant)
+    ledger_participant, _, now_ms = await (recent or ParticipantCache()).of(
+        session, original_entry.participant
+    )
+    await recover_entries(session, ledger_participant.trial, book)
     latest_entry = book.current_entries[original_entry.participant, original_entry.what]
     if (latest_entry.of, latest_entry.value, latest_entry.reason, latest_entry.by) == (
         number,
@@ -149,6 +153,7 @@ async def grown(
     ledger_participant, progress, now_ms = await _load_site_participant(session, participant)
     if ledger_participant.state == "left":
         raise participants.LEFT(f"at {ledger_participant.since_ms} ms")
+    await recover_entries(session, ledger_participant.trial, book)
     person = book.people.get(participant)
     if person is None or person.of_age_ms is None:
         raise NOT_OF_AGE("the site's log has no date on which they come of age")
@@ -287,6 +292,26 @@ async def read(session: Session, trial: bytes, site: bytes, clients: Sequence[Rp
     with reading():
         await _require_staff(session, site, verified_entries)
     return verified_entries
+
+
+async def recover_entries(session: Session, trial_id: bytes, site_log: SiteLog) -> None:
+    """Fetch the submitted entries that a restore has lost, so that no new entry takes one of their numbers.
+
+    Raises Refused as `read` does.
+    """
+    if not site_log.may_lack_batches:
+        return
+    submitted_count = sum(
+        batch.entries for batch in await queries.batches(session, trial_id, session.identity)
+    )
+    if submitted_count > len(site_log.entries):
+        submitted_entries = await read(session, trial_id, session.identity)
+        if (
+            submitted_entries[: len(site_log.entries)] == site_log.entries
+        ):  # Otherwise it is another trial's log.
+            for entry in submitted_entries[len(site_log.entries) :]:
+                await site_log.add(entry)
+    site_log.may_lack_batches = False
 
 
 async def _require_staff(session: Session, site_id: bytes, entries: Sequence[Entry]) -> None:

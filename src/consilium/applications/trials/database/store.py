@@ -15,7 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from consilium.appkit import StoreLocation
+from consilium.appkit import LazyStore, StoreLocation
 from consilium.applications.trials.database.values import (
     FOLDER as FOLDER,
     NAME_CHARS_MAX as NAME_CHARS_MAX,
@@ -33,6 +33,7 @@ if TYPE_CHECKING:  # Commands without a database also import this module, and mu
     from consilium.applications.trials.database.tables import LogTables
     from consilium.database import Database
 
+SCHEMA_MODULE: Final = "consilium.applications.trials.database.schema"
 LOCK_TIMEOUT_S: Final = 5.0
 
 
@@ -57,6 +58,8 @@ class SiteLog:
         self.current_entries: Final[dict[tuple[bytes, str], Entry]] = {}
         self.batches: Final[dict[int, Batch]] = {}
         self.invitations: Final[list[Asked]] = []
+        self.may_lack_batches = False
+        """Whether a restore has lost a batch of one of this database's logs."""
         self._people_by_name: Final[dict[str, Person]] = {}
         self._database: Database | None = None
         self._key = b""
@@ -90,6 +93,9 @@ class SiteLog:
                     raise
                 raise BAD_BOOK(f"another process is writing to {self.path}") from None
             await asyncio.to_thread(self._load, database)
+            self.may_lack_batches = bool(
+                await LazyStore(database, SCHEMA_MODULE).lost_operations("trials.record")
+            )
             self._database, self._exit_stack = database, exit_stack.pop_all()
         return self
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from consilium.appkit import StoreLocation
 from consilium.applications.trials import client
 from consilium.applications.trials.cli import output
 from consilium.applications.trials.client import (
@@ -20,6 +21,7 @@ from consilium.applications.trials.client import (
 )
 from consilium.applications.trials.contract import randomisation
 from consilium.applications.trials.contract.trial import Apart
+from consilium.applications.trials.database.schema import SCHEMA
 from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.tests.client_fixtures import (
@@ -33,6 +35,7 @@ from consilium.applications.trials.tests.client_fixtures import (
 from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.calendar import is_quarter_day
 from consilium.testkit.memory.network import DAY_MS, code_of, later, network, staff
+from tests import lost_work
 from tests.replaced_keys import replace_keys
 
 
@@ -254,6 +257,23 @@ async def test_retrying_an_interrupted_batch_submits_it_only_once(tmp_path: Path
         async with SiteLog(tmp_path / "older.book") as older:
             assert await code_of(client.record(care.south, made, older)) == "trials.bad_book"
         assert len(await data_entry.read(care.north, made, care.south.identity)) == 1
+
+
+async def test_entries_that_a_restore_has_lost_come_back_before_the_next_one(tmp_path: Path) -> None:
+    async with running() as (care, trial_id):
+        participant = (await enrolled(care, trial_id)).participant
+        async with SiteLog(tmp_path / "south.book") as site_log:
+            await data_entry.enter(care.south, site_log, participant, "pain", "6", by="Dr Lee")
+            await client.record(care.south, trial_id, site_log)
+        with StoreLocation(tmp_path / "restored").open(SCHEMA) as database:
+            assert "batch of trial data" in {
+                loss["kind"] for loss in lost_work.compare(care, database, care.south.identity)
+            }
+            async with SiteLog.of_trial(database, trial_id) as site_log:
+                await data_entry.enter(care.south, site_log, participant, "weight", "70", by="Dr Lee")
+                await client.record(care.south, trial_id, site_log)
+        entries = await data_entry.read(care.north, trial_id, care.south.identity)
+        assert [(entry.number, entry.what) for entry in entries] == [(1, "pain"), (2, "weight")]
 
 
 async def test_the_unblinded_statistician_cannot_be_admitted_as_a_site() -> None:

@@ -39,6 +39,7 @@ async def issue(
         lambda transaction: cards.issue(transaction, iss, certified_doses, identity_claims, now_ms),
         write=True,
     )
+    await store.wait_until_backed_up()  # A card whose revocation id or key is lost could never be revoked.
     if not await revocation.recheck(
         session, store, [dose.certificate for dose in certified_doses if dose.certificate]
     ):

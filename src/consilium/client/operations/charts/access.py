@@ -49,6 +49,8 @@ COPIED_S: Final = 15.0
 """How long custodians may take to copy a new record's envelope from its author."""
 COPIED_POLL_S: Final = 0.25
 NOT_COPIED: Final = "vault.unknown"
+LOST: Final = (NOT_COPIED, "custodian.no_share")
+"""The error codes of a custodian that is working, but lacks a record or its key share."""
 LARGE: Final = "vault.oversized"
 """The error code for a record too large for memory. `files.fetch` streams such records."""
 
@@ -691,9 +693,16 @@ def by_relevance(refusals: Sequence[Refused]) -> list[Refused]:
         refusals: The custodians' errors.
 
     Returns:
-        The errors, with `custodian.not_ours` and `custodian.disabled` last.
+        The errors, with `custodian.not_ours` and `custodian.disabled` last. Those in LOST precede them, because a
+        record is not lost if an unreachable custodian may have it.
     """
-    return sorted(refusals, key=lambda refusal: refusal.code in ("custodian.not_ours", "custodian.disabled"))
+    return sorted(
+        refusals,
+        key=lambda refusal: (
+            refusal.code in ("custodian.not_ours", "custodian.disabled"),
+            refusal.code in LOST,
+        ),
+    )
 
 
 def _has_records(response: Answer | Refused) -> bool:

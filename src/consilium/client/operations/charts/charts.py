@@ -12,6 +12,7 @@ from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import (
     COPIED_POLL_S,
     COPIED_S,
+    LOST,
     Asked,
     Fetched,
     Opened,
@@ -204,7 +205,15 @@ async def read_records(
                 session, custodian, access_request, patience_s, with_files=with_files
             )
         except Refused as refusal:
-            return access_request, refusal
+            if refusal.code not in LOST:
+                return access_request, refusal
+            lost_records = tuple(
+                Withheld(index, record_id, refusal)
+                for index, verdict in enumerate(access_request.decision.verdicts)
+                if verdict.allow
+                for record_id in verdict.records or (None,)
+            )
+            return access_request, Slice(access_request, (), lost_records)
 
     def next_batch() -> Sequence[bytes] | None:
         # Do not prefetch if this slice may be the last, because every request appears in the patient's access log.
