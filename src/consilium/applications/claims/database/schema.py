@@ -176,3 +176,8 @@ def _add_queue_and_member_index(operations: object, transaction: DatabaseTransac
     QUEUE.create(transaction.connection)
     INTERCHANGES.create(transaction.connection)
     import_module(f"{__package__}.tables").ClaimsTables(transaction).index_members()
+
+
+@SCHEMA.migration
+def _give_rows_to_the_patients_of_their_claims(operations: object, transaction: DatabaseTransaction) -> None:
+    import_module(f"{__package__}.tables").ClaimsTables(transaction).adopt_earlier_rows()

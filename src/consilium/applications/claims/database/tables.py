@@ -113,6 +113,17 @@ _ROWS_TO_REASSIGN: Final = tuple(
     )
 )
 """Each table with rows of a coverage, the query for those of another patient, and the table's encrypted columns."""
+_ROWS_TO_ADOPT: Final = tuple(
+    (claim_column, table.select().where(claim_column == _KEY, table.c.patient.is_(None)), encrypted_columns)
+    for table, claim_column, encrypted_columns in (
+        (PART_NAMES, PART_NAMES.c.claim, ("names",)),
+        (STAGES, STAGES.c.key, ("reply",)),
+        (UNREAD, UNREAD.c.key, ("error",)),
+    )
+)
+"""Each column by which a row can refer to a claim that is not stored yet, the query for a claim's rows that have no
+patient, and the table's encrypted columns.
+"""
 
 
 class ClaimsTables:
@@ -269,11 +280,35 @@ class ClaimsTables:
         """
         key = self._key(card_code)
         for table, query, encrypted_columns in _ROWS_TO_REASSIGN:
-            for old_row in self._all(query, object_key=key, patient_ref=patient):
-                row = {**old_row._asdict(), "patient": patient}
-                for column in filter(row.get, encrypted_columns):
-                    row[column] = self._transaction.encrypt(patient, self._transaction.decrypt(row[column]))
-                self._transaction.upsert(table, row)
+            self._give(
+                patient, table, self._all(query, object_key=key, patient_ref=patient), encrypted_columns
+            )
+
+    def adopt_earlier_rows(self) -> None:
+        """Give each row that was written before its claim to that claim's patient."""
+        for claim_column, _, _ in _ROWS_TO_ADOPT:
+            claim_keys = sa.select(claim_column).where(claim_column.table.c.patient.is_(None))
+            for claim in self._all(
+                sa.select(CLAIMS.c.key, CLAIMS.c.patient).where(CLAIMS.c.key.in_(claim_keys))
+            ):
+                self._adopt(claim.key, claim.patient)
+
+    def _adopt(self, claim_key: bytes, patient: PatientRef) -> None:
+        for claim_column, query, encrypted_columns in _ROWS_TO_ADOPT:
+            self._give(patient, claim_column.table, self._all(query, object_key=claim_key), encrypted_columns)
+
+    def _give(
+        self,
+        patient: PatientRef,
+        table: sa.Table,
+        rows: Sequence[sa.Row[Any]],
+        encrypted_columns: Sequence[str],
+    ) -> None:
+        for old_row in rows:
+            row = {**old_row._asdict(), "patient": patient}
+            for column in filter(row.get, encrypted_columns):
+                row[column] = self._transaction.encrypt(patient, self._transaction.decrypt(row[column]))
+            self._transaction.upsert(table, row)
 
     # --- claims -------------------------------------------------------------------------------------------------------
 
@@ -302,6 +337,7 @@ class ClaimsTables:
                 "reply": encrypted_reply,
             }
             self._transaction.insert(CLAIMS, row)
+            self._adopt(key, patient)
         elif encrypted_reply is not None:
             self._transaction.execute(_UPDATE_CLAIM, {"object_key": key, "reply": encrypted_reply})
         bill, answer = known_claim.text.bill, None if known_claim.reply is None else known_claim.reply.reply

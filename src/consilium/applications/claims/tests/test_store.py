@@ -4,11 +4,13 @@ import pytest
 import sqlalchemy as sa
 from msgspec.structs import replace
 
+from consilium.applications.claims.database import schema
 from consilium.applications.claims.database.schema import SCHEMA
 from consilium.applications.claims.database.store import (
     BOOK_FILE,
     ClaimsDatabase,
 )
+from consilium.applications.claims.database.tables import ClaimsTables
 from consilium.applications.claims.tests.store_fixtures import (
     ADA,
     ANSWERED,
@@ -171,3 +173,27 @@ async def test_routine_queries_use_selective_indexes(tmp_path):
         await book.payments_called(("Payment|p-1",))
         await book.open_ids("provider", CLINIC)
     assert [one for one in plans if "is_open" in one or one.startswith("SCAN")] == [plans[-2]]
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+async def test_rows_that_were_written_before_their_claim_belong_to_its_patient(
+    book, database, monkeypatch, is_upgraded
+):
+    await book.keep_cover(COVER, ())
+    await book.keep_payment(PAYMENT)
+    await book._write(
+        lambda tables: tables.keep_stage(CLAIM.id, "paid", is_pending=False, reply_digest=DIGEST)
+    )
+    await book._write(lambda tables: tables.save_read_error(CLAIM.id, "rpc.timeout", "late"))
+    with monkeypatch.context() as patch:
+        if is_upgraded:
+            patch.setattr(ClaimsTables, "_adopt", lambda *_: None)
+        await book.keep_claim(ANSWERED)
+    with database.write() as transaction:
+        if is_upgraded:
+            SCHEMA.migrations[1](None, transaction)
+        assert ClaimsTables(transaction).reply_seen(CLAIM.id) == DIGEST
+        for table in (schema.PART_NAMES, schema.STAGES, schema.UNREAD):
+            assert transaction.execute(sa.select(table.c.patient)).scalars().all() == [
+                database.patient_ref(ADA)
+            ]
