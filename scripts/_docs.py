@@ -39,6 +39,7 @@ from scripts.tables import (  # noqa: E402
     sdk,
     searches,
     state,
+    stores,
 )
 
 TABLES: Final[dict[str, Callable[[], str]]] = {
@@ -63,6 +64,7 @@ TABLES: Final[dict[str, Callable[[], str]]] = {
     "search parameters": searches.names,
     "settings": contracts.terms,
     "state keys": state.page,
+    "stores": stores.page,
     "subjects": sdk.subjects,
     **{f"application {name}": partial(contracts.application, name) for name in plugins.names()},
 }

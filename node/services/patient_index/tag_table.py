@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 import sqlalchemy as sa
 
-from consilium.database import Database, DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import Database, DatabaseTransaction, StoreSchema, Unowned, patient_column
 from consilium.node.services.patient_index import directory
 from consilium.node.services.patient_index.api import LookupLogEntry
 
@@ -25,6 +25,10 @@ LINKS: Final = SCHEMA.table(
     sa.Column("identifier", sa.LargeBinary, nullable=True, index=True),
     patient_column(nullable=True),
     sa.Column("link", sa.LargeBinary, nullable=False),
+    unowned=Unowned(
+        "A person needs no account to be enrolled under a national identifier.",
+        until="the link is destroyed, or the ledger no longer uses its tag",
+    ),
 )
 LOOKUPS: Final = SCHEMA.table(
     "lookups",
@@ -32,6 +36,10 @@ LOOKUPS: Final = SCHEMA.table(
     sa.Column("request", sa.LargeBinary, primary_key=True),
     patient_column(nullable=True),
     sa.Column("lookup", sa.LargeBinary, nullable=False),
+    unowned=Unowned(
+        "A person needs no account to be enrolled under a national identifier.",
+        until="the link is destroyed, or the ledger no longer uses its tag",
+    ),
 )
 
 

@@ -46,6 +46,11 @@ AREAS: Final = {
         ),
     },
     "Creating a network": {
+        "application.unprotected_store": CatalogueEntry(
+            "An installed application has a store that a restore or an erasure would miss. It still works.",
+            "Ask its author to make the change that the message names (docs/internals/database.md). Until then, back "
+            "up and erase that store's data yourself.",
+        ),
         "application.broken": CatalogueEntry(
             "An installed application is incomplete, does not load, or conflicts with another one.",
             "Reinstall or uninstall the package that the message names, or remove its leftover folder.",

@@ -14,6 +14,7 @@ from typer.testing import CliRunner
 from consilium import applications, sdk
 from consilium.appkit import contract_digests, discovery, plugins
 from consilium.cli import main
+from consilium.cli.doctor.database_checks import application_stores
 from consilium.cli.inspect import decoder, shapes
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -180,6 +181,18 @@ def test_a_store_with_a_patient_column_cannot_be_declared_impersonal(notary):
     )
     with pytest.raises(Refused, match=r"application\.broken: .*has a patient column"):
         plugins.schemas()
+
+
+def test_doctor_lists_the_stores_that_a_restore_or_an_erasure_would_miss(notary):
+    edit(notary / MANIFEST, "stores=(", 'stores=(Store("stamps.txt", "Stamps.", personal=False), ')
+    with (notary / STORE).open("a") as file:
+        for name, option in (("old", "journaled=False"), ("tokens", "backed_up=False")):
+            file.write(f'SCHEMA.table("{name}", sa.Column("id", sa.Text, primary_key=True), {option})\n')
+    stamps, old, tokens = (finding.detail for finding in application_stores(None))
+    assert stamps.startswith("notary, file stamps.txt: It is neither journaled nor backed up")
+    assert old.startswith("notary, table notary_old: It is not journaled")
+    assert tokens.startswith("notary, table notary_tokens: It is not backed up")
+    assert "Its rows have no owner. Add `patient_column()`" in tokens
 
 
 def test_an_erasure_runs_the_erase_hook(notary, database):

@@ -55,3 +55,24 @@ def earlier_files(node: ExaminedNode) -> Iterator[Finding]:
     for path in waiting_files(node.config, plugins.schemas()):
         command = shell_command(["consilium", "node", "migrate", node.folder])
         yield Finding("database.earlier_files", f"{path} is not in the database yet", command)
+
+
+@check()
+def application_stores(node: ExaminedNode) -> Iterator[Finding]:
+    """Each store of an installed application is backed up and journaled, and its rows name their patients, unless it
+    declares why not.
+    """
+    from consilium.database.guarantees import gaps_of
+
+    for name, plugin in plugins.installed().items():
+        for store in plugin.manifest.stores:
+            if store.schema is None:
+                yield Finding(
+                    "application.unprotected_store",
+                    f"{name}, file {store.path}: It is neither journaled nor backed up, and no erasure reaches it. "
+                    "Move its data into tables, and name their module in the store's `schema`.",
+                )
+        for schema in plugins.schemas_of(name):
+            for table in schema.tables:
+                if gaps := " ".join(gaps_of(table)):
+                    yield Finding("application.unprotected_store", f"{name}, table {table.name}: {gaps}")

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
 
-from consilium.database import Database, DatabaseTransaction, StoreSchema, patient_column
+from consilium.database import Database, DatabaseTransaction, StoreSchema, Unowned, patient_column
 from consilium.formats import dates
 from consilium.gateway.audit.events import patient_in, user_in
 from consilium.gateway.shared import rows
@@ -25,6 +25,7 @@ EVENTS: Final = SCHEMA.table(
     patient_column(nullable=True),
     sa.Column("requester", sa.LargeBinary, nullable=False, index=True),  # a keyed hash
     sa.Column("event", sa.LargeBinary, nullable=False),
+    unowned=Unowned("An audit event can concern no patient.", until="`audit_log_days` have passed"),
 )
 
 

@@ -16,6 +16,7 @@ from consilium.database import (
     DatabaseTransaction,
     PatientRef,
     StoreSchema,
+    Unowned,
     patient_column,
     staff_reads,
 )
@@ -34,6 +35,7 @@ MESSAGES: Final = SCHEMA.table(
     sa.Column("message", sa.LargeBinary, nullable=False),
     patient_column(nullable=True),
     retainable=False,
+    unowned=Unowned("An audit event can concern no patient.", until="the SIEM has received it"),
 )
 _FIRST, _LAST = (sa.select(end(MESSAGES.c.number)) for end in (sa.func.min, sa.func.max))
 

@@ -32,6 +32,10 @@ RESOURCES: Final = SCHEMA.table(
     sa.Index("ix_connector_resources_kind", "kind", "name"),
     sa.Index("ix_connector_resources_patient", "patient", "name"),
     sa.Index("ix_connector_resources_unsettled", "source", "is_unsettled", "name"),
+    unowned=Unowned(
+        "A resource can belong to no patient. An erased patient's ids prevent a second import.",
+        until="the database is deleted",
+    ),
 )
 ERASED_STATUS: Final = 5
 ERASED_ROW: Final = {

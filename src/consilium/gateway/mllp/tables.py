@@ -19,6 +19,10 @@ ACTIVE: Final = SCHEMA.table(
     patient_column(nullable=True),
     sa.Column("pending_batch", sa.LargeBinary, index=True),
     sa.Column("reference", sa.LargeBinary, nullable=False),
+    unowned=Unowned(
+        "The queue has not assigned the patient an account yet.",
+        until="the row gets its patient, or that patient is erased",
+    ),
 )
 """The active records of each topic. A row gets its patient once the ingestion queue has accepted its batch."""
 RETRACTING: Final = SCHEMA.table(
@@ -39,6 +43,10 @@ DEMOGRAPHICS: Final = SCHEMA.table(
     sa.Column("mark", sa.LargeBinary, primary_key=True),
     patient_column(nullable=True),
     sa.Column("traits", sa.LargeBinary, nullable=False),
+    unowned=Unowned(
+        "The queue has not assigned the patient an account yet.",
+        until="the row gets its patient, or that patient is erased",
+    ),
 )
 
 

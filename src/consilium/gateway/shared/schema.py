@@ -22,6 +22,7 @@ SECRETS: Final = SCHEMA.table(
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
     sa.Index("ix_gateway_secrets_kind", "kind", "until_ms"),
     short_lived="A restore must not revive a code that has been used.",
+    unowned=Unowned("A secret can belong to a member of staff or a program.", until="the secret expires"),
 )
 """Authorisation codes, launches, pending logins, WebSocket binding tokens and emergency declarations."""
 LEASES: Final = SCHEMA.table(

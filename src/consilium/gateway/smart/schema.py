@@ -79,6 +79,9 @@ GRANTS: Final = SCHEMA.table(
     sa.Column("position", sa.BigInteger, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
     short_lived="A restore must not revive a login that has been revoked.",
+    unowned=Unowned(
+        "A login can belong to a member of staff or a program.", until="it expires or is revoked"
+    ),
 )
 """A grant's `until_ms` column is the expiry of its last token, which is never after the end of the grant."""
 TOKENS: Final = SCHEMA.table(
@@ -92,6 +95,9 @@ TOKENS: Final = SCHEMA.table(
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
     sa.Column("used", sa.Boolean, nullable=False),
     short_lived="A restore must not revive a login that has been revoked.",
+    unowned=Unowned(
+        "A login can belong to a member of staff or a program.", until="it expires or is revoked"
+    ),
 )
 ASSERTIONS: Final = SCHEMA.table(
     "assertions",

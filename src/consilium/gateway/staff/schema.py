@@ -19,6 +19,9 @@ ITEMS: Final = SCHEMA.table(
     sa.Column("value", sa.LargeBinary, nullable=False),
     sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
     sa.Index("ix_workspace_items_kind", "kind", "until_ms"),
+    unowned=Unowned(
+        "An item can concern no patient, or several who each own a mention.", until="the item expires"
+    ),
 )
 """The table of drafts and per-shift patient lists.
 

@@ -36,6 +36,10 @@ SUBSCRIPTIONS: Final = SCHEMA.table(
     sa.Column("revision", sa.BigInteger, nullable=False),
     sa.Column("status", sa.Text, nullable=False),
     sa.Column("value", sa.LargeBinary, nullable=False),
+    unowned=Unowned(
+        "A subscription can concern several patients, who each own a mention.",
+        until="the subscription is deleted",
+    ),
 )
 """The table of subscriptions. The patient column is set only if a subscription concerns exactly one patient."""
 MENTIONS: Final = SCHEMA.table(

@@ -20,6 +20,10 @@ BATCHES: Final = SCHEMA.table(
     sa.Column("height", sa.BigInteger, nullable=False),
     sa.Column("code", sa.Text, nullable=False),
     sa.Column("at_ms", sa.BigInteger, nullable=False, index=True),
+    unowned=Unowned(
+        "A batch can concern several patients, and holds only ids.",
+        until="the batch is settled and 90 days old",
+    ),
 )
 """Each batch's status, with its idempotency key and record ids. `patient` is set if it has exactly one."""
 MEMBERS: Final = SCHEMA.table(

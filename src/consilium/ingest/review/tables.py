@@ -27,6 +27,9 @@ ITEMS: Final = SCHEMA.table(
     sa.Column("decisions", sa.LargeBinary, nullable=False),
     sa.Index("ix_review_items_state", "state", "number"),
     sa.Index("ix_review_items_totals", "state", "kind", "held_ms", "size", "source"),
+    unowned=Unowned(
+        "A notice says only that an erasure has removed an item.", until="the database is deleted"
+    ),
 )
 ORIGINALS: Final = SCHEMA.table(
     "originals",
@@ -34,6 +37,7 @@ ORIGINALS: Final = SCHEMA.table(
     sa.Column("revision", sa.Integer, primary_key=True),
     patient_column(nullable=True),
     sa.Column("content", sa.LargeBinary, nullable=False),
+    unowned=Unowned("A row has the owner of its item.", until="its item is deleted"),
 )
 """Revision 0 is what the sender delivered. Later revisions are edited copies."""
 LINKS: Final = SCHEMA.table(
@@ -41,6 +45,7 @@ LINKS: Final = SCHEMA.table(
     sa.Column("mark", sa.LargeBinary, primary_key=True),
     sa.Column("number", sa.BigInteger, primary_key=True, index=True),
     patient_column(nullable=True),
+    unowned=Unowned("A row holds only a keyed hash that finds an item.", until="its item is deleted"),
 )
 """The keyed hashes of the accounts and record numbers that each item concerns."""
 ERASED: Final = SCHEMA.table(

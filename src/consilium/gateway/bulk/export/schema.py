@@ -38,6 +38,9 @@ CHUNKS: Final = SCHEMA.table(
     sa.Column("others", sa.Boolean, nullable=False),
     sa.Column("data", sa.LargeBinary, nullable=False),
     short_lived="An export lasts an hour, and a client can repeat it.",
+    unowned=Unowned(
+        "An export also contains resources that belong to no single patient.", until="the export expires"
+    ),
 )
 """The files' contents. An NDJSON chunk belongs to one patient. A Parquet chunk mixes patients, and belongs to none."""
 DISCARDED: Final = SCHEMA.table(

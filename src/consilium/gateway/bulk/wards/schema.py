@@ -28,6 +28,10 @@ MEMBERS: Final = SCHEMA.table(
     patient_column(nullable=True),
     sa.Column("record_number", sa.LargeBinary, index=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
+    unowned=Unowned(
+        "A list can name a person who has no account yet.",
+        until="the list is replaced or deleted, or a patient with that record number is erased",
+    ),
 )
 """The table of list members. If a member's record number matches no account yet, the row has no patient and is
 encrypted under the institution's key.
