@@ -144,7 +144,9 @@ class _Node:
             if self._resources.test_clock is not None:
                 _log.warning("node.test_clock", ahead_ms=self._resources.test_clock.ahead_ms)
             await self._tasks.run(self._kernel, self._services, self._tick, self._supervised(), stop)
-            return with_ports(self._config, mesh.port, rpc_port)
+            # Backups may have been set up since the start, and a restart without them would stop the journal.
+            config = msgspec.structs.replace(self._config, backup=self._services.backups.settings)
+            return with_ports(config, mesh.port, rpc_port)
         finally:
             self._kernel.snapshots.close()
             self._kernel.waiters.close("rpc.shutting_down")

@@ -26,6 +26,7 @@ from consilium.appkit import plugins
 from consilium.config import backup_status
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config
+from consilium.config.sections import BackupSection
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.backup.upgrade import upgrade_warning
 from consilium.node.rpc.streams import PIECE_TIMEOUT_S, Route
@@ -86,6 +87,11 @@ class BackupService:
             Route("POST", VERIFY_PATH, partial(self._respond, self._verify)),
             Route("POST", MISSING_PATH, partial(self._respond, self._list_missing)),
         )
+
+    @property
+    def settings(self) -> BackupSection:
+        """The backup settings in use, which a backup reads again from the configuration file."""
+        return self._config.backup
 
     def ages_s(self) -> tuple[float, float] | None:
         """Return the ages of the newest verified backup and of the journal, or None if backups are not configured."""
