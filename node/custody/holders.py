@@ -64,9 +64,10 @@ class HolderLookup:
     def is_erased(self, holders: Holders) -> bool:
         """Return whether the ledger has erased the record."""
         record = holders.record
-        if record.also or record.envelope == tombstones.BLANK:
+        has_tombstone = tombstones.ERASED_COMPARTMENTS.get(self._cached_state, record.compartment) is not None
+        if has_tombstone or record.also or record.envelope == tombstones.BLANK:
             return records.is_erased(self._cached_state, record)
-        # These three fields determine the result for a single-compartment record that was not erased individually.
+        # Only the patient's erasure can cover the remaining records, so these three fields determine the result.
         cache_key = record.compartment, record.epoch, record.author
         is_erased = self._erased.get(cache_key)
         if is_erased is None:

@@ -41,7 +41,7 @@ export async function verifyCertificate(bytes, genesis) {
   const made = whole(body, BYTES_MAX, certificate);
   require(same(made.checksum, tagged("consilium/erasure-certificate/1", body.subarray(0, -34))), CODE, "the checksum is wrong");
   const order = await verifyReceipt(made.order, genesis);
-  const asked = operationOf(order, "erasure.request");
+  const asked = requestIn(order);
   let verdict = asked.result;
   require(asked.body.erasure === made.erasure, CODE, "the order is of another erasure");
   if (made.carriedOut) {
@@ -65,9 +65,17 @@ export async function verifyCertificate(bytes, genesis) {
   const former = new Map(histories.map((one) => [one.key.slice(2), stateValue("sharing", fromHex(one.value)).former]));
   const keys = entries.filter((one) => !histories.includes(one)).map((one) => keyOf(one, attested, former.get(one.key?.slice(2))));
   const { patient, records, compartment, basis } = asked.body;
-  return { erasure: made.erasure, patient, records, compartment, basis, orderedBy: order.sender, orderedMs: order.timeMs,
+  return { erasure: made.erasure, patient, records, compartment, basis, orderedBy: asked.sender, orderedMs: asked.timeMs,
     outcome: verdict.outcome, kept: verdict.kept, holders: verdict.holders, attested, keys, timeMs: newest.timeMs, sealedBy: newest.sealedBy,
     missing: verdict.holders.filter((one) => !attested.has(one)), recipients: made.recipients };
+}
+
+// The receipt of a restoration stands for the request that a quorum recovery has lost.
+function requestIn(order) {
+  const isRestored = order.code === "ok" && order.operations.some((operation) => operation.name === "erasure.restore");
+  if (!isRestored) return { ...operationOf(order, "erasure.request"), sender: order.sender, timeMs: order.timeMs };
+  const { erasure, entry } = operationOf(order, "erasure.restore").result;
+  return { body: { ...entry, erasure }, result: entry, sender: entry.requested_by, timeMs: entry.requested_ms };
 }
 
 function operationOf(proved, name) {

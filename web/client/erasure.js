@@ -61,9 +61,11 @@ export async function erasureCertificate(session, id) {
   const known = await session.state("erasure", id);
   require(known, "erasure.unknown", id);
   const receipt = async (params) => fromBase64((await session.rpc.gathered("receipt.get", params)).receipt);
-  const [orders, carried, attestations] = [[], [], []];
-  const kinds = { "erasure.requested": orders, "erasure.carried_out": known.due_ms > known.requested_ms ? carried : [], "erasure.attested": attestations };
+  const [orders, carried, attestations, restorations] = [[], [], [], []];
+  const kinds = { "erasure.requested": orders, "erasure.carried_out": known.due_ms > known.requested_ms ? carried : [], "erasure.attested": attestations,
+    "erasure.restored": restorations };
   for await (const { kind, transaction } of pastEvents(session.rpc, { kinds: Object.keys(kinds), subject: id })) {
+    if (kind === "erasure.carried_out") attestations.length = 0; // The holders attest again if a restored erasure destroys its key later.
     kinds[kind].push(await receipt({ kind: "verdict", transaction }));
   }
   require(orders.length, "erasure.unknown", id);
@@ -79,7 +81,8 @@ export async function erasureCertificate(session, id) {
   const recipients = await recipientsOf(session, known, new Set(places.map(([compartment]) => compartment)));
   const version = shared.length > epochs.length ? 2n : 1n; // Version 2 names former custodians.
   const magic = new TextEncoder().encode(`consilium erasure certificate ${version}\n`);
-  const body = packed([version, fromHex(id), orders[0], carried[0] ?? null, attestations, shared, recipients, new Uint8Array(32)]);
+  const [order, execution] = restorations.length ? [restorations[0], null] : [orders[0], carried[0] ?? null];
+  const body = packed([version, fromHex(id), order, execution, attestations, shared, recipients, new Uint8Array(32)]);
   // The checksum is the last field: two bytes that announce it, then 32.
   return join(magic, body.subarray(0, -32), tagged("consilium/erasure-certificate/1", body.subarray(0, -34)));
 }

@@ -24,7 +24,7 @@ from consilium.contracts.access import (
     summaries,
     treatment,
 )
-from consilium.contracts.custody import guardian_erasure, members_attest, patient_authors, resharing
+from consilium.contracts.custody import erasure_restoration, members_attest, patient_authors, resharing
 from consilium.contracts.erasure import (
     erasure,
     retention,
@@ -163,7 +163,7 @@ _SIXTH: Final = tuple(
 _CHANGED_IN_SEVENTH: Final[tuple[Contract, ...]] = (
     guardianship.REPRESENTATION,  # two institutions end a guardianship
     representatives_consent.CONSENT,  # a representative cannot lift a denial or exceed their own rights
-    guardian_erasure.ERASURE,  # a guardian's erasure waits, and authors can contest it
+    erasure_restoration.ERASURE,  # a guardian's erasure waits, and a receipt restores a lost erasure
 )
 """The contracts that protocol version 7 changes. Each replaces version 6's contract of the same name."""
 _NEW_IN_SEVENTH: Final[tuple[Contract, ...]] = (

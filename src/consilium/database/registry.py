@@ -41,6 +41,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.node.services.patient_data.deposits",
     "consilium.node.services.notifications.store",
     "consilium.node.membership.keys.renewal_store",
+    "consilium.node.custody.lost_erasures.table",
     # Applications
     "consilium.database.terminology",
     "consilium.database.filings",

@@ -2503,6 +2503,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The file is not an erasure certificate, was damaged, or its receipts do not belong together.",
             "Generate the certificate again from any node with `consilium erasure certificate`.",
         ),
+        "erasure.bad_receipt": _entry(
+            "The receipt does not prove that this network's validators carried out the erasure.",
+            "Request the erasure again with `consilium erasure request`.",
+        ),
         "erasure.bad_scope": _entry(
             "The erasure request names both records and a compartment, contains a duplicate, or names an "
             "epoch that has not begun.",
@@ -2532,6 +2536,11 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "erasure.not_pending": _entry(
             "The erasure is no longer pending: it was carried out, refused or contested.",
             "See `consilium erasure status`. If it was refused and the reason has ended, ask again.",
+        ),
+        "erasure.not_restored": _entry(
+            "A quorum recovery has lost an erasure. Nodes with its receipt enforce it, but the ledger lacks it.",
+            "Vote for shared rules 7 with `consilium governance switch`, after which nodes restore it. If the ledger "
+            "refuses the receipt, request the erasure again.",
         ),
         "erasure.not_yours": _entry(
             "The sender may not order, contest or carry out this erasure.",

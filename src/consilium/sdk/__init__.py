@@ -287,6 +287,8 @@ NODES: Final[dict[str, str]] = {
     "governance.ready": "a candidate validator's node reports that it has caught up",
     "governance.report_evidence": "a node reports evidence of equivocation",
     "governance.replace_key": "`consilium node new-key` signs it with the node's old and new keys",
+    "erasure.destroy_key": "a validator's node reports that a restored erasure's key encrypts no later record",
+    "erasure.restore": "a node restores an erasure that a quorum recovery has lost, from its receipt",
     "governance.returned": "a validator's node reports that it lost its vote log",
     "readings.commit": "an author's node commits to its log of reads of the institution's own records",
     "rules.equipped": "a validator's node reports which proposed contract versions it supports",

@@ -26,8 +26,8 @@ _OPERATIONS_BY_CLASS = {
         recovery.complete recovery.propose recovery.recommit recovery.veto takeover.complete
     """,
     "erase": """
-        erasure.attest erasure.carry_out erasure.contest erasure.request retention.declare retention.hold
-        retention.lift
+        erasure.attest erasure.carry_out erasure.contest erasure.destroy_key erasure.request erasure.restore
+        retention.declare retention.hold retention.lift
     """,
     "emergency": """
         emergency.close emergency.declare emergency.report_overdue emergency.review

@@ -177,6 +177,8 @@ def _case(
         (
             "custody.",
             "documents.adopt",
+            "erasure.destroy_key",
+            "erasure.restore",
             "federation.end",
             "federation.recognise",
             "governance.",

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import msgspec
 
+from consilium.contracts.custody.erasure_restoration import DestroyKey, RestoreErasure
 from consilium.contracts.erasure import erasure_types, retention
 from consilium.contracts.erasure.erasure import CONTEST_MS
 from consilium.contracts.erasure.retention_rules import DeclareRetention
@@ -14,6 +17,7 @@ from consilium.contracts.kernel.classes import (
 from consilium.ledger import codec
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import NORTH, PAUL, PETRA, SOUTH, WEST, Actor, ContractHarness, some
+from tests.unit.contracts.erasure.lost_blocks import lost_branch, receipt_of
 from tests.unit.contracts.golden_care_cases import Case, by
 
 RECORD = w.anchoring("r", PETRA)
@@ -51,6 +55,22 @@ def holding(
 ONE = erasing(records=[RECORD.record])
 ORDERED = erasing(records=[RECORD.record], basis="recorded-in-error")
 PLACE = w.compartment_of(PETRA)
+
+
+CATEGORY = erasing(compartment=PLACE, epoch=0)
+
+
+def _receipt(
+    sender: Actor, request: erasure_types.RequestErasure
+) -> Callable[[ContractHarness], RestoreErasure]:
+    """Return a function that makes a request in a block that is then lost, and returns the erasure's receipt."""
+
+    def lose(world: ContractHarness) -> RestoreErasure:
+        branch = lost_branch(world)
+        branch.ok(sender, request)
+        return receipt_of(branch, request.erasure)
+
+    return lose
 
 
 def _when_due(world: ContractHarness) -> tuple[bytes, codec.Wire]:
@@ -144,6 +164,18 @@ CASES: dict[str, list[Case]] = {
                 (PETRA, erasure_types.ContestErasure(erasure())),
             ),
         ),
+    ],
+    "erasure.restore": [
+        ("a patient", by(SOUTH, _receipt(PETRA, erasing()), (NORTH, RECORD))),
+        ("a record", by(SOUTH, _receipt(PETRA, ONE), (NORTH, RECORD))),
+        ("a category", by(SOUTH, _receipt(PETRA, CATEGORY), (NORTH, RECORD))),
+        ("a pending erasure", by(SOUTH, _receipt(NORTH, ORDERED), (NORTH, RECORD))),
+        ("sent by a patient", by(PAUL, _receipt(PETRA, erasing()))),
+    ],
+    "erasure.destroy_key": [
+        ("a restored category", by(NORTH, DestroyKey(erasure()), (SOUTH, _receipt(PETRA, CATEGORY)))),
+        ("no validator", by(SOUTH, DestroyKey(erasure()), (SOUTH, _receipt(PETRA, CATEGORY)))),
+        ("an ordinary erasure", by(NORTH, DestroyKey(erasure()), (PETRA, CATEGORY))),
     ],
     "erasure.attest": [
         ("the only holder", by(NORTH, erasure_types.AttestErasure(erasure()), (NORTH, RECORD), (PETRA, ONE))),

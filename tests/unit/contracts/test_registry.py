@@ -75,6 +75,7 @@ def test_revocations_rank_first_and_access_requests_last() -> None:
         "erasure.carry_out",
         "erasure.contest",
         "erasure.request",
+        "erasure.restore",
         "governance.admit",
         "governance.propose",
         "governance.vote",

@@ -87,12 +87,16 @@ export async function factsOf(receipts: Receipts, patient: string, id: string): 
   return { record, isErased, isFinished, rank: partOf(written), later: version?.later ?? null };
 }
 
+/** A restored erasure spares the records that were added while the ledger lacked it. An id of zeros says so. */
+const sparesAsLater = (stone: Tombstone, record: LedgerRecord): boolean =>
+  record.anchored_ms > stone.until_ms && stone.spared.includes("00".repeat(16));
+
 async function erased(receipts: Receipts, patient: string, record: LedgerRecord): Promise<boolean> {
   const covers = async (name: string, id: string, applies: (stone: Tombstone) => boolean) =>
     ((await receipts.state<{ stones: Tombstone[] }>(name, id))?.stones ?? []).some((stone) => applies(stone) && !stone.spared.includes(record.author));
   const covered = await Promise.all([
     covers("erased_patient", patient, () => true),
-    covers("erased_compartment", record.compartment, (stone) => record.epoch <= stone.epoch),
+    covers("erased_compartment", record.compartment, (stone) => record.epoch <= stone.epoch && !sparesAsLater(stone, record)),
     ...record.also.map((further) => covers("erased_compartment", further, (stone) => record.anchored_ms <= stone.until_ms)),
   ]);
   return record.envelope === BLANK || covered.includes(true);

@@ -336,10 +336,10 @@ def _erase_compartments(erasure: Erasure, erasure_id: bytes, context: OperationC
         next_epoch = records.EPOCHS.get(state, erasure.compartment, next_epoch_key)
         ended_ms = next_epoch.begun_ms if next_epoch is not None else context.time_ms
         tombstone = Tombstone(erasure_id, erasure.epoch, ended_ms, spared_authors)
-        _add_tombstone(ERASED_COMPARTMENTS, tombstone, erasure.compartment, state)
+        add_tombstone(ERASED_COMPARTMENTS, tombstone, erasure.compartment, state)
     else:
         tombstone = Tombstone(erasure_id, records.EPOCH_MAX, context.time_ms, spared_authors)
-        _add_tombstone(ERASED_PATIENTS, tombstone, erasure.patient, state)
+        add_tombstone(ERASED_PATIENTS, tombstone, erasure.patient, state)
     return _finish_erasure(erasure, retained_data, holders, event, context)
 
 
@@ -373,7 +373,7 @@ def _epoch_ranges(erasure: Erasure, state: StateReader) -> list[tuple[bytes, int
     return epoch_ranges
 
 
-def _add_tombstone(slot: Slot[Tombstones], tombstone: Tombstone, target_id: bytes, state: Overlay) -> None:
+def add_tombstone(slot: Slot[Tombstones], tombstone: Tombstone, target_id: bytes, state: Overlay) -> None:
     """Add a tombstone, replacing those that it subsumes."""
     stored_tombstones = slot.get(state, target_id)
     remaining_tombstones = [

@@ -61,6 +61,7 @@ SUMMARY_KEY_OF: Final = b"U"  # institution:16 -> summaries.CurrentKey, its curr
 SUMMARY: Final = b"W"  # patient:16 institution:16 -> summaries.Summary, an emergency summary's anchor
 OPENINGS: Final = b"X"  # institution:16 -> summaries.Openings, reported offline accesses
 ERASURE: Final = b"D"  # erasure:16 -> erasure.Erasure, request, outcome and attestations (permanent)
+KEY_REPORTS: Final = b"|"  # erasure:16 -> erasure_restoration.KeyReports, who finds a kept key unused
 HOLD: Final = b"F"  # hold:16 -> retention.Hold, a legal hold (permanent)
 HOLDS_OF: Final = b"h"  # patient:16 -> retention.HoldsOf, ids of possibly active holds
 RETENTION_RULES: Final = b","  # (nothing) -> retention_rules.RetentionRules, the standing rules

@@ -24,6 +24,11 @@ TOMBSTONES_MAX: Final = 16
 SPARED_MAX: Final = 64
 BLANK: Final = bytes(32)
 """The value that replaces an erased record's commitments."""
+LATER_RECORDS: Final = bytes(ID_BYTES)
+"""An entry of `spared` that is nobody's id. It spares the records that were anchored after `until_ms`, and their key.
+
+Only a restored erasure has it, because its epoch may have accepted records while the ledger lacked the erasure.
+"""
 
 SparedAuthors = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=SPARED_MAX)]
 
@@ -118,7 +123,9 @@ def covered(state: StateReader, patient: bytes, record: RecordLike) -> bool:
         return True
     main_tombstones = ERASED_COMPARTMENTS.get(state, record.compartment)
     if main_tombstones is not None and any(
-        record.epoch <= tombstone.epoch and author not in tombstone.spared
+        record.epoch <= tombstone.epoch
+        and author not in tombstone.spared
+        and (record.anchored_ms <= tombstone.until_ms or LATER_RECORDS not in tombstone.spared)
         for tombstone in main_tombstones.stones
     ):
         return True

@@ -23,7 +23,7 @@ from consilium.client.operations.records.erasure_certificate import (
 )
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id, require_at_most
-from consilium.contracts.custody import guardian_erasure
+from consilium.contracts.custody import erasure_restoration, guardian_erasure
 from consilium.contracts.erasure import erasure_types, retention, retention_rules
 from consilium.contracts.kernel import keys
 from consilium.contracts.people import identity, representation
@@ -486,15 +486,23 @@ async def certificate(session: Session, erasure: bytes) -> bytes:
     erasure_state = await status(session, erasure)
     request_receipt: bytes | None = None
     execution_receipt: bytes | None = None
+    restoration_receipt: bytes | None = None
     attestations: list[bytes] = []
-    async for event_entry in events_of(session.rpc, ERASURE_KINDS, erasure):
+    async for event_entry in events_of(
+        session.rpc, (*ERASURE_KINDS, erasure_restoration.RESTORED.name), erasure
+    ):
         receipt = await _receipt(session, event_entry.event.transaction)
         if event_entry.event.kind == erasure_types.ATTESTED.name:
             attestations.append(receipt)
         elif event_entry.event.kind == erasure_types.REQUESTED.name:
             request_receipt = receipt
-        elif erasure_state.due_ms > erasure_state.requested_ms:
-            execution_receipt = receipt
+        elif event_entry.event.kind == erasure_restoration.RESTORED.name:
+            restoration_receipt = receipt
+        else:
+            attestations.clear()  # The holders attest again if a restored erasure destroys its key later.
+            execution_receipt = receipt if erasure_state.due_ms > erasure_state.requested_ms else None
+    if restoration_receipt is not None:
+        request_receipt, execution_receipt = restoration_receipt, None
     if request_receipt is None:
         raise Refused("erasure.unknown", erasure.hex())
     epoch_keys = await _epoch_state_keys(session, erasure_state)

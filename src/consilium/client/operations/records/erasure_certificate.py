@@ -17,6 +17,7 @@ from typing import Annotated, Final, TypeVar
 
 import msgspec
 
+from consilium.contracts.custody.erasure_restoration import Restored
 from consilium.contracts.erasure.erasure_types import (
     HOLDERS_MAX,
     AttestErasure,
@@ -202,8 +203,7 @@ def verify_certificate(raw: bytes, genesis: Genesis, trusted: bytes | None = Non
         Refused: `erasure.bad_certificate`, and as `verify_receipt`.
     """
     certificate = decode_certificate(raw)
-    request_receipt = verify_receipt(certificate.order, genesis, trusted)
-    body, verdict = _operation(request_receipt, "erasure.request", RequestErasure, ErasureVerdict)
+    body, verdict, ordered_by, ordered_ms = _order(verify_receipt(certificate.order, genesis, trusted))
     if body.erasure != certificate.erasure or verdict.erasure != certificate.erasure:
         raise Refused("erasure.bad_certificate", "the request receipt is for another erasure")
     if certificate.carried_out is not None:
@@ -244,19 +244,35 @@ def verify_certificate(raw: bytes, genesis: Genesis, trusted: bytes | None = Non
     return Certified(
         erasure=certificate.erasure,
         patient=body.patient,
-        ordered_by=_sender(request_receipt),
+        ordered_by=ordered_by,
         records=None if body.records is None else tuple(body.records),
         compartment=body.compartment,
         epoch=body.epoch,
         basis=body.basis,
         outcome=verdict.outcome,
         kept=tuple(verdict.kept),
-        ordered_ms=request_receipt.time_ms,
+        ordered_ms=ordered_ms,
         holders=tuple(verdict.holders),
         attested=attested_ms_by_holder,
         keys=tuple(key_shares),
         recipients=tuple(certificate.recipients),
     )
+
+
+def _order(receipt: Proved) -> tuple[RequestErasure, ErasureVerdict, bytes, int]:
+    """Return the request, its verdict, its sender and its time, from the receipt of a request or of a restoration."""
+    if receipt.transaction is not None and receipt.leaf is not None and receipt.leaf.code == OK:
+        for operation, raw in zip(receipt.transaction.operations, receipt.leaf.results, strict=True):
+            if operation.name == "erasure.restore":
+                restored = codec.decode(raw, Restored, RESULT_BYTES_MAX)
+                erasure_id, entry = restored.erasure, restored.entry
+                request = RequestErasure(
+                    erasure_id, entry.patient, entry.records, entry.compartment, entry.epoch, entry.basis
+                )
+                verdict = ErasureVerdict(erasure_id, entry.outcome, entry.due_ms, entry.kept, entry.holders)
+                return request, verdict, entry.requested_by, entry.requested_ms
+    request, verdict = _operation(receipt, "erasure.request", RequestErasure, ErasureVerdict)
+    return request, verdict, _sender(receipt), receipt.time_ms
 
 
 def _operation(

@@ -1,0 +1,225 @@
+"""A receipt restores an erasure that a quorum recovery has lost, and erases nothing else."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from consilium.contracts.custody.erasure_restoration import (
+    DestroyKey,
+    Restored,
+    claimed_by,
+    is_in_force,
+    proof_in,
+)
+from consilium.contracts.erasure.erasure import CONTEST_MS
+from consilium.contracts.erasure.erasure_types import ERASURES, AttestErasure, CarryOutErasure, ContestErasure
+from consilium.contracts.erasure.retention_rules import DeclareRetention, retained_by, rule_id
+from consilium.contracts.network import ballot
+from consilium.contracts.records import records, tombstones
+from consilium.contracts.registry import SHARED, Registry
+from consilium.ledger import codec
+from consilium.node.custody.holders import HolderLookup
+from consilium.node.custody.lost_erasures.view import StateWithErasures
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAY_MS, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
+from tests.unit.contracts.erasure.lost_blocks import lost_branch, receipt_of, set_of
+from tests.unit.contracts.golden_erasure_cases import erasing, erasure as erasure_id, holding
+from tests.unit.contracts.records.records_fixtures import beginning
+
+GENERAL = w.compartment_of(PETRA)
+BY_NORTH, BY_SOUTH, LATER = (w.anchoring(label, PETRA, bundle=label) for label in ("north", "south", "later"))
+CATEGORY, RECORD = erasing(compartment=GENERAL, epoch=0), erasing(records=[BY_NORTH.record])
+EAST, NEW, OTHER = map(w.actor, ("east", "new validator", "other validator"))
+VALIDATORS = (NORTH, SOUTH, WEST, EAST)
+
+
+@pytest.fixture(scope="module")
+def charted() -> ContractHarness:
+    world = ContractHarness().populate()
+    world.validators = set_of(VALIDATORS)
+    world.ok(NORTH, BY_NORTH)
+    world.ok(SOUTH, BY_SOUTH)
+    return world
+
+
+@pytest.fixture
+def world(charted: ContractHarness) -> ContractHarness:
+    return lost_branch(charted)
+
+
+def lose(world, *steps, **options):
+    """Execute pairs of a sender and a body in blocks that are lost, and return the erasure's receipt."""
+    branch = lost_branch(world)
+    for sender, body in steps:
+        branch.ok(sender, body)
+    return receipt_of(branch, erasure_id(), options.pop("signers", VALIDATORS), **options)
+
+
+def restore(world, receipt) -> Restored:
+    return codec.decode(world.ok(WEST, receipt).results[0], Restored, 1 << 14)
+
+
+def erased(state, *anchors) -> list[bool]:
+    lookup = HolderLookup(state)
+    results = [records.is_erased(state, records.RECORDS.get(state, anchor.record)) for anchor in anchors]
+    assert [lookup.is_erased(lookup.of(anchor.record)) for anchor in anchors] == results
+    return results
+
+
+@pytest.mark.parametrize(
+    ("order", "expected"),
+    [(erasing(), [True, True, True]), (CATEGORY, [True, True, False]), (RECORD, [True, False, False])],
+    ids=["patient", "category", "record"],
+)
+def test_an_erasure_is_enforced_and_restored_with_its_scope_after_two_recoveries(world, order, expected):
+    receipt = lose(world, (PETRA, order))
+    world.ok(NORTH, LATER)
+    anchors = (BY_NORTH, BY_SOUTH, LATER)
+    assert erased(world.state, *anchors) == [False] * 3
+    assert erased(StateWithErasures(world.state, [claimed_by(receipt)]), *anchors) == expected
+
+    second_branch = lost_branch(world)
+    restore(second_branch, receipt)
+    for kept_receipt in (receipt, receipt_of(second_branch, erasure_id(), VALIDATORS)):
+        recovered = lost_branch(world)
+        entry = restore(recovered, kept_receipt).entry
+        assert erased(recovered.state, *anchors) == expected
+        assert entry == ERASURES.get(recovered.state, erasure_id())
+        assert (entry.requested_by, entry.carried_out_ms) == (
+            PETRA.id,
+            claimed_by(receipt).entry.carried_out_ms,
+        )
+        assert entry.missing == sorted(validator.id for validator in VALIDATORS)
+        assert recovered.refused(WEST, receipt) == "erasure.erased"
+
+
+def test_an_erasure_that_is_not_final_is_not_restored(world):
+    for steps in (
+        [],
+        [(NORTH, RECORD)],
+        [(NORTH, RECORD), (PETRA, ContestErasure(erasure_id()))],
+        [(NORTH, holding()), (PETRA, RECORD)],
+    ):
+        assert world.refused(WEST, lose(world, *steps)) == "erasure.bad_receipt"
+
+
+def test_a_lost_execution_is_restored_over_its_surviving_request(world):
+    world.ok(NORTH, RECORD)
+    world.time_ms += CONTEST_MS
+    restore(world, lose(world, (NORTH, CarryOutErasure(erasure_id()))))
+    assert [event.kind for event in world.events] == ["erasure.carried_out", "erasure.restored"]
+    assert erased(world.state, BY_NORTH, BY_SOUTH) == [True, False]
+
+
+def test_the_holds_and_retention_rules_of_the_erasure_apply_and_later_ones_do_not(world):
+    rule = DeclareRetention("claims", "legal-obligation", DAY_MS)
+    receipt = lose(world, (NORTH, holding()), (WEST, rule), (PETRA, erasing()))
+    world.ok(SOUTH, holding("later"))
+    entry = restore(world, receipt).entry
+    assert erased(world.state, BY_NORTH, BY_SOUTH) == [False, True]
+    assert retained_by(world.state, WEST.id, PETRA.id) == {rule_id("claims"): entry.carried_out_ms + DAY_MS}
+
+
+def test_a_held_record_is_not_erased_with_the_others(world):
+    both = erasing(records=[BY_NORTH.record, BY_SOUTH.record])
+    restore(world, lose(world, (NORTH, holding()), (PETRA, both)))
+    assert erased(world.state, BY_NORTH, BY_SOUTH) == [False, True]
+
+
+def test_a_patient_whose_enrolment_was_lost_too_stays_erased(world):
+    ada = w.actor("ada")
+    enrolment, record = world.enrolment(ada, NORTH, "patient"), w.anchoring("ada", ada, bundle="ada")
+    steps = [(NORTH, enrolment), (NORTH, w.opening(ada)), (NORTH, record)]
+    restore(world, lose(world, *steps, (ada, erasing(patient=ada))))
+    assert [world.leaf(*step).code for step in steps][-1] != "ok"
+    assert tombstones.patient_erased(world.state, ada.id)
+
+
+def test_an_erasure_of_lost_records_erases_nothing_else(world):
+    restore(world, lose(world, (NORTH, LATER), (PETRA, erasing(records=[LATER.record]))))
+    assert erased(world.state, BY_NORTH, BY_SOUTH) == [False, False]
+    assert not tombstones.patient_erased(world.state, PETRA.id)
+
+
+def test_an_epoch_that_began_after_the_recovery_is_not_erased(world):
+    receipt = lose(world, (PETRA, beginning(PETRA)), (PETRA, erasing(compartment=GENERAL, epoch=1)))
+    world.ok(PETRA, beginning(PETRA, "another point"))
+    restore(world, receipt)
+    world.ok(NORTH, replace(LATER, epoch=1))
+    assert erased(world.state, BY_NORTH, LATER) == [True, False]
+
+
+def test_the_key_of_an_epoch_that_had_ended_is_destroyed_at_once(world):
+    world.ok(PETRA, beginning(PETRA))
+    assert restore(world, lose(world, (PETRA, CATEGORY))).entry.epoch == 0
+    assert tombstones.shares_erased(world.state, PETRA.id, GENERAL, 0)
+
+
+def test_a_key_that_later_records_may_need_is_destroyed_only_if_an_honest_validator_finds_none(world):
+    receipt = lose(world, (PETRA, CATEGORY))
+    for_repair = StateWithErasures(world.state, [claimed_by(receipt)], hides_keys=True)
+    assert tombstones.shares_erased(for_repair, PETRA.id, GENERAL, 0)
+    assert restore(world, receipt).entry.epoch is None
+    assert world.refused(NORTH, LATER) == "erasure.erased"
+    world.ok(NORTH, AttestErasure(erasure_id()))
+    report = DestroyKey(erasure_id())
+    world.ok(NORTH, report)
+    assert world.refused(NORTH, report) == "erasure.attested_already"
+    assert world.refused(PAUL, report) == "governance.no_validator"
+    assert not tombstones.shares_erased(world.state, PETRA.id, GENERAL, 0)
+    world.ok(SOUTH, report)
+    assert tombstones.shares_erased(world.state, PETRA.id, GENERAL, 0)
+    entry = ERASURES.get(world.state, erasure_id())
+    assert (entry.epoch, entry.attested) == (0, [])
+
+
+@pytest.mark.parametrize("order", [erasing(), CATEGORY, RECORD], ids=["patient", "category", "record"])
+def test_taking_an_erasures_id_does_not_prevent_its_restoration(world, order):
+    receipt = lose(world, (PETRA, order))
+    world.ok(PAUL, erasing(patient=PAUL))
+    assert restore(world, receipt).erasure != erasure_id()
+    assert ERASURES.get(world.state, erasure_id()).patient == PAUL.id
+    assert erased(world.state, BY_NORTH) == [True]
+    assert is_in_force(world.state, claimed_by(receipt))
+    assert world.refused(WEST, receipt) == "erasure.erased"
+
+
+@pytest.mark.parametrize(
+    ("options", "retired", "code"),
+    [
+        ({"chain_id": w.some("another network", 32)}, [], "receipt.wrong_chain"),
+        ({"signers": (NORTH,)}, [], "erasure.bad_receipt"),
+        ({"signers": (NORTH, SOUTH, NEW, OTHER)}, [], "erasure.bad_receipt"),
+        ({"signers": (NORTH, NEW, OTHER, SOUTH)}, [NEW, OTHER], "erasure.bad_receipt"),
+        ({"signers": (NORTH, SOUTH, NEW, WEST)}, [NEW], "ok"),
+        ({"signers": (NORTH, SOUTH, NEW, WEST), "earlier_signers": VALIDATORS}, [], "ok"),
+    ],
+    ids=["another network", "one validator", "strangers", "retired keys", "a rotated key", "a lost rotation"],
+)
+def test_only_validators_that_the_chain_knows_can_sign_a_receipt(world, options, retired, code):
+    receipt = lose(world, (PETRA, erasing()), **options)
+    for validator in retired:
+        world.state.values[ballot.RETIRED.key(validator.key.public)] = codec.encode(
+            ballot.Retired(EAST.id, 1)
+        )
+    assert world.leaf(WEST, receipt).code == code
+
+
+def test_a_changed_receipt_is_refused(world):
+    receipt = lose(world, (PETRA, erasing()))
+    proof = proof_in(receipt)
+    entry, tombstone = proof.entries
+    of_paul = replace(entry, value=entry.value.replace(PETRA.id, PAUL.id))
+    for changes, code in (
+        ({"entries": [of_paul, tombstone]}, "receipt.invalid"),
+        ({"entries": [entry]}, "receipt.invalid"),
+        ({"header": replace(proof.header, time_ms=1)}, "certificate.invalid"),
+    ):
+        assert world.refused(WEST, replace(receipt, proof=codec.encode(replace(proof, **changes)))) == code
+    assert world.refused(WEST, replace(receipt, erasure=erasure_id("another"))) == "receipt.invalid"
+
+
+def test_the_rule_needs_the_vote_for_version_7():
+    assert "erasure.restore" not in Registry(SHARED[6]).operations
+    assert "erasure.restore" in Registry(SHARED[7]).operations
