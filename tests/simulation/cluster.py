@@ -11,11 +11,11 @@ from consilium.consensus.limits import ReplicaConfig
 from consilium.consensus.messages import Message, decode_message
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Transaction, Verified
+from consilium.testkit.simulation.links import Network
 from tests.simulation.checkers import Checkers
 from tests.simulation.founding import Clients, found
 from tests.simulation.host import Host
 from tests.simulation.keys import Keyring
-from tests.simulation.network import Network
 from tests.simulation.world import World
 
 DECODED_KEPT = 2_000

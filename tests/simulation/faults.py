@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 
 from consilium.consensus.messages import Commit, Prepare, PrePrepare, ViewChange
 from consilium.node.peers.messages import Kind
+from consilium.testkit.simulation.links import CALM
 from tests.simulation.cluster import Cluster
 from tests.simulation.disk import SYNC_MS
 from tests.simulation.host import Host, Packet
-from tests.simulation.network import CALM
 
 
 @dataclass(frozen=True, slots=True)

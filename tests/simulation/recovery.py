@@ -18,13 +18,13 @@ from consilium.node.recovery import startup
 from consilium.node.recovery.coordinator import CAPABILITY, KINDS, RecoveryCoordinator
 from consilium.node.recovery.state import EMPTY
 from consilium.node.stores.promises import recall
+from consilium.testkit.simulation.links import CALM, Weather
 from tests.simulation.checkers import Checkers, Violated
 from tests.simulation.cluster import Cluster
 from tests.simulation.disk import DiskPromises
 from tests.simulation.founding import opened
 from tests.simulation.host import Host
 from tests.simulation.model import Model
-from tests.simulation.network import CALM, Weather
 from tests.simulation.schedule import REAL_KEYS_EVERY, Outcome, Schedule
 from tests.simulation.world import World
 

@@ -92,19 +92,20 @@ def run_in_foreground(
         with handle_signals({signal.SIGINT: end, signal.SIGTERM: end, signal.SIGHUP: renew}):
             if stop_on_eof:
                 loop.add_reader(sys.stdin.fileno(), until_eof, loop, end)
-            await _run(sidecar, dev_practitioner, announce, stop, reloader)
+            await run_endpoint(sidecar, dev_practitioner, announce, stop, reloader)
 
     share_interpreter()
     asyncio.run(run())
 
 
-async def _run(
+async def run_endpoint(
     sidecar: SidecarConfig,
     dev_practitioner: bytes | None,
     announce: Callable[[dict[str, Any]], None],
     stop: asyncio.Event,
     reloader: ConfigReloader,
 ) -> None:
+    """Run the endpoint on the current event loop until `stop` is set."""
     config, section = sidecar.config, sidecar.config.gateway
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(tracing.exporting(config.telemetry.traces_url, "consilium-gateway"))

@@ -1,20 +1,26 @@
-"""The fake network: packets are delayed, lost, duplicated and reordered; links can be cut in one direction.
-
-It is harsher than the product's (TLS over TCP loses a connection, not a packet in the middle of it), and bounded alike.
-"""
+"""The links of both simulators, which delay, lose, duplicate and reorder packets, and can be cut in one direction."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
+from random import Random
+from typing import Any, Protocol
 
-from tests.simulation.world import World
+
+class Scheduler(Protocol):
+    """A simulation's source of randomness and its event queue."""
+
+    rng: Random
+
+    def after(self, delay_ms: int, action: Callable[..., object], *arguments: Any) -> None:
+        """Run an action after a delay."""
 
 
 @dataclass
 class Weather:
-    """Chances are per packet, in thousandths. A packet that is reordered stays behind for up to `behind_max_ms`."""
+    """The chances of each fault per packet, in thousandths. Reordering delays a packet by up to `behind_max_ms`."""
 
     delay_min_ms: int = 1
     delay_max_ms: int = 20
@@ -28,21 +34,23 @@ CALM = Weather()
 
 
 class Network:
-    """`deliver[i](source, from_life, life, packet)` hands a packet to host i; `life(i)` is which life it is in now:
-    connections end with the process at either end."""
+    """The links between `count` hosts. `deliver[i](source, source_life, target_life, packet)` hands host i a packet.
 
-    def __init__(self, world: World, count: int, life: Callable[[int], int]) -> None:
+    `life(i)` counts the starts of host i, so that a receiver can drop a packet whose connection has ended.
+    """
+
+    def __init__(self, world: Scheduler, count: int, life: Callable[[int], int]) -> None:
         self._world = world
         self._life = life
         self.count = count
         self.weather = CALM
         self.cut: dict[tuple[int, int], int] = {}
-        """(source, target) -> by how many faults the link is cut."""
+        """The number of faults that cut each link, by its source and target."""
         self.filters: list[Callable[[int, int, object], bool]] = []
-        """A packet that any of them names is lost."""
-        self.deliver: list[Callable[[int, int, object], None]] = []
+        """The network loses a packet if any filter returns True for it."""
+        self.deliver: list[Callable[[int, int, int, Any], None]] = []
         self.bites: Counter[str] = Counter()
-        """How many packets each fault met."""
+        """The number of packets that each fault affected."""
 
     def send(self, source: int, target: int, packet: object) -> None:
         """Send one packet; it arrives later, once, twice or never."""
@@ -77,7 +85,7 @@ class Network:
             world.after(delay, self.deliver[target], source, *lives, packet)
 
     def change_link(self, source: int, target: int, by: int) -> None:
-        """Cut (+1) or mend (-1) one direction of a link."""
+        """Cut (+1) or restore (-1) one direction of a link."""
         count = self.cut.pop((source, target), 0) + by
         if count:
             self.cut[source, target] = count

@@ -1,0 +1,193 @@
+"""The operators' procedures, with the commands of the runbook: backups, restores, new keys, and leaving."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from random import Random
+from typing import Final, Self
+
+from consilium.testkit.simulation.commands import run_command
+from consilium.testkit.simulation.declarations import Action, pick, require
+from consilium.testkit.simulation.network import NAMES, Institution
+from consilium.testkit.simulation.world import World
+
+FREQUENCY: Final = 0.5
+REPAIR_TIMEOUT: Final = ("--timeout", "600")
+LEAVERS: Final = ("South", "East")
+SUCCESSOR: Final = "North"
+
+
+class Backups(dict[str, int]):
+    """The time of each institution's latest backup."""
+
+
+def backup_target(world: World, institution: Institution) -> Path:
+    """Return the folder with an institution's backups."""
+    return world.network.folder / "backups" / institution.name
+
+
+def recovery_key(world: World, institution: Institution) -> Path:
+    """Return the file with the key that decrypts an institution's backups."""
+    return world.network.folder / f"{institution.name}.recovery.key"
+
+
+async def back_up(world: World, institution: Institution) -> None:
+    """Take and verify a backup. The first one also chooses the target."""
+    folder, key_file = str(institution.folder), recovery_key(world, institution)
+    if not key_file.exists():
+        target = str(backup_target(world, institution))
+        await run_command(["backup", "init", folder, "--to", target, "--recovery-key", str(key_file)])
+    await run_command(["backup", "create", folder, "--verify"])
+    world.state(Backups)[institution.name] = world.model.now_ms()
+
+
+async def _renew_backups(world: World, institutions: list[Institution]) -> None:
+    for institution in institutions:
+        if institution.name in world.state(Backups):
+            await back_up(world, institution)
+
+
+async def _finish_repair(world: World) -> None:
+    for member in world.network.members:
+        await run_command(["node", "wait-repaired", str(member.folder), *REPAIR_TIMEOUT])
+
+
+async def _approve(world: World, proposal: str, voters: list[Institution]) -> None:
+    """Let members approve a proposal until it is accepted."""
+    for voter in voters:
+        await world.settle()
+        if (await voter.command("governance", "vote", proposal, "--yes"))["outcome"] != "open":
+            return
+
+
+class _Procedure(Action, frozen=True):
+    """A procedure that operators start only while the network is healthy."""
+
+    is_interruptible = False
+    member: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        require(not world.network.faults)
+        return cls(pick(rng, cls.candidates(world)))
+
+    @classmethod
+    def candidates(cls, world: World) -> list[str]:
+        """Return the members that can perform the procedure."""
+        return world.members
+
+    async def run(self, world: World) -> None:
+        require(not world.network.faults and self.member in self.candidates(world))
+        await self.perform(world, world.institution(self.member))
+
+    async def perform(self, world: World, institution: Institution) -> None:
+        """Type the procedure's commands."""
+        raise NotImplementedError
+
+
+class BackUp(_Procedure, frozen=True):
+    """{member} takes a backup."""
+
+    opening = 1
+
+    @classmethod
+    def candidates(cls, world: World) -> list[str]:
+        return [*world.members, *world.members[:2] * 3]
+
+    async def perform(self, world: World, institution: Institution) -> None:
+        await back_up(world, institution)
+
+
+class Restore(_Procedure, frozen=True):
+    """{member} loses its machine and restores its latest backup."""
+
+    @classmethod
+    def candidates(cls, world: World) -> list[str]:
+        # A restored validator has no vote log, so the others must be a quorum without it.
+        return list(world.state(Backups)) if len(world.members) == len(NAMES) else []
+
+    async def perform(self, world: World, institution: Institution) -> None:
+        # The manual promises only the records that are durable, and the changes that the journal has shipped.
+        await run_command(["node", "wait-repaired", str(institution.folder), *REPAIR_TIMEOUT])
+        await world.network.pause(1)
+        await institution.kill()
+        shutil.rmtree(institution.folder)
+        target, key_file = str(backup_target(world, institution)), str(recovery_key(world, institution))
+        await run_command(
+            ["backup", "restore", str(institution.folder), "--from", target, "--recovery-key", key_file]
+        )
+        await world.network.heal()
+        await _finish_repair(world)
+        await back_up(world, institution)
+        world.network.events.add("after a restore")
+
+
+class ReplaceNodeKey(_Procedure, frozen=True):
+    """{member} replaces its node's key."""
+
+    weight = 0.3
+
+    async def perform(self, world: World, institution: Institution) -> None:
+        await run_command(["node", "new-key", str(institution.folder)])
+        await world.network.settle()
+        await _renew_backups(world, [institution])
+
+
+class ReplaceWalletKeys(_Procedure, frozen=True):
+    """{member} replaces its wallet's keys."""
+
+    weight = 0.4
+
+    async def perform(self, world: World, institution: Institution) -> None:
+        await institution.command("keys", "replace")
+        institution.reload_wallet()
+        await world.network.pause(5)
+        await _finish_repair(world)
+        await _renew_backups(world, world.network.members)
+        world.network.events.add("after a key renewal")
+
+
+class RenewPatientKeys(_Procedure, frozen=True):
+    """{member} renews its patients' keys."""
+
+    weight = 0.3
+
+    async def perform(self, world: World, institution: Institution) -> None:
+        if proposal := (await institution.command("keys", "renew-patients", "--yes")).get("proposal"):
+            await _approve(
+                world, proposal, [member for member in world.network.members if member is not institution]
+            )
+            await world.settle()
+            await institution.command("keys", "renew-patients", "--yes")
+        await _finish_repair(world)
+        await _renew_backups(world, world.network.members)
+        world.network.events.add("after a key renewal")
+
+
+class Leave(_Procedure, frozen=True):
+    """{member} hands its patients over and leaves the network."""
+
+    weight = 0.15
+
+    @classmethod
+    def candidates(cls, world: World) -> list[str]:
+        return list(LEAVERS) if len(world.members) == len(NAMES) else []
+
+    async def perform(self, world: World, institution: Institution) -> None:
+        successor, handover = world.institution(SUCCESSOR), str(world.network.folder / "handover")
+        voters = [member for member in world.network.members if member is not institution]
+        leave = ("network", "leave", "--to", successor.identity.hex(), "--out", handover, "--yes")
+        if proposal := (await institution.command(*leave, "--no-wait")).get("proposal"):
+            await _approve(world, proposal, voters)
+            await world.settle()
+            leaver = institution.identity.hex()
+            await successor.command("keys", "renew-patients", "--of", leaver, "--handover", handover, "--yes")
+        removal = (await institution.command(*leave))["removal"]
+        await _finish_repair(world)
+        await _approve(world, removal, voters)
+        await world.network.pause(5)
+        institution.has_left = True
+        await institution.stop()
+        await _finish_repair(world)
+        world.network.events.add("after a member left")

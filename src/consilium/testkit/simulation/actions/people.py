@@ -1,0 +1,109 @@
+"""Patients enrol, and staff join."""
+
+from __future__ import annotations
+
+import json
+from random import Random
+from typing import Any, Final, Self
+
+from consilium.client.operations.records import records
+from consilium.client.wallet import Wallet
+from consilium.ingest.importer import import_bundle
+from consilium.testkit.simulation.declarations import Action, pick, require
+from consilium.testkit.simulation.model import Person
+from consilium.testkit.simulation.world import World
+
+FREQUENCY: Final = 1
+HOSPITALS: Final = ("North", "South")
+PATIENTS: Final = ("Ada", "Ben", "Cleo", "Dev", "Eva", "Finn")
+CLINICIANS: Final = ("Grey", "House", "Ito", "Jones", "Kim")
+"""The cast is small, so that many actions meet at the same people."""
+
+
+def unused_name(world: World, names: tuple[str, ...]) -> str:
+    """Return the first name that nobody has, or skip the action."""
+    return require(next((name for name in names if name not in world.model.people), None))
+
+
+def hospitals(world: World) -> list[str]:
+    """Return the hospitals that are still members."""
+    return [name for name in HOSPITALS if name in world.members]
+
+
+def patient_resource(world: World, name: str, hospital: str, birth_date: str) -> dict[str, Any]:
+    """Return a Patient whose record number at the hospital is the person's name."""
+    number = {
+        "type": {"coding": [{"code": "MR"}]},
+        "system": world.institution(hospital).record_numbers,
+        "value": name,
+    }
+    return {
+        "resourceType": "Patient",
+        "identifier": [number],
+        "name": [{"given": [name], "family": "Simulated"}],
+        "birthDate": birth_date,
+    }
+
+
+async def enrol_patient(world: World, name: str, hospital: str, birth_date: str = "1980-05-17") -> Person:
+    """Enrol a patient who has their own wallet, with a chart that contains only the Patient resource."""
+    require(name not in world.model.people)
+    wallets, institution = [Wallet.create(name, "patient")], world.institution(hospital)
+    resource = json.dumps(patient_resource(world, name, hospital, birth_date)).encode()
+    await import_bundle(institution.session, wallets[0], resource, save=wallets.append)
+    world.add_person(person := Person(name, hospital), wallets[-1])
+    return person
+
+
+async def hire(world: World, name: str, employer: str, *roles: str) -> Person:
+    """Enrol a practitioner, and give them a login with roles at their employer's gateway."""
+    require(name not in world.model.people)
+    wallet, institution = Wallet.create(name, "practitioner"), world.institution(employer)
+    await records.enrol(institution.session, "practitioner", wallet)
+    await world.settle()
+    if institution.gateway is None:
+        await institution.start_gateway()
+    options = [word for role in roles for word in ("--role", role)]
+    await institution.command(
+        "gateway", "staff", "add", name.lower(), wallet.identity.hex(), "--name", name, "--yes", *options
+    )
+    world.add_person(person := Person(name, employer, is_staff=True), wallet)
+    return person
+
+
+def clinicians(world: World) -> list[str]:
+    """Return the staff members who were hired as clinicians."""
+    return [name for name in world.model.staff if name in CLINICIANS]
+
+
+class Hire(Action, frozen=True):
+    """{employer} hires the clinician {name}."""
+
+    weight = 0.5
+    opening = 2
+    name: str
+    employer: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        employers = require(hospitals(world))
+        return cls(unused_name(world, CLINICIANS), employers[len(clinicians(world)) % len(employers)])
+
+    async def run(self, world: World) -> None:
+        await hire(world, self.name, self.employer, "clinician")
+
+
+class Enrol(Action, frozen=True):
+    """{hospital} enrols the patient {name}."""
+
+    weight = 0.5
+    opening = 2
+    name: str
+    hospital: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        return cls(unused_name(world, PATIENTS), pick(rng, hospitals(world)))
+
+    async def run(self, world: World) -> None:
+        await enrol_patient(world, self.name, self.hospital)

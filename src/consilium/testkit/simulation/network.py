@@ -1,0 +1,272 @@
+"""The simulated institutions, each with a node, a gateway, a database and a folder."""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections.abc import Callable, Coroutine, Iterable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+from unittest.mock import patch
+
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.config.editor import change_config
+from consilium.config.institution_wallet import InstitutionWallet
+from consilium.config.layout import CONFIG_FILE
+from consilium.config.loader import Config
+from consilium.config.reload import ENDPOINT, ConfigReloader
+from consilium.config.simulated_clock import reach
+from consilium.contracts.registry import SHARED
+from consilium.gateway.app.endpoint_process import run_endpoint
+from consilium.gateway.app.sidecar import SidecarConfig
+from consilium.ledger.errors import Refused
+from consilium.node.app.wiring import run_node
+from consilium.node.membership.genesis import ceremony
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.retry import Retry
+from consilium.testkit.cluster.folder import NodeFolder, cluster_genesis, create_cluster
+from consilium.testkit.simulation.commands import run_command
+from consilium.testkit.simulation.declarations import DRAINED, Violation
+from consilium.testkit.simulation.disks import Disk
+from consilium.testkit.simulation.loop import Process, simulated_loop
+from consilium.testkit.simulation.mesh import Switch
+from consilium.testkit.simulation.replacements import SETTINGS
+from consilium.testkit.simulation.transport import HOST
+
+NAMES: Final = ("North", "South", "East", "West")
+"""The institutions in the order of their nodes. East and West issue credentials, and West is the authority."""
+NEWEST_PROTOCOL: Final = max(SHARED)
+FIRST_PORT: Final = 7_000
+GATEWAY_PORT: Final = 8_000
+MLLP_PORT: Final = 2_575
+RECORD_NUMBERS: Final = "https://{}.example/mrn"
+START_POLL: Final = Retry(first_s=0.01, max_s=0.2, within_s=120.0)
+SETTLE_POLL: Final = Retry(first_s=0.01, max_s=0.5, within_s=120.0)
+HEALTH_POLL: Final = Retry(first_s=0.1, max_s=2.0, within_s=300.0)
+FAULT_PAUSE_S: Final = 0.2
+JUMP_TIMEOUT_S: Final = 300.0
+
+
+@dataclass(frozen=True, slots=True)
+class _NodeAddress:
+    url: str
+    token: str
+
+    def client(self) -> RpcClient:
+        return RpcClient(self.url, self.token)
+
+
+class Institution:
+    """One member. `rpc` has its node's token, and `public_rpc` has none."""
+
+    def __init__(self, network: Network, folder: NodeFolder, rng: Random) -> None:
+        self._network = network
+        self._node_folder = folder
+        self.index, self.name, self.folder = folder.index, NAMES[folder.index], folder.path
+        self.wallet = folder.institution()
+        self.identity = self.wallet.identity
+        self.disk = Disk(rng)
+        self.node: Process | None = None
+        self.gateway: Process | None = None
+        self.has_left = False
+        self.rpc_port = FIRST_PORT + 2 * self.index + 1
+        self.gateway_port, self.mllp_port = GATEWAY_PORT + self.index, MLLP_PORT + self.index
+        self.gateway_url = f"http://localhost:{self.gateway_port}"
+        self.record_numbers = RECORD_NUMBERS.format(self.name.lower())
+        self._address = _NodeAddress(f"http://{HOST}:{self.rpc_port}", folder.token())
+        self.rpc, self.public_rpc = self._address.client(), RpcClient(self._address.url)
+        self.configure({"gateway.port": str(self.gateway_port), "gateway.mllp_port": str(self.mllp_port)})
+
+    @property
+    def session(self) -> Session:
+        """A session with the institution's wallet and the node's token."""
+        return Session(self.rpc, self._network.genesis, self.wallet, clock_ms=wall_ms)
+
+    @property
+    def has_node(self) -> bool:
+        """Whether the node is running."""
+        return self.node is not None and self.node.is_running
+
+    @property
+    def has_gateway(self) -> bool:
+        """Whether the gateway is running."""
+        return self.gateway is not None and self.gateway.is_running
+
+    def config(self) -> Config:
+        """Load the configuration from the institution's folder."""
+        return self._node_folder.config()
+
+    def configure(self, changes: dict[str, Any]) -> None:
+        """Change settings such as `gateway.deny_unassigned`. A process reads them when it starts."""
+        change_config(self.folder / CONFIG_FILE, changes, {})
+
+    def reload_wallet(self) -> None:
+        """Open the institution's wallet again after a command has changed it."""
+        self.wallet = self._node_folder.institution()
+
+    async def command(self, *words: str) -> Any:
+        """Run `consilium WORDS --node FOLDER --json`, and return its output."""
+        return await run_command([*words, "--node", str(self.folder)])
+
+    async def start_node(self) -> None:
+        """Start the node, and wait until it listens."""
+        config, mesh = self.config(), self._network.switch.mesh_type(self.index)
+        self.node = self._start("node", lambda stop: run_node(config, stop, self.disk.open, mesh))
+        await self._wait_for_port(self.node, self.rpc_port)
+
+    async def start_gateway(self) -> None:
+        """Start the gateway unless it is running, and wait until it listens. A story starts only those that it uses."""
+        if self.has_gateway:
+            return
+        config, network = self.config(), self._network
+        names = {member.identity: member.name for member in network.institutions.values()}
+        sidecar = SidecarConfig(
+            config, network.genesis, InstitutionWallet.of(config), self._address, (), (), names
+        )
+
+        async def main(stop: asyncio.Event) -> None:
+            await run_endpoint(sidecar, None, lambda fields: None, stop, ConfigReloader(config, ENDPOINT))
+
+        self.gateway = self._start("gateway", main)
+        await self._wait_for_port(self.gateway, self.gateway_port)
+
+    async def stop(self) -> None:
+        """Stop the gateway and then the node in good order."""
+        for process in (self.gateway, self.node):
+            if process is not None:
+                await process.stop()
+
+    async def kill(self) -> None:
+        """Kill the node and the gateway at the same moment, as a power failure does."""
+        await asyncio.gather(
+            *(process.kill() for process in (self.gateway, self.node) if process is not None)
+        )
+
+    def _start(self, kind: str, main: Callable[[asyncio.Event], Coroutine[Any, Any, None]]) -> Process:
+        process = Process(f"{self.name}'s {kind}", main)
+        process.main.add_done_callback(partial(self._report_exit, process))
+        return process
+
+    def _report_exit(self, process: Process, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None and not process.is_killed:
+            self._network.on_error(f"{process.name} exited:\n{''.join(traceback.format_exception(error))}")
+
+    @staticmethod
+    async def _wait_for_port(process: Process, port: int) -> None:
+        async for _ in START_POLL.schedule():
+            if port in simulated_loop().ports:
+                return
+            if not process.is_running:
+                break
+        raise RuntimeError(f"{process.name} did not start")
+
+
+class Network:
+    """Four institutions in a new folder. `on_error` receives a description of each unexpected failure."""
+
+    def __init__(self, folder: Path, rng: Random, on_error: Callable[[str], None], protocol: int) -> None:
+        self.folder = folder
+        self.on_error = on_error
+        ports = range(FIRST_PORT, FIRST_PORT + 2 * len(NAMES))
+        self.is_on_old_protocol = protocol < NEWEST_PROTOCOL
+        self.is_healing = False
+        self.events: set[str] = set()
+        """Labels for the report, such as `after a restore`."""
+        with patch.object(ceremony, "SHARED", range(protocol + 1)):
+            nodes = create_cluster(
+                folder / "cluster", len(NAMES), settings=SETTINGS, ports=ports, names=NAMES
+            )
+        self.genesis = cluster_genesis(folder / "cluster")
+        self.switch = Switch(len(NAMES), rng, on_error)
+        self.institutions = {NAMES[node.index]: Institution(self, node, rng) for node in nodes}
+
+    @property
+    def members(self) -> list[Institution]:
+        """The institutions that have not left."""
+        return [institution for institution in self.institutions.values() if not institution.has_left]
+
+    @property
+    def faults(self) -> list[str]:
+        """The kinds of fault that are in effect."""
+        conditions = {
+            "partition": bool(self.switch.links.cut),
+            "node down": not all(member.has_node for member in self.members),
+            "gateway down": any(member.gateway and not member.has_gateway for member in self.members),
+        }
+        return [name for name, is_active in conditions.items() if is_active]
+
+    def session(self, institution: Institution, wallet: Wallet, sender: bytes | None = None) -> Session:
+        """Return a session at an institution's node that does not have the node's token."""
+        return Session(institution.public_rpc, self.genesis, wallet, clock_ms=wall_ms, sender=sender)
+
+    async def start(self, stack: AsyncExitStack) -> None:
+        """Start the nodes. Closing `stack` ends every process."""
+        for institution in self.members:
+            await stack.enter_async_context(institution.rpc)
+            await stack.enter_async_context(institution.public_rpc)
+            stack.push_async_callback(institution.kill)
+        await self.heal()
+
+    def partition(self, isolated: Iterable[Institution]) -> None:
+        """Cut the links between some nodes and all others. Clients still reach every node."""
+        indexes = {institution.index for institution in isolated}
+        for inside in indexes:
+            for outside in set(range(len(NAMES))) - indexes:
+                self.switch.links.change_link(inside, outside, 1)
+                self.switch.links.change_link(outside, inside, 1)
+
+    async def heal(self) -> None:
+        """Restore all links, start all stopped processes, and wait until every node is healthy."""
+        self.is_healing = True
+        self.switch.links.cut.clear()
+        await asyncio.gather(*(member.start_node() for member in self.members if not member.has_node))
+        if problem := await HEALTH_POLL.poll(self._health_problem, lambda problem: not problem):
+            raise Violation(DRAINED, f"the nodes did not become healthy: {problem}")
+        await asyncio.gather(
+            *(member.start_gateway() for member in self.members if member.gateway is not None)
+        )
+        self.is_healing = False
+
+    async def settle(self) -> None:
+        """Wait until every node has certified every committed transaction. During a fault, wait briefly instead."""
+        if self.faults:
+            await asyncio.sleep(FAULT_PAUSE_S)
+        elif not await SETTLE_POLL.poll(self._is_level):
+            raise TimeoutError(
+                f"the nodes stay at the heights {[member.disk.height for member in self.members]}"
+            )
+
+    async def pause(self, seconds: float) -> None:
+        """Let the processes' background work run for a while. Every simulated second costs processor time."""
+        await asyncio.sleep(seconds)
+
+    async def jump(self, seconds: float) -> None:
+        """Advance the clocks. If no fault is in effect, wait until every node has a block with the new time."""
+        simulated_loop().jump(seconds)
+        time_ms = wall_ms()
+        await asyncio.sleep(FAULT_PAUSE_S)
+        if not self.faults:
+            async with asyncio.timeout(JUMP_TIMEOUT_S):
+                await reach([member.session for member in self.members], time_ms)
+
+    async def _is_level(self) -> bool:
+        if self.faults:
+            return True
+        heights = {member.disk.height for member in self.members}
+        return len(heights) == 1 and not (await self.members[0].rpc.block(heights.pop())).transactions
+
+    async def _health_problem(self) -> str:
+        for member in self.members:
+            try:
+                status = await member.rpc.status()
+            except Refused as refusal:
+                return f"{member.name}: {refusal.code}"
+            if not status["healthy"]:
+                return f"{member.name}: {status['reason']}"
+        return ""

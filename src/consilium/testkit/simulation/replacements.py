@@ -1,0 +1,60 @@
+"""Everything that the simulator replaces. All other code is the product's own."""
+
+from __future__ import annotations
+
+import os
+import random
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from typing import Any, Final
+from unittest.mock import patch
+
+from consilium.client.rpc import RpcClient
+from consilium.client.rpc.local_client import LocalClient
+from consilium.runtime.net.listener import PortListener
+from consilium.testkit.simulation.loop import SimulatedLoop, accept_connections, open_port, submit_inline
+
+REPLACED: Final = {
+    "Clocks": "Virtual time, which jumps between actions. All machines have the same time.",
+    "Processes": "Groups of tasks on one event loop. A killed process can no longer send or write.",
+    "Threads": "Inline calls",
+    "Mesh and TLS": "The consensus simulator's links, with messages kept in order",
+    "Sockets of HTTP, RPC and MLLP": "Byte streams in memory. No address outside the simulation is reachable.",
+    "LevelDB and the vote log": "The consensus simulator's stores while a node runs. A crash loses unsynced writes.",
+    "Recorder and signature processes": "Turned off in the configuration, so their work runs inline",
+    "Identity provider": "The gateway's demo login",
+    "Python's random bytes": "A stream from the seed. OpenSSL and libsodium keep their own.",
+    "Logging": "A list of warnings and errors, which the run checks",
+}
+"""The replacement for each real component. A test compares this table with docs/internals/simulation.md."""
+
+SETTINGS: Final[dict[str, dict[str, Any]]] = {
+    "node": {"checking_processes": 0},
+    "gateway": {"recorder_process": False},
+    "login": {"demo": True},
+}
+
+
+@contextmanager
+def replaced(loop: SimulatedLoop, key_seed: str) -> Iterator[None]:
+    """Replace the parts of this process that have no argument or setting. Keys made meanwhile are predictable."""
+    random_bytes = random.Random(key_seed).randbytes
+    replacements: list[tuple[object, str, object]] = [
+        (time, "time", loop.wall_s),
+        (time, "time_ns", loop.wall_ns),
+        (os, "urandom", random_bytes),
+        (random, "_urandom", random_bytes),
+        (ThreadPoolExecutor, "submit", submit_inline),
+        (PortListener, "__init__", open_port),
+        (PortListener, "run", accept_connections),
+        (PortListener, "close", lambda listener: None),
+        (LocalClient, "__aenter__", RpcClient.__aenter__),
+    ]
+    with ExitStack() as stack:
+        stack.callback(random.setstate, random.getstate())
+        random.seed(key_seed)
+        for owner, name, replacement in replacements:
+            stack.enter_context(patch.object(owner, name, replacement))
+        yield

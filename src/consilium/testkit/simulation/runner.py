@@ -1,0 +1,226 @@
+"""Run one story: either the one that a seed generates, or a list of steps from an earlier run."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import tempfile
+import traceback
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import aiohttp
+
+from consilium.runtime.clock import stopwatch_s
+from consilium.testkit.simulation.declarations import (
+    DRAINED,
+    NO_ERRORS,
+    Action,
+    Catalogue,
+    Skip,
+    Step,
+    Violation,
+    When,
+    load_catalogue,
+)
+from consilium.testkit.simulation.generation import generate, select_actions
+from consilium.testkit.simulation.logs import Logs
+from consilium.testkit.simulation.loop import BEGINS_S, SimulatedLoop, simulated_loop
+from consilium.testkit.simulation.network import NEWEST_PROTOCOL, Network
+from consilium.testkit.simulation.replacements import replaced
+from consilium.testkit.simulation.world import REFUSALS, World
+
+STEPS: Final = 100
+PATIENCE_S: Final = 3
+STRIDE_S: Final = 20
+"""If a fault blocks a step for longer than `PATIENCE_S`, the clocks jump this far each second, until it times out."""
+STEP_TIMEOUT_S: Final = 900
+"""The simulated time after which a step counts as hung. Jumps of the clock do not count."""
+MEMORY_FOLDER: Final = "/dev/shm"
+LOG_LINES_SHOWN: Final = 30
+
+
+@dataclass
+class Outcome:
+    """The result of one run.
+
+    Attributes:
+        steps: The steps that ran, without the skipped ones.
+        pairs: How often each action met each state of the network and of the people whom it names.
+        refusals: The number of steps that a fault prevented.
+        invariant: The name of the broken invariant, or an empty string.
+        log: The processes' last warnings.
+    """
+
+    seed: int
+    attempt: int = 0
+    steps: list[Step] = field(default_factory=list)
+    sentences: list[str] = field(default_factory=list)
+    pairs: Counter[tuple[str, str]] = field(default_factory=Counter)
+    refusals: int = 0
+    simulated_s: float = 0.0
+    real_s: float = 0.0
+    invariant: str = ""
+    detail: str = ""
+    log: list[str] = field(default_factory=list)
+
+    @property
+    def error_type(self) -> str:
+        """The first word of an unexpected error, such as its class, or an empty string for other results."""
+        return re.split(r"[ (]", self.detail)[0] if self.invariant == NO_ERRORS else ""
+
+    def describe(self) -> str:
+        """Tell the story and its result in plain words."""
+        lines = [f"{number:3}. {sentence}" for number, sentence in enumerate(self.sentences, 1)]
+        result = (
+            f'This breaks "{self.invariant}": {self.detail}' if self.invariant else "Every invariant holds."
+        )
+        return "\n".join([*lines, result])
+
+
+def run_story(
+    seed: int,
+    steps: Sequence[Step] | int = STEPS,
+    *,
+    groups: Collection[str] = (),
+    catalogue: Catalogue | None = None,
+    attempt: int = 0,
+    is_verbose: bool = False,
+) -> Outcome:
+    """Run a story on a new network. The calling process must do nothing else meanwhile, even in other threads.
+
+    Args:
+        steps: The steps to replay, or the number of steps to generate from the seed.
+        groups: The modules and applications whose actions join the basic ones. By default, the seed chooses.
+        attempt: Selects other keys and link delays for the same story.
+        is_verbose: Whether to print each step and each warning.
+    """
+    run = _Run(Outcome(seed, attempt), catalogue or load_catalogue(), is_verbose)
+    loop, started_s = SimulatedLoop(), stopwatch_s()
+    parent_folder = MEMORY_FOLDER if os.access(MEMORY_FOLDER, os.W_OK) else None
+    with (
+        tempfile.TemporaryDirectory(prefix="consilium-simulation-", dir=parent_folder) as folder,
+        replaced(loop, f"keys {seed} {attempt}"),
+        run.logs.capturing(),
+        asyncio.Runner(loop_factory=lambda: loop) as runner,
+    ):
+        runner.run(run.main(Path(folder), steps, groups))
+        run.outcome.simulated_s = loop.wall_s() - BEGINS_S
+    run.outcome.real_s = stopwatch_s() - started_s
+    return run.outcome
+
+
+class _Run:
+    def __init__(self, outcome: Outcome, catalogue: Catalogue, is_verbose: bool) -> None:
+        self._catalogue = catalogue
+        self._is_verbose = is_verbose
+        self._violations: list[Violation] = []
+        self._is_faulty: Callable[[], object] = lambda: False
+        self.outcome = outcome
+        self.logs = Logs(self._on_error)
+
+    async def main(self, folder: Path, steps: Sequence[Step] | int, groups: Collection[str]) -> None:
+        outcome, catalogue = self.outcome, self._catalogue
+        if isinstance(steps, int):
+            action_types = select_actions(catalogue, outcome.seed, groups)
+        else:
+            action_types = [catalogue.actions[step["action"]] for step in steps]
+        protocol = min(
+            (action.founding_protocol or NEWEST_PROTOCOL for action in action_types), default=NEWEST_PROTOCOL
+        )
+        async with AsyncExitStack() as stack:
+            network = Network(
+                folder, Random(f"links {outcome.seed} {outcome.attempt}"), self._on_error, protocol
+            )
+            http = await stack.enter_async_context(aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()))
+            world = World(network, http, stack, self._violations)
+            await self._guarded(network.start(stack), NO_ERRORS)
+            self._is_faulty = lambda: network.faults and not network.is_healing
+            if isinstance(steps, int):
+                await self._live(world, generate(world, outcome.seed, action_types, steps))
+            else:
+                await self._live(world, map(catalogue.action_of, steps))
+            if self._violations:
+                outcome.invariant, outcome.detail = self._violations[0].invariant, self._violations[0].detail
+            outcome.log = list(self.logs.lines)[-LOG_LINES_SHOWN:]
+            self._print_log()
+
+    async def _live(self, world: World, story: Iterator[Action]) -> None:
+        while not self._violations and (action := next(story, None)) is not None:
+            await self._guarded(self._perform(world, action), NO_ERRORS)
+            await self._check(world, "step")
+        if not self._violations:
+            self._tell("All faults end, and the final checks run.")
+            await self._guarded(self._end_faults(world), DRAINED)
+            await self._check(world, "end")
+
+    async def _perform(self, world: World, action: Action) -> None:
+        step, faults = self._catalogue.step_of(action), world.network.faults
+        people = [value for value in step.values() if isinstance(value, str) and value in world.model.people]
+        states = {*faults, *world.network.events}.union(*map(world.model.states_of, people))
+        self.outcome.steps.append(step)
+        self._tell(action.sentence())
+        try:
+            async with world.interrupting(action.is_interruptible):
+                await action.run(world)
+        except Skip:
+            del self.outcome.steps[-1], self.outcome.sentences[-1]
+        except REFUSALS as refusal:
+            if not faults and not (action.is_interruptible and world.network.faults):
+                raise
+            self.outcome.refusals += 1
+            self.outcome.sentences[-1] += " The attempt fails."
+            self.logs.lines.append(f"the client: {refusal!r}")
+        else:
+            self.outcome.pairs.update((step["action"], state) for state in states or {"ordinary"})
+        await world.settle()
+
+    @staticmethod
+    async def _end_faults(world: World) -> None:
+        world.next_fault = None
+        await world.network.heal()
+        await world.settle()
+
+    async def _check(self, world: World, when: When) -> None:
+        for invariant in self._catalogue.invariants.values():
+            if invariant.when == when and not self._violations:
+                await self._guarded(invariant.check(world), NO_ERRORS)
+
+    async def _guarded(self, work: Awaitable[None], invariant: str) -> None:
+        """Record any failure of `work` as a violation."""
+        task = asyncio.ensure_future(work)
+        # The watchdog counts short sleeps, because a single timer would fire when the clock jumps.
+        for waited_s in range(STEP_TIMEOUT_S):
+            if (await asyncio.wait({task}, timeout=1))[0]:
+                break
+            if waited_s >= PATIENCE_S and self._is_faulty():
+                simulated_loop().jump(STRIDE_S)
+        else:
+            self._violations.append(Violation(DRAINED, f"a step did not end within {STEP_TIMEOUT_S:g} s"))
+            task.cancel()
+        try:
+            with suppress(Skip, asyncio.CancelledError):
+                await task
+        except Violation as violation:
+            self._violations.append(violation)
+        except Exception as error:  # noqa: BLE001 - the outcome reports it
+            self._violations.append(Violation(invariant, f"{error!r}\n{traceback.format_exc(limit=-6)}"))
+
+    def _on_error(self, description: str) -> None:
+        self._violations.append(Violation(NO_ERRORS, description))
+
+    def _tell(self, sentence: str) -> None:
+        self.outcome.sentences.append(sentence)
+        if self._is_verbose:
+            self._print_log()
+            print(f"{len(self.outcome.sentences):3}. {sentence}", flush=True)
+
+    def _print_log(self) -> None:
+        while self._is_verbose and self.logs.lines:
+            print(f"       {self.logs.lines.popleft()[:400]}")

@@ -1,0 +1,235 @@
+"""What an action works with: the network, the model, and each person's wallet and connections."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from typing import Any, Concatenate, Final, ParamSpec, TypeVar
+
+import aiohttp
+
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.retry import Retry
+from consilium.testkit.simulation.callers import Caller, HttpRefusal
+from consilium.testkit.simulation.declarations import DRAINED, ONLY_ALLOWED, Violation, require
+from consilium.testkit.simulation.markers import markers_in
+from consilium.testkit.simulation.model import Answer, Disclosure, Fact, Item, Model, Person
+from consilium.testkit.simulation.network import Institution, Network
+
+REFUSALS: Final = (Refused, HttpRefusal, aiohttp.ClientError, ConnectionError, TimeoutError)
+"""The errors that a client may get while a fault is in effect."""
+DRAIN_POLL: Final = Retry(first_s=0.1, max_s=3.0, within_s=120.0)
+NO_PENDING_WRITES: Final = "\nconsilium_pending_writes 0.0\n"
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
+
+
+class World:
+    """The state of one run. Each method that takes a name raises Skip if the name is unknown.
+
+    Attributes:
+        wallets: Each person's current wallet.
+        identities: The ledger id of each person and institution.
+        stack: Closes an action's resources at the end of the run.
+        next_fault: A fault that happens during the next step, with its delay in seconds.
+        violations: The violations so far. The run ends after the step in which the first one occurs.
+    """
+
+    def __init__(
+        self,
+        network: Network,
+        http: aiohttp.ClientSession,
+        stack: AsyncExitStack,
+        violations: list[Violation],
+    ) -> None:
+        self.network = network
+        self.model = Model(wall_ms)
+        self.stack = stack
+        self.violations = violations
+        self.wallets: dict[str, Wallet] = {}
+        self.identities = {name: institution.identity for name, institution in network.institutions.items()}
+        self.next_fault: tuple[float, Callable[[], Awaitable[None]]] | None = None
+        self._http = http
+        self._callers: dict[str, Caller] = {}
+        self._states: dict[Callable[..., Any], Any] = {}
+        self._acknowledged_changes: dict[Fact, Answer] = {}
+
+    # People and institutions
+
+    def person(self, name: str) -> Person:
+        """Return the model's entry for a person."""
+        return require(self.model.people.get(name))
+
+    def identity(self, name: str) -> bytes:
+        """Return the ledger id of a person or an institution."""
+        return require(self.identities.get(name))
+
+    def institution(self, name: str) -> Institution:
+        """Return a member by its own name, or by the name of a person whom it enrolled or employs."""
+        institutions = self.network.institutions
+        institution = institutions.get(name) or institutions[self.person(name).institution]
+        require(not institution.has_left)
+        return institution
+
+    @property
+    def members(self) -> list[str]:
+        """The names of the institutions that have not left."""
+        return [member.name for member in self.network.members]
+
+    @property
+    def nodes(self) -> list[RpcClient]:
+        """A client without a token for each member's node."""
+        return [member.public_rpc for member in self.network.members]
+
+    def add_person(self, person: Person, wallet: Wallet) -> None:
+        """Add a person whom the ledger has enrolled."""
+        self.model.people[person.name] = person
+        self.wallets[person.name], self.identities[person.name] = wallet, wallet.identity
+
+    # Calling the product
+
+    def session(self, name: str, at: str = "") -> Session:
+        """Return a person's session at a member's node, by default their own. Use `call` for anything that reads."""
+        home = self.network.institutions[self.person(name).institution]
+        institution = self.institution(at) if at else self.network.members[0] if home.has_left else home
+        return self.network.session(institution, self.wallets[name], self.identities[name])
+
+    async def call(
+        self,
+        name: str,
+        function: Callable[Concatenate[Session, _P], Awaitable[_T]],
+        *args: _P.args,
+        **kwargs: _P.kwargs,
+    ) -> _T:
+        """Call an SDK function with a person's session, and scan its result or its error."""
+        try:
+            result = await function(self.session(name), *args, **kwargs)
+        except Refused as refusal:
+            self.receive(name, refusal.detail, function.__name__)
+            raise
+        self.receive(name, result, function.__name__)
+        return result
+
+    def http(self, name: str) -> Caller:
+        """Return a staff member's client at their employer's gateway."""
+        institution = self.institution(name)
+        if name not in self._callers or self._callers[name].institution is not institution:
+            self._callers[name] = self.caller(name, institution, subject=name.lower())
+        return self._callers[name]
+
+    def caller(self, name: str, institution: Institution, *, subject: str = "", token: str = "") -> Caller:
+        """Return a new client, such as a service or an app, whose responses count as received by `name`."""
+
+        def scan(reply: Any) -> None:
+            content = reply.body + repr(list(reply.headers.items())).encode()
+            self.receive(name, content, reply.route)
+
+        return Caller(self._http, institution, scan, subject, token)
+
+    def receive(self, name: str, content: object, route: str) -> set[str]:
+        """Check every marker in what a person has received against the model, and return the markers."""
+        items = [
+            self.model.items[marker] for marker in sorted(markers_in(content)) if marker in self.model.items
+        ]
+        for item in items:
+            if self.model.allows(name, item) is False:
+                detail = f"{name} received {describe(item)} through {route}"
+                self.violations.append(Violation(ONLY_ALLOWED, detail))
+        is_own_write = (
+            route.startswith(("POST /fhir", "PUT /fhir")) and "$" not in route and "_search" not in route
+        )
+        patients = {item.patient for item in items if item.is_logged and not is_own_write} - {name}
+        self.model.disclosures += [
+            Disclosure(name, patient, wall_ms(), route) for patient in sorted(patients)
+        ]
+        return {item.marker for item in items}
+
+    def expect(self, invariant: str, name: str, items: Iterable[Item], content: object, route: str) -> None:
+        """Check that a complete read included every item that the person is owed, unless a fault is in effect."""
+        markers = markers_in(content)
+        for item in items:
+            if item.marker not in markers and self.model.owes(name, item) and not self.network.faults:
+                raise Violation(invariant, f"{name} did not receive {describe(item)} through {route}")
+
+    # Updating the model
+
+    def add_item(self, item: Item) -> Item:
+        """Add an item before sending it to the product."""
+        require(item.marker not in self.model.items)
+        self.model.items[item.marker] = item
+        return item
+
+    @contextmanager
+    def changing(self, *facts: Fact, to: Answer = True) -> Iterator[None]:
+        """Make facts uncertain while the product changes them.
+
+        They get their new value once the block has succeeded and the network has settled without a fault. If the
+        block fails, they stay uncertain, because the change may still take effect.
+        """
+        changed_facts = [fact for fact in facts if fact.holds != to or fact in self._acknowledged_changes]
+        for fact in changed_facts:
+            fact.holds = None
+            self._acknowledged_changes.pop(fact, None)
+        yield
+        self._acknowledged_changes |= dict.fromkeys(changed_facts, to)
+
+    async def settle(self) -> None:
+        """Wait until every node shows every acknowledged write. The runner calls this after each step."""
+        if backlog := await DRAIN_POLL.poll(self._backlog, lambda backlog: not backlog):
+            raise Violation(DRAINED, backlog)
+        await self.network.settle()
+        if not self.network.faults:
+            for fact, value in self._acknowledged_changes.items():
+                fact.holds = value
+            self._acknowledged_changes.clear()
+
+    async def _backlog(self) -> str:
+        """Describe the writes that a gateway has acknowledged but not recorded. During a fault, they may wait."""
+        for member in self.network.members:
+            if member.has_gateway and not self.network.faults:
+                async with self._http.get(f"{member.gateway_url}/metrics") as response:
+                    if NO_PENDING_WRITES not in await response.text():
+                        return f"{member.name}'s gateway has writes that do not reach the ledger"
+        return ""
+
+    @asynccontextmanager
+    async def interrupting(self, is_allowed: bool) -> AsyncIterator[None]:
+        """Let `next_fault` happen during the block, or right after it if the block ends sooner."""
+
+        async def interrupt(delay_s: float, fault: Callable[[], Awaitable[None]]) -> None:
+            await asyncio.sleep(delay_s)
+            await fault()
+
+        if self.next_fault is None or not is_allowed:
+            yield
+            return
+        task, self.next_fault = asyncio.create_task(interrupt(*self.next_fault)), None
+        try:
+            yield
+        finally:
+            await task
+
+    def state(self, state_type: Callable[[], _T]) -> _T:
+        """Return this run's only instance of a class, in which a module or an application keeps its own model."""
+        if state_type not in self._states:
+            self._states[state_type] = state_type()
+        state: _T = self._states[state_type]
+        return state
+
+    async def once(self, set_up: Callable[..., Awaitable[_T]], *args: Any) -> _T:
+        """Return the result of `set_up(world, *args)`, which runs again only if it has not succeeded yet."""
+        results: dict[tuple[Any, ...], _T] = self._states.setdefault(set_up, {})
+        if args not in results:
+            results[args] = await set_up(self, *args)
+        return results[args]
+
+
+def describe(item: Item) -> str:
+    """Name an item in a sentence."""
+    return f"{item.patient}'s {item.category} {item.kind} {item.marker} from {item.author}"

@@ -1,0 +1,81 @@
+"""The simulator of the whole product. It replaces the process's clock, so each run has a process of its own."""
+
+import ast
+import base64
+import secrets
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from consilium.testkit.simulation import model
+from consilium.testkit.simulation.declarations import ONLY_ALLOWED
+from consilium.testkit.simulation.markers import markers_in, new_marker
+from consilium.testkit.simulation.replacements import REPLACED
+from consilium.testkit.simulation.runner import Outcome
+from consilium.testkit.simulation.shrinking import investigate
+from tests.suites import PROJECT, report_of
+
+STORIES = sorted(Path(__file__).with_name("stories").glob("*.json"))
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("story", STORIES, ids=lambda path: path.stem)
+def test_a_saved_story_breaks_no_invariant(story):
+    report = report_of(f"scripts/simulate --network --replay {story.relative_to(PROJECT)}")
+    assert (report["actions"], report["violations"]) == (story.read_text().count('"action"'), 0)
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(900)
+def test_a_short_story_with_faults_breaks_no_invariant():
+    report = report_of("scripts/simulate --network --seeds 2 --steps 25 --only faults --jobs 1 --shrink 0")
+    assert report["violations"] == 0
+    assert report["actions"] >= 20
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(7200)
+def test_20_fresh_stories_break_no_invariant():
+    seed = secrets.randbelow(1_000_000_000)
+    report = report_of(f"scripts/simulate --network --seeds {seed}..{seed + 19}")
+    assert (report["seeds"], report["violations"]) == (20, 0)
+
+
+def outcome_of(steps, is_broken):
+    return Outcome(1, steps=list(steps), invariant=ONLY_ALLOWED if is_broken else "")
+
+
+def test_a_failure_shrinks_to_the_steps_that_cause_it():
+    causes = [{"number": number} for number in (3, 17, 38)]
+
+    def replay(steps, attempt):
+        return outcome_of(steps, attempt > 0 and all(cause in steps for cause in causes))
+
+    failure = investigate(outcome_of([{"number": number} for number in range(40)], True), replay=replay)
+    assert (failure.outcome.steps, failure.repeat_count) == (causes, 2)
+
+
+def test_a_failure_that_does_not_repeat_keeps_its_story():
+    outcome = outcome_of([{"number": 1}, {"number": 2}], True)
+    failure = investigate(outcome, replay=lambda steps, attempt: outcome_of(steps, False))
+    assert (failure.outcome, failure.repeat_count) == (outcome, 0)
+
+
+def test_a_marker_is_found_in_each_encoding():
+    marker = new_marker(Random(1))
+    note = f"A note about {marker}.".encode()
+    for content in (note, note.upper(), base64.b64encode(note), note.hex(), {"notes": [note]}):
+        assert markers_in(content) == {marker}
+
+
+def test_the_model_imports_nothing_from_the_product():
+    nodes = ast.walk(ast.parse(Path(model.__file__).read_bytes()))
+    imports = [ast.unparse(node) for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)]
+    assert [line for line in imports if "consilium" in line and "testkit.simulation" not in line] == []
+
+
+def test_the_manual_lists_everything_that_is_replaced():
+    page = (PROJECT / "docs" / "internals" / "simulation.md").read_text()
+    assert [name for name, replacement in REPLACED.items() if f"| {name} | {replacement} |" not in page] == []
