@@ -830,8 +830,9 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "message names a disk, free space on it or repair it, and start the node again.",
         ),
         "vault.unknown": _entry(
-            "The vault holds no envelope under this digest.",
-            "Check the digest, or ask another custodian of the record.",
+            "The record is missing: its custodian holds no envelope under this digest.",
+            "Ask another custodian. If none has the record, its author must send it again. The author's operator "
+            "lists such records with `consilium backup missing`.",
         ),
     },
     "Institutions and validators": {

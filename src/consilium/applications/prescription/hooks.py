@@ -14,9 +14,9 @@ from consilium.ledger.api import TRANSACTION_BYTES_MAX, StateReader, codec
 if TYPE_CHECKING:
     from consilium.database import CommittedOperation, DatabaseTransaction
 
-ISSUER_MOVES_MAX: Final = 16
+MOVES_AHEAD_MAX: Final = 16
 ISSUER_ADVICE: Final = (
-    "It is still valid, so do not prescribe it again. `consilium prescription list` shows its status, and `hold`, "
+    "It was issued, so do not prescribe it again. `consilium prescription list` shows its status, and `hold`, "
     "`cancel` and `issue --replaces` accept its id. `consilium prescription show` with the patient's slip restores it."
 )
 PHARMACY_ADVICE: Final = "Scan the patient's slip again, or run `consilium prescription show` with it."
@@ -40,10 +40,8 @@ def losses(
     for operation, slip in lost_slips.among(operations, saved_slips):
         if not _has_issuer_ended(state, slip):
             yield hooks.Loss(operation, "prescription", slip.reference, "issued here", ISSUER_ADVICE)
-    # A saved slip is found again by its secret, however far it has moved, but its next keys suffice here.
-    known_keys = {
-        slip.place(number) for slip in saved_slips for number in range(slip.seen + ISSUER_MOVES_MAX)
-    }
+    # A slip may have been saved before its last operations, so its next state keys count too.
+    known_keys = {slip.place(number) for slip in saved_slips for number in range(slip.seen + MOVES_AHEAD_MAX)}
     for operation in operations:
         if (body_type := _PHARMACY_BODIES.get(operation.name)) is not None:
             state_key = codec.decode(operation.body, body_type, TRANSACTION_BYTES_MAX).next
@@ -53,7 +51,7 @@ def losses(
 
 
 def _has_issuer_ended(state: StateReader, slip: LostSlip) -> bool:
-    entries = (contract.SLIPS.get(state, slip.place(number)) for number in range(1, ISSUER_MOVES_MAX))
+    entries = (contract.SLIPS.get(state, slip.place(number)) for number in range(1, MOVES_AHEAD_MAX))
     return any(
         entry and entry.key == slip.key and entry.state in ("cancelled", "replaced") for entry in entries
     )

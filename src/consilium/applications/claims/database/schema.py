@@ -181,3 +181,13 @@ def _add_queue_and_member_index(operations: object, transaction: DatabaseTransac
 @SCHEMA.migration
 def _give_rows_to_the_patients_of_their_claims(operations: object, transaction: DatabaseTransaction) -> None:
     import_module(f"{__package__}.tables").ClaimsTables(transaction).adopt_earlier_rows()
+
+
+SKIPPED_CONTROL_NUMBERS: Final = 1_000_000
+"""A partner rejects an X12 interchange as a duplicate if it has the control number of one that a restore has lost."""
+
+
+@SCHEMA.after_restore
+def _skip_control_numbers(transaction: DatabaseTransaction, _: bool) -> list[str]:
+    transaction.next_number("claims.x12", SKIPPED_CONTROL_NUMBERS)
+    return []

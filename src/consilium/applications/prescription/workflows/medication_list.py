@@ -79,7 +79,9 @@ async def of_slips(dispensing_point: DispensingPoint, doctor: bytes | None = Non
             if refusal.code != contract.UNKNOWN.code:
                 raise
             return slip.reference, None
-        return slip.reference, msgspec.structs.replace(summary, medicine=LOST_MEDICINE)
+        return slip.reference, msgspec.structs.replace(
+            summary, medicine=LOST_MEDICINE, last_day=f"{summary.last_day} at the latest"
+        )
 
     named_summaries = await in_parts(
         await dispensing_point.slips.all_slips(), lambda named_slip: refresh(*named_slip)
