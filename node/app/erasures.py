@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from consilium.appkit import plugins
 from consilium.contracts.erasure.erasure_types import ERASURES
-from consilium.contracts.erasure.retention_rules import retained_by
 from consilium.contracts.kernel import keys
 from consilium.contracts.records import records
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
 from consilium.database import Database
 from consilium.ingest import identity_erasure
+from consilium.node.app.retention_expiry import retention_ends
 from consilium.storage.chain import ChainStore
 
 
@@ -22,9 +22,11 @@ def apply_erasure(database: Database, chain: ChainStore, institution: bytes, pat
         Refused: `database.*`.
     """
     if (tombstones := ERASED_PATIENTS.get(chain.state, patient)) is not None:
-        retained_schemas = plugins.retained_schemas(
-            retained_by(chain.state, institution, patient), chain.tip.time_ms
+        ends_on_withdrawal = database.config is not None and database.config.database.erase_on_withdrawal
+        ends_by_rule = retention_ends(
+            chain.state, institution, patient, ends_on_withdrawal=ends_on_withdrawal
         )
+        retained_schemas = plugins.retained_schemas(ends_by_rule, chain.tip.time_ms)
         identity_erasure.apply_erasure(
             database, plugins.schemas(), institution, patient, tombstones, retained_schemas
         )

@@ -91,7 +91,13 @@ class Institution:
         self._retention = (
             None
             if resources.wallet is None
-            else RetentionExpiry(store, resources.wallet.identity, self._erase_from_database)
+            else RetentionExpiry(
+                store,
+                resources.wallet.identity,
+                self._erase_from_database,
+                self._has_key,
+                ends_on_withdrawal=config.database.erase_on_withdrawal,
+            )
         )
         self.custody = Custody(
             key=node_public_key,
@@ -262,6 +268,13 @@ class Institution:
             self.patients.erase(patient)
         if self.database is not None and self._wallet is not None:
             apply_erasure(self.database(), self._chain, self._wallet.identity, patient)
+
+    def _has_key(self, patient: bytes) -> bool:
+        """Return whether the institution's key store has a patient's own key."""
+        if self.database is None:
+            return False
+        database = self.database()
+        return database.keys.of_patient(database.patient_ref(patient)) is not None
 
     def _erase_copies(self, patient: bytes) -> None:
         """Erase the applications' copies of a patient's erased records."""

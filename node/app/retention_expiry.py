@@ -11,6 +11,7 @@ import structlog
 from consilium.contracts.erasure import retention_rules
 from consilium.contracts.kernel import keys
 from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
 from consilium.runtime.periodic import Failure, Tolerance, periodically, when_changed
 from consilium.runtime.retry import Retry
 from consilium.storage.chain import ChainStore
@@ -21,40 +22,81 @@ BACKOFF: Final = Retry(first_s=4.0, max_s=60.0)
 _log = structlog.get_logger("consilium.eraser")
 
 
+def retention_ends(
+    state: StateReader, institution: bytes, patient: bytes, *, ends_on_withdrawal: bool
+) -> dict[bytes, int]:
+    """Return when each of an institution's rules stops retaining an erased patient's data, by rule id.
+
+    With `ends_on_withdrawal`, a rule that the institution has withdrawn since the erasure ended at time 0.
+    """
+    ends_by_rule = retention_rules.retained_by(state, institution, patient)
+    if not ends_on_withdrawal:
+        return ends_by_rule
+    current_rules = {
+        retention_rules.rule_id(rule.application)
+        for rule in retention_rules.rules_in(state)
+        if rule.holder == institution
+    }
+    return {rule: end_ms if rule in current_rules else 0 for rule, end_ms in ends_by_rule.items()}
+
+
 class RetentionExpiry:
     """Calls `erase` for an erased patient whenever one of the institution's retention periods for them has ended.
 
-    The schedule comes from the ledger's state at each start, so `erase` must be idempotent.
+    The schedule comes from the ledger's state at each start, so `erase` must be idempotent. An earlier release kept the
+    key of a patient with retained rows, so `erase` is also called at the start if `has_key` is true for the patient.
     """
 
-    def __init__(self, chain: ChainStore, institution: bytes, erase: Callable[[bytes], object]) -> None:
+    def __init__(
+        self,
+        chain: ChainStore,
+        institution: bytes,
+        erase: Callable[[bytes], object],
+        has_key: Callable[[bytes], bool] = lambda patient: False,
+        *,
+        ends_on_withdrawal: bool = False,
+    ) -> None:
         self._chain = chain
         self._institution = institution
         self._erase = erase
+        self._has_key = has_key
+        self._ends_on_withdrawal = ends_on_withdrawal
         self._ends_by_patient: dict[bytes, list[int]] = {}
         self._watch_count = 0
-        self._is_loaded = False
+        self._loaded_rules: list[retention_rules.RetentionRule] | None = None
 
     def watch(self, patient: bytes) -> None:
         """Schedule an erasure for the end of each retention period that applies to an erased patient. This call
         blocks.
         """
-        if ends_by_rule := retention_rules.retained_by(self._chain.state, self._institution, patient):
+        if ends_by_rule := retention_ends(
+            self._chain.state, self._institution, patient, ends_on_withdrawal=self._ends_on_withdrawal
+        ):
             self._ends_by_patient[patient] = sorted(ends_by_rule.values())
             self._watch_count += 1
 
     def round(self) -> None:
         """Erase the data whose retention periods have ended. This call blocks, and errors from `erase` propagate."""
-        if not self._is_loaded and retention_rules.RULES.get(self._chain.state) is not None:
-            for _, key, _ in self._chain.state_rows():
-                if key[:1] == keys.ERASED_PATIENT:
-                    self.watch(key[1:])
-            self._is_loaded = True
+        if (stored_rules := retention_rules.RULES.get(self._chain.state)) is not None:
+            self._load([rule for rule in stored_rules.rules if rule.holder == self._institution])
         now_ms = self._chain.tip.time_ms
         for patient, end_times_ms in self._ends_by_patient.copy().items():
             if end_times_ms and end_times_ms[0] <= now_ms:
                 self._erase(patient)
                 end_times_ms[:] = [end_ms for end_ms in end_times_ms if end_ms > now_ms]
+
+    def _load(self, rules: list[retention_rules.RetentionRule]) -> None:
+        """Read the schedule from the state at the start, and again if a changed rule can affect it."""
+        if self._loaded_rules is None:
+            for _, key, _ in self._chain.state_rows():
+                if key[:1] == keys.ERASED_PATIENT:
+                    self.watch(key[1:])
+            for patient in filter(self._has_key, self._ends_by_patient.copy()):
+                self._ends_by_patient[patient].insert(0, 0)
+        elif self._ends_on_withdrawal and rules != self._loaded_rules:
+            for patient in self._ends_by_patient.copy():
+                self.watch(patient)
+        self._loaded_rules = rules
 
     async def run(self) -> None:
         """Erase expired data periodically until cancelled. A database error is logged, and the erasure is retried."""

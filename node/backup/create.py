@@ -19,7 +19,7 @@ from consilium.config.backup_status import keys_digest, read_status, update_stat
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config
-from consilium.database import Database
+from consilium.database import Database, retained_rows
 from consilium.database.journal import POSITION, journaled_versions
 from consilium.ledger.errors import Refused
 from consilium.node.backup import folders, journal, key_store, keys, stores, tables
@@ -79,6 +79,8 @@ def set_up(config: Config, database: Database, target: str, recovery_key: Path) 
             on_failure.pop_all()
             keys.save_backup_key(config.folder / config.backup.key_file, repository.keys)
             if not repository.backups():
+                retained_rows.move_all(database, plugins.schemas(), lambda _: None)
+                database.keys.confirm_store_keys()
                 update_status(
                     config.data_dir, newest="", newest_ms=0, verified="", verified_ms=0, damaged=(), keys=""
                 )
@@ -89,7 +91,28 @@ def set_up(config: Config, database: Database, target: str, recovery_key: Path) 
 def create_backup(
     config: Config, database: Database, node_stores: Stores, clock: Callable[[], int], progress: Progress
 ) -> dict[str, Any]:
-    """Take a backup of stores that may be in use, replace the key store's copy, and apply the retention period."""
+    """Take a backup of stores that may be in use, replace the key store's copy, and apply the retention period.
+
+    If an erasure is waiting for its retained rows to be backed up, destroy the patient's key afterwards, and take a
+    second backup to remove that key from the target.
+    """
+    schemas = plugins.schemas()
+    retained_rows.move_all(database, schemas, progress)
+    postponed_patients = database.keys.postponed_patients()
+    report = _take_backup(config, database, node_stores, clock, progress)
+    database.keys.confirm_store_keys()
+    if not postponed_patients:
+        return report
+    retained_rows.destroy_postponed(database, schemas, postponed_patients)
+    last_report = _take_backup(config, database, node_stores, clock, progress)
+    return last_report | {
+        name: report[name] + last_report[name] for name in ("items_written", "bytes_written", "expired")
+    }
+
+
+def _take_backup(
+    config: Config, database: Database, node_stores: Stores, clock: Callable[[], int], progress: Progress
+) -> dict[str, Any]:
     with backup_lock(config), open_repository(config) as repository:
         schemas = plugins.schemas()
         shipper = journal.Shipper(repository, database, schemas, clock)

@@ -22,7 +22,12 @@ from consilium.appkit import plugins
 from consilium.config.loader import Config
 from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema, journal
 from consilium.database.journal import CHANGES, POSITION
-from consilium.database.keys import CIPHERTEXT_VERSIONS, HEADER_BYTES, PATIENT_KEYS, Key, key_id_of
+from consilium.database.keys import (
+    PATIENT_KEYS,
+    Key,
+    is_ciphertext,
+    key_id_of,
+)
 from consilium.database.schema import ERASURES, PATIENT, WRITTEN_ROWS
 from consilium.ledger.errors import Refused
 from consilium.node.backup.key_store import KeyPart, journal_keys_name, load_keys
@@ -219,7 +224,7 @@ class Shipper:
             elif key := key_of(table_name, PatientRef(patient)):
                 items.append((True, False, key.encrypt(encode(change))))
             # A value may be encrypted under another key than its row. An id that names no key is ignored.
-            key_ids.update(key_id_of(value) for value in values.values() if _may_be_ciphertext(value))
+            key_ids.update(key_id_of(value) for value in values.values() if is_ciphertext(value))
         repository = self._repository
         if key_rows := self._key_rows(key_ids):
             sealed_keys = repository.seal({PATIENT_KEYS.name: key_rows})
@@ -257,10 +262,6 @@ class Shipper:
             transaction.execute(
                 POSITION.update().values(segment=segment_number, rounds=rounds, has_gap=False)
             )
-
-
-def _may_be_ciphertext(value: object) -> bool:
-    return isinstance(value, bytes) and len(value) > HEADER_BYTES and value[0] in CIPHERTEXT_VERSIONS
 
 
 def _has_key(table: sa.Table) -> list[sa.ColumnElement[bool]]:
@@ -468,8 +469,8 @@ def _repeat_erasures(
     for encrypted_account in erased_accounts:
         try:
             with database.read() as transaction:
-                patient_id = transaction.decrypt(encrypted_account)
-            database.erase(patient_id, stored_schemas)
+                entry = transaction.decrypt(encrypted_account)
+            database.repeat_erasure(entry, stored_schemas)
         except Refused as refusal:
             if refusal.code not in ("database.wallet_outdated", "database.erased", "database.damaged"):
                 raise

@@ -18,6 +18,7 @@ import sqlalchemy as sa
 from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema
 from consilium.database.keys import Key
 from consilium.database.schema import PATIENT, STORES
+from consilium.database.store_keys import store_of
 from consilium.ledger.errors import Refused
 from consilium.node.backup.packs import PackReader, PackWriter
 from consilium.node.backup.repository import Section, encode
@@ -131,12 +132,13 @@ def convert_row(table: sa.Table, values: Iterable[tuple[str, Any]]) -> dict[str,
 
 
 def key_of_rows(database: Database, table: sa.Table, patient: PatientRef) -> Key | None:
-    """Return the key for a patient's rows, or None if the patient has been erased since they were read."""
-    if (key := database.keys.of_patient(patient)) is not None:
+    """Return the key for a patient's rows in a table, or None if the patient has been erased since they were read."""
+    owner = database.keys.owner_in(store_of(table), patient)
+    if (key := database.keys.of_patient(owner)) is not None:
         return key
     with database.write() as transaction:  # An erasure destroys the key under this lock.
         row = transaction.execute(table.select().where(table.c[PATIENT] == patient).limit(1)).first()
-        return None if row is None else database.keys.require(patient)
+        return None if row is None else database.keys.require(owner)
 
 
 def _save_rows(writer: PackWriter, snapshot: DatabaseTransaction, table: sa.Table, version: int) -> None:
@@ -145,6 +147,8 @@ def _save_rows(writer: PackWriter, snapshot: DatabaseTransaction, table: sa.Tabl
         return key_of_rows(snapshot.database, table, patient)
 
     layout = encode((version, table.c.keys()))
+    if store_of(table):  # An earlier release saved the same row under the patient's own key.
+        layout += b"store key"
     key_positions = [table.c.keys().index(column.name) for column in table.primary_key]
     for page in snapshot.pages(table):
         for row in page:

@@ -106,7 +106,7 @@ def backup_state(config: Config, database: Database) -> dict[str, Any]:
         "verified": int(status.verified) if status.verified else None,
         "verified_ms": status.verified_ms or None,
         "damaged_objects": len(status.damaged),
-        "erasures_waiting": len(database.keys.destroyed()),
+        "erasures_waiting": database.keys.count_waiting_erasures(),
         "journal_recording": has_triggers,
         "changes_waiting": change_count,
         "backup_due": upgrade_warning(config),

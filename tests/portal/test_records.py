@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +13,10 @@ import pytest
 from playwright.async_api import expect
 
 from consilium import sdk
+from consilium.applications.accounts.database.schema import SCHEMA as ACCOUNTS
+from consilium.applications.accounts.database.tables import put_notes
 from consilium.client.operations.records.erasure_certificate import verify_certificate
+from consilium.database import open_database
 from tests.portal.records_fixtures import SCRIPT, chart, saved
 from tests.portal.visitor import PATIENCE_MS, Visitor
 
@@ -90,6 +96,25 @@ async def test_a_patient_reads_saves_and_erases_their_records(
     await expect(page.get_by_text("Influenza")).to_have_count(0, timeout=PATIENCE_MS)
 
 
+@asynccontextmanager
+async def retention_rules(institution: Any, *applications: str) -> AsyncIterator[None]:
+    """Declare retention rules, and withdraw them afterwards, because other tests share the network."""
+    try:
+        for application in applications:
+            await sdk.erasure.retain(institution, application, "legal-obligation", period_ms=86_400_000)
+        yield
+    finally:
+        for application in applications:
+            await sdk.erasure.retain(institution, application, "legal-obligation", period_ms=0)
+
+
+def add_payment_note(cluster: Any, patient: bytes) -> None:
+    with open_database(cluster.nodes[0].config(), cluster.institution(0)) as database:
+        database.prepare(ACCOUNTS)
+        with database.write() as transaction:
+            put_notes(transaction, {b"payment": "An invoice"}, patient)
+
+
 async def test_a_patient_downloads_a_video_keeps_a_record_and_erases_everything(
     one_node: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
@@ -114,9 +139,13 @@ async def test_a_patient_downloads_a_video_keeps_a_record_and_erases_everything(
     await page.get_by_role("button", name="Object: keep it").click()
     await page.get_by_role("dialog").get_by_role("button", name="Object: keep it").click()
     await page.get_by_text("Not erased: you objected.").wait_for()
-    await page.get_by_role("button", name="Erase everything …").click()
-    await page.get_by_label("I understand").check()
-    await page.get_by_role("button", name="Erase everything for ever").click()
-    await page.get_by_text("Erased: no one can open it any more").wait_for()
+    await asyncio.to_thread(add_payment_note, one_node, ada.identity)
+    async with retention_rules(ward, "accounts", "claims"):
+        await page.get_by_role("button", name="Erase everything …").click()
+        await page.get_by_label("I understand").check()
+        await page.get_by_role("button", name="Erase everything for ever").click()
+        await page.get_by_text("Erased, apart from what must be kept.").wait_for()
+    await page.get_by_text("keeps notes on payments until").wait_for()
+    await page.get_by_text("has kept no bills and insurance data").wait_for()
     await visitor.turn_to("records")
     await page.get_by_text("There is nothing here yet.").wait_for()

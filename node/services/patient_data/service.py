@@ -32,10 +32,12 @@ from consilium.contracts.access.consent import CONSENTS
 from consilium.contracts.access.disclosures import CONSULTATIONS, Consultation, consultation_problem
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.purposes import require_purpose
+from consilium.contracts.people import identity
 from consilium.contracts.people.representation import require_patient, require_writable
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger import codec
+from consilium.ledger.crypto import Digest
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.custody.local_reads.service import LocalReadService
@@ -114,7 +116,8 @@ class PatientDataService:
 
         For the part `conditions`, `selector` is the consent's id. For the part `research`, it is the transaction of a
         `disclosure.consult` operation, whose sender signs the request in place of the patient. The part
-        `reads` may have such a selector too.
+        `reads` may have such a selector too. A guardian may sign for the part `retained`, which says what the
+        institution's retention rules have kept.
 
         Raises Refused `readings.*`, `identity.*`, `database.*`, `sealing.*`, `accounting.*`, `access.window_closed`.
         """
@@ -126,6 +129,9 @@ class PatientDataService:
             asked_ms=signed.asked_ms,
             ephemeral=ephemeral,
         )
+        if part == "retained":
+            items = self._retained(patient, digest, signed)[after:]
+            return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), False)
         is_consulted = part == "research" or (part == "reads" and selector is not None)
         consultation = self._consultation(patient, selector, signed.key) if is_consulted else None
         signer = patient if consultation is None else consultation.reader
@@ -154,6 +160,17 @@ class PatientDataService:
                 proved_disclosures = self._disclosures(transaction, patient, after)
                 items, has_more = _page_of(map(codec.encode, proved_disclosures), DISCLOSURES_PER_PAGE_MAX)
         return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), has_more)
+
+    def _retained(self, patient: bytes, digest: Digest, signed: Signed) -> list[bytes]:
+        from consilium.node.services.patient_data import retained
+
+        state = self._state()
+        key_entry = identity.KEYS.get(state, signed.key)
+        signer = patient if key_entry is None else key_entry.identity
+        self._reads.require_signed(signer, signed.key, signed.asked_ms, digest, signed.signature)
+        retained.require_may_ask(state, signer, signed.key, patient, self._clock())
+        entries = retained.retained_data(self._database(), state, self._reads.institution, patient)
+        return [msgspec.json.encode(entry) for entry in entries]
 
     def _consultation(self, patient: bytes, transaction_id: bytes | None, key: bytes) -> Consultation:
         """Return the ledger's decision that this key may currently read the patient's accounting."""

@@ -296,6 +296,9 @@ class DatabaseSection(Section, frozen=True):
     password_file: Annotated[
         str, Meta(max_length=1_024, description="The file with the database user's password; mode 0600.")
     ] = ""
+    erase_on_withdrawal: Annotated[
+        bool, Meta(description="Whether withdrawing a retention rule also erases the data that it has kept.")
+    ] = False
 
 
 class BackupSection(Section, frozen=True):

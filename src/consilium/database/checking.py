@@ -10,7 +10,6 @@ from typing import Any, Final, Literal, NamedTuple
 
 import sqlalchemy as sa
 
-from consilium.client.crypto import boxes
 from consilium.config.loader import Config
 from consilium.database import keys, versions
 from consilium.database.backends import Backend, SqliteBackend
@@ -22,7 +21,6 @@ from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
 
 PROBE_BYTES: Final = 64 * 1024
-CIPHERTEXT_BYTES_MIN: Final = keys.HEADER_BYTES + boxes.CIPHER_NONCE_BYTES + boxes.CIPHER_OVERHEAD_BYTES
 FAULTS_MAX: Final = 20
 
 _State = Literal["is valid", "is plain", "is erased", "is corrupt", "has no key"]
@@ -145,7 +143,7 @@ def _check_table(transaction: DatabaseTransaction, table: sa.Table) -> tuple[int
 
 
 def _state_of(transaction: DatabaseTransaction, table: sa.Table, row: sa.Row[Any], value: bytes) -> _State:
-    if len(value) < CIPHERTEXT_BYTES_MIN or value[0] not in keys.CIPHERTEXT_VERSIONS:
+    if not keys.is_ciphertext(value):
         return "is plain"
     try:
         transaction.decrypt(value)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from importlib import import_module
@@ -15,10 +15,11 @@ import sqlalchemy as sa
 
 from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
-from consilium.database import direct, legacy, versions
+from consilium.database import direct, legacy, retained_rows, versions
 from consilium.database.backends import LOCK_TIMEOUT_S, Backend
 from consilium.database.keys import KeyStore, PatientRef
 from consilium.database.schema import ERASURES, IDENTITY, PATIENT, RETIRED_KEYS, WRITTEN_ROWS, StoreSchema
+from consilium.database.store_keys import store_of
 from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
 from consilium.runtime import held_locks
@@ -26,6 +27,7 @@ from consilium.runtime.batching import Batcher
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import Bulkhead
 
+ACCOUNT_BYTES: Final = 16
 CALL_TIMEOUT_S: Final = 30.0
 GROUPED_CALLS_MAX: Final = 128
 """The number of grouped calls in one transaction, which bounds how long other writers wait."""
@@ -254,31 +256,48 @@ class Database:
     def erase(
         self, patient: bytes, schemas: Iterable[StoreSchema], retained: Collection[StoreSchema] = ()
     ) -> int:
-        """Delete a patient's rows in the stores, and destroy their key. Return the number of rows. It is idempotent.
+        """Delete a patient's rows in the stores, and destroy their keys. Return the number of rows. It is idempotent.
 
         Pass all stores (`appkit.plugins.schemas`), because any remaining row of the patient becomes unreadable.
-        The stores in `retained` keep their rows. If they have any, the key remains too.
+        The applications' stores in `retained` keep their rows and their store keys. If the backups have those rows only
+        under the patient's own key, the next backup destroys that key (`database.retained_rows`).
 
         Raises:
-            Refused: `database.locked` if a reader keeps the key or readable rows in the write-ahead log.
+            Refused: `database.locked` if a reader keeps a key or readable rows in the write-ahead log.
         """
         stores, patient_ref = list(schemas), self.patient_ref(patient)
         for schema in stores:
             self.prepare(schema)
         with self.write() as transaction:
             deleted_count = _delete_rows(transaction, patient, stores, retained)
+            kept_owners = retained_rows.keys_to_keep(transaction, patient_ref, retained)
         # The rows are gone before the key is, so a crash leaves no unreadable row. The lock keeps out new ones.
         with self.write() as transaction:
             deleted_count += _delete_rows(transaction, patient, stores, retained)
-            keeps_key = any(_has_rows(transaction, table, patient_ref) for table in _patient_tables(retained))
-            if not keeps_key:
-                self.keys.destroy(patient_ref)
+            store_owners = [self.keys.owner_in(schema.name, patient_ref) for schema in retained]
+            self.keys.destroy(patient_ref, [*kept_owners, *store_owners])
         self.destroy_retired_keys()
-        if not keeps_key:
+        if not kept_owners:
             self.backend.scrub(DATA_SCRUB_TIMEOUT_S)
-        elif not self.backend.scrub(LOCK_TIMEOUT_S):  # The key can decrypt the deleted rows in the log.
+        elif not self.backend.scrub(LOCK_TIMEOUT_S):  # A remaining key may decrypt deleted rows in the log.
             raise Refused("database.locked", f"{self.backend.name}: a reader prevents the rows' destruction")
         return deleted_count
+
+    def repeat_erasure(self, entry: bytes, schemas: Sequence[StoreSchema]) -> None:
+        """Repeat an erasure during a restore. `entry` is the decrypted `account` of its row in ERASURES.
+
+        If the erasure retained some stores, the patient's keys remain until the node repeats it from the ledger,
+        because later segments of the journal may bring the store keys of the retained rows.
+        """
+        patient, names = entry[:ACCOUNT_BYTES], entry[ACCOUNT_BYTES:].decode().split()
+        if not names:
+            self.erase(patient, schemas)
+            return
+        with self.write() as transaction:
+            _delete_rows(
+                transaction, patient, list(schemas), [schema for schema in schemas if schema.name in names]
+            )
+        self.destroy_retired_keys()
 
     def destroy_retired_keys(self) -> None:
         """Destroy the keys that committed transactions have retired. Call it outside a transaction."""
@@ -322,15 +341,16 @@ def _delete_rows(
     database = transaction.database
     patient_ref = database.patient_ref(patient)
     transaction.counts_rows = False  # A restore repeats an erasure, so it loses none of these changes.
-    if (
-        not retained
-    ):  # This row would make a restore erase all stores. The node repeats the others from the ledger.
-        row = {"mark": database.lookup("erasure", patient), "account": transaction.encrypt(None, patient)}
-        transaction.insert_new(ERASURES, row)
+    names = sorted(schema.name for schema in retained)
+    row = {
+        "mark": database.lookup("erasure", patient, *names),
+        "account": transaction.encrypt(None, patient + " ".join(names).encode()),
+    }
+    transaction.insert_new(ERASURES, row)
     for schema in schemas:
         for hook in () if schema in retained else schema.erasure_hooks:
             hook(transaction, patient)
-    retained_tables = [table for table in _patient_tables(retained) if table.info["retainable"]]
+    retained_tables = [table for table in _patient_tables(retained) if store_of(table)]
     tables = [table for table in _patient_tables(schemas) if table not in retained_tables]
     return sum(
         transaction.execute(table.delete().where(table.c[PATIENT] == patient_ref)).rowcount
@@ -340,8 +360,3 @@ def _delete_rows(
 
 def _patient_tables(schemas: Iterable[StoreSchema]) -> list[sa.Table]:
     return [table for schema in schemas for table in schema.tables if PATIENT in table.c]
-
-
-def _has_rows(transaction: DatabaseTransaction, table: sa.Table, patient: PatientRef) -> bool:
-    query = sa.select(table.c[PATIENT]).where(table.c[PATIENT] == patient).limit(1)
-    return transaction.execute(query).first() is not None

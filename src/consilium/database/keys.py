@@ -1,7 +1,8 @@
-"""The key store: one key for each patient, wrapped by the institution's database key.
+"""The key store: each patient's own key and store keys, wrapped by the institution's database key.
 
 It is a separate SQLite file or PostgreSQL schema, so that a copy of the data does not contain the keys. A new key is
-committed before any value that it encrypts. The institution's wallet wraps the database key.
+committed before any value that it encrypts. The institution's wallet wraps the database key. A store key encrypts a
+patient's retainable rows in one application's store (`database.store_keys`).
 
 After the institution has replaced its keys, new values are encrypted under a key that is derived from the stored key
 and the wallet's newest generation. A copy of the earlier wallet and key store cannot derive it, and destroying the
@@ -12,8 +13,8 @@ from __future__ import annotations
 
 import hmac
 import secrets
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, NamedTuple, NewType
+from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import Any, Final, NamedTuple, NewType, TypeGuard
 
 import sqlalchemy as sa
 
@@ -28,6 +29,8 @@ from consilium.ledger.errors import Refused
 PatientRef = NewType("PatientRef", bytes)
 """A keyed hash of a patient's id, which identifies their rows and their key."""
 
+NO_OWNER: Final = PatientRef(b"")
+
 KEY_STORE_VERSION: Final = 1
 CIPHERTEXT_VERSION: Final = 1
 GENERATION_VERSION: Final = 2
@@ -39,7 +42,10 @@ CIPHERTEXT_VERSIONS: Final = (CIPHERTEXT_VERSION, GENERATION_VERSION)
 KEY_ID_BYTES: Final = 16
 HASH_BYTES: Final = 16
 HEADER_BYTES: Final = 1 + KEY_ID_BYTES
+CIPHERTEXT_BYTES_MIN: Final = HEADER_BYTES + boxes.CIPHER_NONCE_BYTES + boxes.CIPHER_OVERHEAD_BYTES
 INSTITUTION_KEY_ID: Final = bytes(KEY_ID_BYTES)
+STORE_SUFFIX_BYTES: Final = 9
+"""The owner of a store key is the patient's reference, followed by this many bytes of a keyed hash of the store."""
 
 METADATA: Final = sa.MetaData()
 DATABASE_KEY: Final = sa.Table(
@@ -60,9 +66,18 @@ PATIENT_KEYS: Final = sa.Table(
 DESTROYED_KEYS: Final = sa.Table(
     "destroyed_keys", METADATA, sa.Column("id", sa.LargeBinary, primary_key=True)
 )
-"""The ids of the destroyed keys that a backup of the key store may still contain."""
+"""The ids of the destroyed keys that a backup of the key store may still contain.
 
-_SELECT: Final = sa.select(PATIENT_KEYS.c.id, PATIENT_KEYS.c.wrapped)
+One of the following bytes after an id changes the meaning of its row. No backup includes this table.
+"""
+_SAME_ERASURE: Final = b"s"
+"""The key was destroyed together with another one, whose row counts the erasure."""
+_POSTPONED: Final = b"p"
+"""The key still exists, because the backups have retained rows only under this key."""
+_STORE_KEYS_BACKED_UP: Final = INSTITUTION_KEY_ID + b"b"
+"""This row records that the newest backup, if there is one, has all retainable rows under store keys."""
+
+_SELECT: Final = PATIENT_KEYS.select()
 _BY_PATIENT: Final = _SELECT.where(PATIENT_KEYS.c.patient == sa.bindparam("value"))
 _BY_ID: Final = _SELECT.where(PATIENT_KEYS.c.id == sa.bindparam("value"))
 _BY_PATIENTS: Final = PATIENT_KEYS.select().where(
@@ -76,6 +91,7 @@ class Key(NamedTuple):
     id: bytes
     secret: bytes
     generations: Callable[[], Generations] = Generations
+    owner: PatientRef = NO_OWNER
 
     def __repr__(self) -> str:
         return f"Key({self.id.hex()})"
@@ -105,6 +121,16 @@ class Key(NamedTuple):
 
     def _secret_in(self, seed: bytes) -> bytes:
         return hmac.digest(database_secret(seed), self.secret, "sha256")
+
+
+def is_ciphertext(value: object) -> TypeGuard[bytes]:
+    """Return whether a value has the form of an encrypted value."""
+    return type(value) is bytes and len(value) >= CIPHERTEXT_BYTES_MIN and value[0] in CIPHERTEXT_VERSIONS
+
+
+def patient_of(owner: bytes) -> PatientRef:
+    """Return the patient of a store key's owner. Any other owner is returned unchanged."""
+    return PatientRef(owner[:HASH_BYTES] if len(owner) == HASH_BYTES + STORE_SUFFIX_BYTES else owner)
 
 
 def key_id_of(ciphertext: bytes) -> bytes:
@@ -163,12 +189,22 @@ class KeyStore:
         """The key for values that belong to no patient."""
         self._lookup_mac = hmac.new(_derive(database_key, "lookup"), digestmod="sha256")
         self._wrapping_key = _derive(database_key, "patient keys")
+        self._suffix_by_store: dict[str, bytes] = {}
 
     def lookup(self, purpose: str, *parts: bytes | str | int) -> bytes:
         """Return a 16-byte keyed hash (HMAC-SHA-256) of the parts, which differs for each purpose."""
         mac = self._lookup_mac.copy()  # Unlike `hmac.digest`, this keeps the GIL, which is slow to get back.
         mac.update(codec.encode((purpose, *parts)))
         return mac.digest()[:HASH_BYTES]
+
+    def owner_in(self, store: str | None, owner: bytes) -> PatientRef:
+        """Return the owner of a patient's key for a store, or of their own key if `store` is None."""
+        patient = patient_of(owner)
+        if store is None or len(patient) != HASH_BYTES:  # No erasure finds an owner of another length.
+            return patient
+        if (suffix := self._suffix_by_store.get(store)) is None:
+            suffix = self._suffix_by_store[store] = self.lookup("store key", store)[:STORE_SUFFIX_BYTES]
+        return PatientRef(patient + suffix)
 
     def of_patient(self, patient: PatientRef) -> Key | None:
         """Return a patient's key, or None if they have none."""
@@ -204,27 +240,75 @@ class KeyStore:
             with self.backend.transaction(write=True) as connection:
                 connection.execute(self.backend.insert(PATIENT_KEYS).on_conflict_do_nothing(), rows)
 
-    def destroy(self, patient: PatientRef) -> None:
-        """Destroy a patient's key. Raises Refused `database.locked` if a reader keeps it in the write-ahead log."""
+    def destroy(self, patient: PatientRef, kept: Collection[PatientRef] = ()) -> None:
+        """Destroy a patient's own key and their store keys, except those whose owners are in `kept`.
+
+        Raises Refused `database.locked` if a reader keeps a key in the write-ahead log.
+        """
+        owner = PATIENT_KEYS.c.patient
+        query = _SELECT.where(owner.between(patient, patient + b"\xff" * STORE_SUFFIX_BYTES)).order_by(owner)
         with self.backend.transaction(write=True) as connection:
-            key_id = sa.select(PATIENT_KEYS.c.id).where(PATIENT_KEYS.c.patient == patient)
-            connection.execute(DESTROYED_KEYS.insert().from_select(["id"], key_id))
-            connection.execute(PATIENT_KEYS.delete().where(PATIENT_KEYS.c.patient == patient))
+            rows = [row for row in connection.execute(query) if patient_of(row.patient) == patient]
+            is_counted = patient in kept  # `postpone` has counted this erasure.
+            for row in (row for row in rows if row.patient not in kept):
+                connection.execute(DESTROYED_KEYS.delete().where(DESTROYED_KEYS.c.id == row.id + _POSTPONED))
+                connection.execute(
+                    DESTROYED_KEYS.insert(), {"id": row.id + (_SAME_ERASURE if is_counted else b"")}
+                )
+                connection.execute(PATIENT_KEYS.delete().where(owner == row.patient))
+                is_counted = True
         if not self.backend.scrub(LOCK_TIMEOUT_S):
             raise Refused("database.locked", f"{self.backend.name}: a reader prevents the key's destruction")
 
     def destroyed(self) -> set[bytes]:
         """Return the ids of the keys that have been destroyed since the key store's backup was last replaced."""
-        with self.backend.connection() as connection:
-            return set(connection.execute(DESTROYED_KEYS.select()).scalars())
+        return self._listed_ids(b"", _SAME_ERASURE)
+
+    def count_waiting_erasures(self) -> int:
+        """Return the number of erasures that the backups do not reflect yet."""
+        return len(self._listed_ids(b"", _POSTPONED))
 
     def forget_destroyed(self, key_ids: Iterable[bytes]) -> None:
         """Record that no backup contains these keys any more."""
-        if rows := [{"key_id": key_id} for key_id in key_ids]:
+        if rows := [{"key_id": key_id + suffix} for key_id in key_ids for suffix in (b"", _SAME_ERASURE)]:
             with self.backend.transaction(write=True) as connection:
                 connection.execute(
                     DESTROYED_KEYS.delete().where(DESTROYED_KEYS.c.id == sa.bindparam("key_id")), rows
                 )
+
+    def postpone(self, key: Key) -> None:
+        """Record that the next backup must destroy a key."""
+        self._add_entry(key.id + _POSTPONED)
+
+    def is_postponed(self, key: Key) -> bool:
+        """Return whether the next backup must destroy a key."""
+        return self._has_entry(key.id + _POSTPONED)
+
+    def postponed_patients(self) -> list[PatientRef]:
+        """Return the patients whose keys the next backup must destroy."""
+        return [key.owner for key in map(self.by_id, self._listed_ids(_POSTPONED)) if key is not None]
+
+    def confirm_store_keys(self) -> None:
+        """Record that the newest backup, if there is one, has all retainable rows under store keys."""
+        self._add_entry(_STORE_KEYS_BACKED_UP)
+
+    def are_store_keys_confirmed(self) -> bool:
+        """Return whether `confirm_store_keys` was called since the database was created or restored."""
+        return self._has_entry(_STORE_KEYS_BACKED_UP)
+
+    def _listed_ids(self, *suffixes: bytes) -> set[bytes]:
+        with self.backend.connection() as connection:
+            entries = connection.execute(DESTROYED_KEYS.select()).scalars()
+            return {entry[:KEY_ID_BYTES] for entry in entries if entry[KEY_ID_BYTES:] in suffixes}
+
+    def _add_entry(self, entry: bytes) -> None:
+        with self.backend.transaction(write=True) as connection:
+            connection.execute(self.backend.insert(DESTROYED_KEYS).on_conflict_do_nothing(), {"id": entry})
+
+    def _has_entry(self, entry: bytes) -> bool:
+        with self.backend.connection() as connection:
+            query = DESTROYED_KEYS.select().where(DESTROYED_KEYS.c.id == entry)
+            return connection.execute(query).first() is not None
 
     def _find(self, statement: sa.Executable, lookup_value: bytes) -> Key | None:
         with self.backend.connection() as connection:
@@ -233,7 +317,7 @@ class KeyStore:
 
     def _unwrap(self, row: sa.Row[Any]) -> Key:
         try:
-            return Key(row.id, boxes.unlock(self._wrapping_key, row.wrapped), self._generations)
+            return Key(row.id, boxes.unlock(self._wrapping_key, row.wrapped), self._generations, row.patient)
         except Refused:
             raise Refused("database.damaged", f"{self.backend.name}: a patient's key is corrupt") from None
 

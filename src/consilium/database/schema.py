@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -72,6 +73,8 @@ class StoreSchema:
         self.name = name
         self.legacy = legacy
         self.after = after
+        self.is_built_in = _is_declared_by_core()
+        """Whether the store belongs to no application, so that no retention rule can keep it."""
         self.metadata = sa.MetaData()
         self.migrations: list[Migration] = []
         self.erasure_hooks: list[ErasureHook] = []
@@ -124,6 +127,7 @@ class StoreSchema:
             journaled=journaled,
             backed_up=backed_up,
             retainable=retainable,
+            store_key=self.name if retainable and not self.is_built_in else None,
             cache=cache,
             short_lived=short_lived,
             unowned=unowned,
@@ -164,6 +168,19 @@ class StoreSchema:
         """
         self.restore_hooks.append(hook)
         return hook
+
+
+def _is_declared_by_core() -> bool:
+    """Return whether the module that is calling `StoreSchema` is part of Consilium, and not of an application."""
+    frame = inspect.currentframe()
+    while (
+        frame is not None
+        and frame.f_globals.get("__name__") == __name__
+        and frame.f_code.co_name != "<module>"
+    ):
+        frame = frame.f_back
+    module_name = "" if frame is None else str(frame.f_globals.get("__name__"))
+    return module_name.startswith("consilium.") and not module_name.startswith("consilium.applications.")
 
 
 def _has_journal_key(table: sa.Table) -> bool:
@@ -221,7 +238,10 @@ ERASURES: Final = CORE.table(
         until="the database is deleted",
     ),
 )
-"""The encrypted ids of the erased accounts. A restore repeats each erasure when it reaches its row in the journal."""
+"""The encrypted ids of the erased accounts, each followed by the names of the stores that a retention rule kept.
+
+A restore repeats each erasure when it reaches its row in the journal.
+"""
 RETIRED_KEYS: Final = CORE.table(
     "retired_keys",
     sa.Column("owner", sa.LargeBinary, primary_key=True),

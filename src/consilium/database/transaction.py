@@ -12,8 +12,9 @@ import msgspec
 import sqlalchemy as sa
 
 from consilium.database import direct
-from consilium.database.keys import Key, PatientRef, key_id_of
+from consilium.database.keys import HASH_BYTES, Key, PatientRef, key_id_of, patient_of
 from consilium.database.schema import COUNTERS, PATIENT, RETIRED_KEYS
+from consilium.database.store_keys import store_of, with_store_keys
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
@@ -41,12 +42,19 @@ class DatabaseTransaction:
         self.scrubs_log = False
         """Set this after deleting personal data that the institution's key encrypts, so that no copy remains."""
         self._keys: dict[tuple[str, bytes], Key] = {}
+        self._announced_patients: Sequence[PatientRef] = ()
         self._written_rows: Counter[str] = Counter()
 
     def execute(self, statement: sa.Executable, values: Values | None = None) -> sa.CursorResult[Any]:
         """Execute a SQLAlchemy Core statement, once for each mapping of a list."""
         if statement.is_dml and not self.is_write:
             raise RuntimeError("a read transaction cannot change the database")
+        if (
+            isinstance(statement, sa.Insert | sa.Update)
+            and isinstance(statement.table, sa.Table)
+            and (store := store_of(statement.table))
+        ):
+            statement, values = with_store_keys(self, store, statement, values)
         result = direct.execute(self.connection, statement, values)
         if isinstance(statement, sa.UpdateBase) and isinstance(table := statement.table, sa.Table):
             is_lost_on_restore = (
@@ -114,14 +122,30 @@ class DatabaseTransaction:
         return last_number - count + 1
 
     def load_keys(self, patients: Sequence[PatientRef]) -> None:
-        """Read up to CACHED_KEYS_MAX / 2 patients' keys with one query, instead of one query at each first use."""
-        if len(self._keys) + 2 * len(patients) > CACHED_KEYS_MAX:
+        """Read up to CACHED_KEYS_MAX / 4 patients' keys with one query, instead of one query at each first use.
+
+        The first use of a store key reads that store's keys of the same patients, with one more query.
+        """
+        if len(self._keys) + 4 * len(patients) > CACHED_KEYS_MAX:
             self._keys.clear()
-        uncached_patients = [patient for patient in patients if ("patient", patient) not in self._keys]
-        for patient, key in (
-            self.database.keys.of_patients(uncached_patients).items() if uncached_patients else ()
-        ):
-            self._keys["patient", patient] = self._keys["id", key.id] = key
+        self._announced_patients = patients
+        self._load(patients)
+
+    def require_keys(self, owners: Sequence[PatientRef]) -> None:
+        """Read the owners' keys, and create the missing ones in one transaction of the key store."""
+        for start in range(0, len(owners), STREAM_PAGE_ROWS):
+            batch = owners[start : start + STREAM_PAGE_ROWS]
+            self._load(batch)
+            if new_owners := [owner for owner in batch if ("patient", owner) not in self._keys]:
+                self.database.keys.create(new_owners)
+                self._load(new_owners)
+
+    def find_key(self, key_id: bytes) -> Key | None:
+        """Return the key with an id, or None if it has been destroyed."""
+        key = self._keys.get(("id", key_id))
+        if key is None and (key := self.database.keys.by_id(key_id)) is not None:
+            self._cache(key)
+        return key
 
     def retire_key(self, owner: PatientRef) -> None:
         """Schedule the destruction of a key that a store created for a patient without an account.
@@ -131,20 +155,20 @@ class DatabaseTransaction:
         self.insert_new(RETIRED_KEYS, {"owner": owner})
 
     def encrypt(self, patient: PatientRef | None, plaintext: bytes) -> bytes:
-        """Encrypt bytes under a patient's key, which is created if necessary, or under the institution's for None."""
+        """Encrypt bytes under a patient's key, which is created if necessary, or under the institution's for None.
+
+        When an application writes the result to a retainable table, `execute` moves it to the patient's store key.
+        """
         keys = self.database.keys
         if patient is None:
             return keys.institution_key.encrypt(plaintext)
-        key = self._keys.get(("patient", patient)) or self._cache(keys.require(patient), patient)
+        key = self._keys.get(("patient", patient)) or self._cache(keys.require(patient))
         return key.encrypt(plaintext)
 
     def decrypt(self, ciphertext: bytes) -> bytes:
         """Decrypt the result of `encrypt`. Raises Refused `database.erased` or `database.damaged`."""
-        key_id = key_id_of(ciphertext)
-        if (key := self._keys.get(("id", key_id))) is None:
-            if (key := self.database.keys.by_id(key_id)) is None:
-                raise Refused("database.erased")
-            self._cache(key)
+        if (key := self.find_key(key_id_of(ciphertext))) is None:
+            raise Refused("database.erased")
         return key.decrypt(ciphertext)
 
     def pack(self, patient: PatientRef | None, value: object) -> bytes:
@@ -173,13 +197,21 @@ class DatabaseTransaction:
             raise
         direct.control(self.connection, "RELEASE SAVEPOINT nested")
 
-    def _cache(self, key: Key, patient: PatientRef | None = None) -> Key:
+    def _cache(self, key: Key) -> Key:
         if len(self._keys) >= CACHED_KEYS_MAX:
             self._keys.clear()
         self._keys["id", key.id] = key
-        if patient is not None:
-            self._keys["patient", patient] = key
+        if key.owner:
+            self._keys["patient", key.owner] = key
+        if self._announced_patients and patient_of(key.owner) != key.owner:
+            patients, self._announced_patients = self._announced_patients, ()
+            self._load([PatientRef(patient + key.owner[HASH_BYTES:]) for patient in patients if patient])
         return key
+
+    def _load(self, owners: Sequence[PatientRef]) -> None:
+        if uncached_owners := [owner for owner in owners if ("patient", owner) not in self._keys]:
+            for owner, key in self.database.keys.of_patients(uncached_owners).items():
+                self._keys["patient", owner] = self._keys["id", key.id] = key
 
 
 @lru_cache(CACHED_INSERTS_MAX)

@@ -251,6 +251,14 @@ async def read_log(hospital, actor, patient):
     return await sdk.disclosures.consult(actor.session, patient.identity) is not None
 
 
+@attempt("Ask what retention rules have kept")
+async def ask_what_was_kept(hospital, actor, patient):
+    answers = await sdk.patient_data.retained_data_of(actor.session, patient.identity)
+    for refusal in answers.errors.values():
+        raise refusal
+    return bool(answers.items)
+
+
 @attempt("Record a diagnosis")
 async def write(hospital, actor, patient):
     diagnosis = condition(ASTHMA, subject=subject(patient), note=[{"text": new_id().hex()}])

@@ -52,6 +52,16 @@ export interface StaffRead {
   is_automated: boolean;
 }
 
+/** An institution's answer on whether one of its retention rules has kept any data of an erased patient. */
+export interface RetainedData {
+  institution: string;
+  application: string;
+  /** The id under which the erasure lists the rule among its holds. */
+  rule: string;
+  until_ms: number;
+  has_data: boolean;
+}
+
 interface Member {
   institution: string;
   node: { call<T = { sealed: string; more: boolean }>(method: string, params: object): Promise<T> };
@@ -80,6 +90,20 @@ export const staffReads = (asker: Asker, patient: string, consultation?: string)
 
 const isStaffRead = ({ reader, time_ms: timeMs, role, role_title: title, purpose, source }: StaffRead): boolean =>
   isLookup({ institution: reader, time_ms: timeMs }) && [role, title, purpose, source].every((text) => typeof text === "string");
+
+/** Returns what each member's retention rules have kept about an erased patient. Only the patient and guardians get answers. */
+export const retainedData = (asker: Asker, patient: string): Promise<RetainedData[]> =>
+  collect(asker, "applications", async (member) => {
+    const fetchEntries = () => fetchItems(asker.session, member, "retained", {}, patient);
+    // The member's node may not have the block with the erasure yet.
+    const items = await fetchEntries().catch((error) => (error.code === "erasure.unknown" ? pause(CATCH_UP_MS).then(fetchEntries) : Promise.reject(error)));
+    const entries: RetainedData[] = items.map((raw) => JSON.parse(itemOf(raw, member.institution)));
+    if (!entries.every(isRetainedData)) throw new Refused("codec.malformed", "the list of retained data is malformed");
+    return entries;
+  });
+
+const isRetainedData = ({ application, rule, until_ms: untilMs, has_data: hasData }: RetainedData): boolean =>
+  isLookup({ institution: rule, time_ms: untilMs }) && typeof application === "string" && typeof hasData === "boolean";
 
 /** Returns every member's copy of a consent's encrypted conditions. The caller must check their digest. */
 export const sealedConditions = (session: Session, consent: string): Promise<Uint8Array[]> =>

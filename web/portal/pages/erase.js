@@ -6,6 +6,7 @@ import { generalOf } from "../../client/consents.js";
 import { coversNewerRecords, erase, erasureCertificate, erasures } from "../../client/erasure.js";
 import { staticContext } from "../chart/context.ts";
 import { entryLine } from "../chart/entry.ts";
+import { retainedData } from "../export/members.ts";
 import { about, day, t } from "../parts/language.js";
 import { linkedAccountsWarning } from "../parts/linked-accounts.ts";
 import { verified, when } from "../parts/marks.js";
@@ -18,6 +19,7 @@ import { walletSource } from "../records/wallet-source.ts";
 import { save } from "./records-saving.js";
 
 const REASONS = ["consent-withdrawn", "recorded-in-error", "no-longer-needed", "objected", "unlawful"];
+const NAMED_APPLICATIONS = ["accounts", "claims", "datasets", "devices", "messages", "prescription", "questions", "trials", "vaccination"];
 
 class ErasePage extends Page {
   static properties = { problem: { state: true } };
@@ -30,6 +32,10 @@ class ErasePage extends Page {
     this.past = [];
     /** The requesters who are guardians. Several parties can contest their erasures. @type {Set<string>} */
     this.guardians = new Set();
+    /** The institutions' answers on what their retention rules have kept. @type {import("../export/members.ts").RetainedData[]} */
+    this.retained = [];
+    /** The ids of the legal holds. The other entries of an erasure's list are retention rules. @type {Set<string>} */
+    this.holds = new Set();
     /** The record that the address names. @type {import("../chart/context.ts").PortalEntry | undefined} */
     this.entry = undefined;
   }
@@ -42,6 +48,11 @@ class ErasePage extends Page {
     for (const erasure of this.past.filter(({ outcome }) => outcome === "pending")) {
       erasure.isOutdated = await coversNewerRecords(this.session, erasure);
     }
+    const keptIds = [...new Set(this.past.flatMap(({ kept }) => kept.map(({ hold }) => hold)))];
+    const holds = await Promise.all(keptIds.map((id) => this.session.state("hold", id)));
+    this.holds = new Set(keptIds.filter((_, index) => holds[index]));
+    // If an institution does not answer, the page says so beside its rule, so the error needs no message of its own.
+    if (this.holds.size < keptIds.length) this.retained = await retainedData({ session: this.session, omit: () => {} }, this.patient);
     if (!this.path[0]) return;
     const source = walletSource(this);
     await source.whenLoaded();
@@ -112,12 +123,21 @@ class ErasePage extends Page {
     return html`<h3>${scope}, ${when(one.requested_ms)}</h3>
       <p>${t(`erase.outcome.${outcome}`, { date: day(one.due_ms) })}</p>
       ${one.requested_by === this.session.identity ? nothing : html`<p>${t("erase.past.by")} ${this.#name(one.requested_by)}</p>`}
-      ${one.kept.map((kept) => html`<p>${this.#name(kept.holder)} ${t("erase.kept", { date: day(kept.not_after) })} ${t(`erase.kept.${kept.basis}`)}</p>`)}
+      ${one.kept.map((kept) => html`<p>${this.#name(kept.holder)} ${this.#describeKept(kept)}</p>`)}
       ${listed("erase.attested", one.attested)}${listed("erase.missing", missing)}
       ${one.outcome === "pending" ? html`<div class="buttons"><button class="second" @click=${() => this.#contest(one)}>${t("erase.contest")}</button>
         ${outcome === "due" ? html`<button class="danger" @click=${() => this.#carryOut(one)}>${t("erase.now")}</button>` : nothing}</div>` : nothing}
       ${verified(one.timeMs)}
       <button class="quiet" @click=${() => this.#certificate(one.erasure)}>${t("erase.certificate")}</button>`;
+  }
+
+  // The ledger lists every retention rule for every patient, so only the institution can say whether it had any data.
+  #describeKept(kept) {
+    const basis = t(`erase.kept.${kept.basis}`);
+    const answer = this.retained.find(({ institution, rule }) => institution === kept.holder && rule === kept.hold);
+    if (!answer) return `${t(this.holds.has(kept.hold) ? "erase.kept" : "erase.retained.unknown", { date: day(kept.not_after) })} ${basis}`;
+    const data = NAMED_APPLICATIONS.includes(answer.application) ? t(`erase.data.${answer.application}`) : t("erase.data.other", { name: answer.application });
+    return answer.has_data ? `${t("erase.retained", { data, date: day(answer.until_ms) })} ${basis}` : t("erase.retained.none", { data });
   }
 
   // What a hospital ordered of its own records.

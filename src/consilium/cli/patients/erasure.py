@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -30,6 +31,7 @@ from consilium.cli.patients.erasure_output import (
     unlinked_data,
     verdict_value,
 )
+from consilium.cli.patients.retained_data import describe_retained, retained_value
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.records import erasure as erasing
 from consilium.client.operations.records.erasure_certificate import CERTIFICATE_BYTES_MAX, verify_certificate
@@ -40,6 +42,7 @@ from consilium.contracts.erasure.erasure_types import ErasureBasis, ErasureVerdi
 from consilium.contracts.erasure.retention import HoldBasis
 from consilium.contracts.erasure.retention_rules import retained_by
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime.edited_files import read_edited
 
@@ -126,6 +129,10 @@ async def request(
         session, basis, patient=patient, record_ids=records, compartment=compartment, epoch=epoch
     )
     answer = _verdict_answer(verdict, commit_result)
+    if is_own and any("application" in held_item for held_item in answer.value["kept"]):
+        with suppress(Refused):  # The erasure is committed, and `erasure kept` can ask again.
+            answer.value["retained"] = await retained_value(session, session.identity)
+            report.note(describe_retained(answer.value["retained"]))
     if accounts and verdict.outcome != "refused":
         answer.value["linked"] = await linked_erasure.carry_over(session, accounts, linked, basis, report)
     return answer
@@ -255,7 +262,7 @@ async def retain(
     """Declare that this institution keeps an application's data after every erasure of a whole patient.
 
     Every later certificate names the rule, so it does not show whose data you have. Your node deletes the data when
-    the period ends.
+    the period ends. A rule keeps no records, because only a hold can do that.
     """
     if bool(period) == withdraw:
         raise typer.BadParameter("give either --for with a period, or --withdraw")
@@ -296,6 +303,24 @@ async def rules(session: Session) -> Answer:
     return Answer(
         json_output, table(f"{len(rows)} retention rules", ("holder", "application", "basis", "days"), rows)
     )
+
+
+@app.command("kept", epilog=example("consilium erasure kept --node demo/node-0 --wallet ada.wallet"))
+@signed(by=anybody)
+async def kept(
+    session: Session,
+    patient: Annotated[
+        bytes | None,
+        variant(options.Patient, "The patient, if you are their guardian.", show_default="the signer"),
+    ] = None,
+) -> Answer:
+    """Ask each institution what its retention rules have kept about an erased patient.
+
+    Only the patient and their guardians get an answer. Exit status 1 means that an institution did not answer.
+    """
+    retained = await retained_value(session, patient or session.identity)
+    exit_status = ExitStatus.REFUSED if retained["unanswered"] else ExitStatus.OK
+    return Answer(retained, describe_retained(retained), exit_status)
 
 
 @app.command("status", epilog=example("consilium erasure status 4be0… --node demo/node-0"))

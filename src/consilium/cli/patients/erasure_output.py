@@ -184,14 +184,18 @@ def _describe_scope(erasure: dict[str, Any]) -> str:
     if erasure["records"] is not None:
         return f"{len(erasure['records'])} records"
     if erasure["compartment"] is not None:
-        return f"compartment {erasure['compartment']} through epoch {erasure['epoch']}"
+        last_epoch = "" if erasure["epoch"] is None else f" through epoch {erasure['epoch']}"
+        return f"compartment {erasure['compartment']}{last_epoch}"
     return "everything"
 
 
 def _describe_holds(erasure: dict[str, Any]) -> list[str]:
-    return [
+    lines = [
         f"kept by {held_item['holder']} ({held_item['basis']}) until {when(held_item['not_after_ms'])}"
         + ("" if held_item["record"] is None else f": record {held_item['record']}")
         + (f": its data in {held_item['application']}, if it has any" if "application" in held_item else "")
         for held_item in erasure["kept"]
     ]
+    if any("application" in held_item for held_item in erasure["kept"]):
+        lines.append("The patient can ask what was actually kept with `consilium erasure kept`.")
+    return lines

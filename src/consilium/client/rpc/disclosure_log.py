@@ -26,7 +26,7 @@ TIME_MS_MAX: Final = 2**47
 """A bound on a reported time, so that it can be shown as a date."""
 
 Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z][a-z0-9_]{0,31}\Z")]
-Part = Literal["data", "disclosures", "conditions", "research", "reads"]
+Part = Literal["data", "disclosures", "conditions", "research", "reads", "retained"]
 
 CHART: Final = "chart"
 NAME_LOOKUP: Final = "name"
@@ -101,6 +101,18 @@ class ProvedDisclosure(codec.Wire, frozen=True):
     logged: LoggedDisclosure | None = None
     batch: codec.Uint | None = None
     proof: InclusionProof | None = None
+
+
+class RetainedData(msgspec.Struct, frozen=True):
+    """An institution's answer on whether one of its retention rules has kept any data of an erased patient.
+
+    `rule` is the id, in hexadecimal, under which the erasure lists the rule among its holds.
+    """
+
+    application: Name
+    rule: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
+    until_ms: Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
+    has_data: bool
 
 
 class ResearchUse(msgspec.Struct, frozen=True):

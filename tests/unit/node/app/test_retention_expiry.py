@@ -2,6 +2,8 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from consilium.applications.accounts.database.schema import SCHEMA
 from consilium.applications.accounts.database.tables import notes_of, put_notes
 from consilium.contracts.erasure.retention_rules import DeclareRetention
@@ -41,10 +43,35 @@ def test_an_erasure_keeps_only_retained_rows_and_deletes_them_when_retention_end
     erase(PAUL.id)
     restarted = RetentionExpiry(chain, NORTH.id, erase)
     restarted.round()
-    assert left() == ({b"payment": "Petra's invoice"}, [PETRA])
+    assert left() == ({b"payment": "Petra's invoice"}, [])
     assert IntakeJournal(database).person(PETRA.id) is None
 
     chain.tip.time_ms += DAY_MS
     restarted.round()
     assert left() == ({}, [])
     assert rows_about(database, PETRA.id) == set()
+
+
+@pytest.mark.parametrize("ends_on_withdrawal", [False, True])
+def test_a_kept_key_is_destroyed_at_the_start_and_a_withdrawal_can_end_the_period(ends_on_withdrawal):
+    world = ContractHarness().populate()
+    world.ok(NORTH, DeclareRetention("accounts", "legal-obligation", DAY_MS))
+    for number, patient in enumerate((PETRA, PAUL)):
+        world.ok(patient, erasing(str(number), patient=patient))
+    rows = [(b"", ERASED_PATIENTS.key(patient.id), b"") for patient in (PETRA, PAUL)]
+    chain = SimpleNamespace(
+        state=world.state, tip=SimpleNamespace(time_ms=world.time_ms), state_rows=lambda: rows
+    )
+    erased = []
+    expiry = RetentionExpiry(
+        chain, NORTH.id, erased.append, PETRA.id.__eq__, ends_on_withdrawal=ends_on_withdrawal
+    )
+    expiry.round()
+    expiry.round()
+    assert erased == [PETRA.id]
+
+    world.ok(NORTH, DeclareRetention("accounts", "legal-obligation", 0))
+    chain.state = world.state
+    expiry.round()
+    expiry.round()
+    assert erased[1:] == ([PETRA.id, PAUL.id] if ends_on_withdrawal else [])

@@ -28,6 +28,7 @@ from consilium.client.rpc.disclosure_log import (
     Part,
     ProvedDisclosure,
     ResearchUse,
+    RetainedData,
     StaffRead,
     data_request_digest,
     log_request_digest,
@@ -49,7 +50,7 @@ PAGES_MAX: Final = 256
 can use.
 """
 CATCH_UP: Final = Retry(first_s=0.05, max_s=0.5, within_s=5.0)
-"""How long a member's node may take to commit the block with a request for an accounting."""
+"""How long a member's node may take to commit the block with a request for an accounting, or with an erasure."""
 
 _T = TypeVar("_T")
 
@@ -204,6 +205,24 @@ async def staff_reads_of(
     return await _collect(session, "reads", StaffRead, consultation, patient)
 
 
+async def retained_data_of(session: Session, patient: bytes | None = None) -> Collected[RetainedData]:
+    """Ask every member what its retention rules have kept about an erased patient.
+
+    Args:
+        patient: The patient's id, if the session is a guardian's.
+
+    Returns:
+        For each institution, an entry for each of its rules that applied to the erasure. Nothing proves the answers.
+
+    Raises:
+        Refused: `erasure.unknown` if the whole patient is not erased.
+    """
+    patient = patient or session.identity
+    if not await is_erased(session, patient):
+        raise Refused("erasure.unknown", f"patient {patient.hex()} has no erasure of all their data")
+    return await _collect(session, "retained", RetainedData, patient=patient)
+
+
 async def data_of(session: Session) -> Collected[DataItem]:
     """Ask every member what its applications store about the session's patient.
 
@@ -264,7 +283,9 @@ async def _collect(
         node, patient_id = nodes[institution], patient or session.identity
         fetch = partial(_fetch, session, node, institution, patient_id, part, item_type, selector)
         try:
-            return await CATCH_UP.call(fetch, "accounting.unknown")
+            return await CATCH_UP.call(
+                fetch, "erasure.unknown" if part == "retained" else "accounting.unknown"
+            )
         except Refused as refusal:
             return [] if refusal.code == NO_LOG else refusal
 
@@ -286,7 +307,7 @@ async def _fetch(
     selector: bytes | None,
 ) -> list[_T]:
     ephemeral_key, signing_key = boxes.new_box_key(), session.wallet.signing
-    decode = msgspec.json.decode if part in ("data", "research", "reads") else msgspec.msgpack.decode
+    decode = msgspec.msgpack.decode if part in ("disclosures", "conditions") else msgspec.json.decode
     decoded_items: list[_T] = []
     for _ in range(PAGES_MAX):
         requested_ms = session.clock_ms

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from consilium.appkit import plugins
+from consilium.applications.accounts.database.tables import put_notes
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.tests import slip_store_fixtures as prescription
 from consilium.applications.questions.database.tables import AnswerTables
@@ -18,12 +19,14 @@ from consilium.client.rpc.disclosure_log import (
     Disclosure,
     ProvedDisclosure,
     ResearchUse,
+    RetainedData,
     StaffRead,
     data_request_digest,
     log_request_digest,
 )
 from consilium.contracts.access.consent import CONSENTS, Consent, Provision
 from consilium.contracts.access.disclosures import CONSULTATION_WINDOW_MS, ConsultAccounting
+from consilium.contracts.erasure.retention_rules import DeclareRetention
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import staff_reads
 from consilium.ledger.codec import encode
@@ -34,6 +37,7 @@ from consilium.node.services.patient_data.service import PatientDataService, Sig
 from consilium.storage.kv import MemoryKV
 from consilium.testkit.contracts import DAN, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness, some
 from tests.unit.contracts import care
+from tests.unit.contracts.golden_erasure_cases import erasing
 from tests.unit.node.custody.local_reads.committer_fixtures import Hospital, with_rules
 
 CHAIN = bytes(32)
@@ -75,7 +79,8 @@ class Node(Hospital):
         while more:
             signed = Signed(signer.key.public, self.clock_ms, signature)
             page = self.service.page(patient.id, part, len(found), key.public, signed, selector)
-            kind = {"data": DataItem, "research": ResearchUse, "reads": StaffRead}.get(part, ProvedDisclosure)
+            kinds = {"data": DataItem, "research": ResearchUse, "reads": StaffRead, "retained": RetainedData}
+            kind = kinds.get(part, ProvedDisclosure)
             codec = msgspec.msgpack if kind is ProvedDisclosure else msgspec.json
             items = msgspec.msgpack.decode(boxes.open_sealed(key, page.sealed), type=list[bytes])
             found += [codec.decode(one, type=kind) for one in items]
@@ -156,6 +161,29 @@ def test_a_guardian_sees_only_the_staff_reads_of_general_records(node):
     for selector, code in ((None, r"identity\."), (denied, r"accounting\.denied")):
         with pytest.raises(Refused, match=code):
             node.ask("reads", signer=PAUL, selector=selector)
+
+
+def test_only_an_erased_patient_and_her_guardian_learn_what_the_rules_have_kept(node):
+    def kept(patient, signer=None):
+        return {entry.application: entry.has_data for entry in node.ask("retained", patient, signer)}
+
+    applications = ("accounts", "claims", "devices", "messages", "records", "trials", "vaccination")
+    for application in applications:
+        node.world.ok(SOUTH, DeclareRetention(application, "legal-obligation", DAY_MS))
+    node.world.ok(NORTH, DeclareRetention("questions", "legal-obligation", DAY_MS))
+    with node.database.write() as transaction:
+        put_notes(transaction, {b"payment": "Petra's invoice"}, PETRA.id)
+    care.with_guardians(node.world, PAUL)
+    with pytest.raises(Refused, match=r"erasure\.unknown"):
+        kept(PETRA)
+    for number, patient in enumerate((PETRA, PAUL)):
+        node.world.ok(patient, erasing(str(number), patient=patient))
+    nothing = dict.fromkeys(applications, False)
+    assert kept(PETRA) == kept(PETRA, PAUL) == {**nothing, "accounts": True}
+    assert kept(PAUL) == nothing
+    for stranger in (DAN, NORTH, SOUTH):
+        with pytest.raises(Refused, match=r"representation\.not_appointed"):
+            kept(PETRA, stranger)
 
 
 def test_research_uses_need_the_readers_own_current_consultation_for_that_patient(node):
