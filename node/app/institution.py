@@ -32,6 +32,7 @@ from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.local_reads.committer import ReadingsCommitter
 from consilium.node.custody.local_reads.log import OwnReadingLog
 from consilium.node.custody.local_reads.service import LocalReadService
+from consilium.node.custody.lost_erasures.service import LostErasures
 from consilium.node.custody.resharing.service import RepairPolicy
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
@@ -47,6 +48,7 @@ from consilium.node.services.private_data.sweep import PrivateDataSweep
 from consilium.node.services.staff_directory.service import StaffDirectory
 from consilium.node.services.submitter import Submitter
 from consilium.storage.chain import ChainStore
+from consilium.storage.vault.anchors import AnchorIndex
 
 
 class Institution:
@@ -64,10 +66,20 @@ class Institution:
         next_block: Callable[[], asyncio.Event],
         peer_capabilities: Callable[[bytes], str],
     ) -> None:
-        executor, store = resources.executor, resources.executor.store
-        node_public_key = resources.key.public
-        self._config, self._wallet, self._chain = config, resources.wallet, store
+        executor, node_public_key = resources.executor, resources.key.public
         self.database = None if resources.wallet is None else LazyDatabase(config, resources.wallet)
+        lost_erasures = LostErasures(
+            data_dir=config.data_dir,
+            chain=executor.store,
+            index=AnchorIndex(resources.custody.index),
+            database=self.database,
+            rulebook=plugins.rulebook(),
+            validators=lambda: executor.context.validators,
+            submitter=submitter,
+            has_recovered=bool(resources.recovery.recoveries),
+        )
+        store = lost_erasures.chain  # Every service must obey the erasures that a recovery has lost.
+        self._config, self._wallet, self._chain = config, resources.wallet, store
         self._summaries: SummaryService | None = None
         if resources.wallet is not None:
             self._summaries = SummaryService(
@@ -104,6 +116,7 @@ class Institution:
             wallet=resources.wallet,
             executor=executor,
             stores=resources.custody,
+            lost_erasures=lost_erasures,
             peers=peers,
             submitter=submitter,
             clear_other_stores=self._remove_expired,

@@ -161,6 +161,7 @@ def _build_service(
         employer = Employer(wallet.identity, config.gateway, institution.database, ledger, issuances)
         release_check = ReleaseCheck(employer, ledger, services.calls, validating)
         kernel.submissions.require_roles = employer.require_transaction
+    kernel.submissions.refuse_erased = services.custody.lost_erasures.refuse_write
     service: Service = Service(
         genesis=resources.genesis,
         store=store,

@@ -59,7 +59,7 @@ def build_status(
             "letters": institution.private_data_totals,
             "evidence": lambda: kernel.evidence.seen,
             "voting": kernel.restart.status,
-            "recovery": kernel.recovery.status,
+            "recovery": partial(_recovery_status, kernel, services),
             "backup": services.backups.status,
             "licences": services.licences.status,
             "witnesses": services.checkpoints.status,
@@ -79,6 +79,13 @@ def build_status(
         names=members.names,
         clock_ahead_ms=resources.test_ahead_ms,
     )
+
+
+def _recovery_status(kernel: Kernel, services: Services) -> dict[str, Any]:
+    """Return the state of a quorum recovery. A node that is still catching up cannot tell which erasures were lost."""
+    custody = services.custody
+    lost_erasures = custody.lost_erasures.warning() if custody.current else ""
+    return {**kernel.recovery.status(), "lost_erasures": lost_erasures}
 
 
 def _non_voting_status(services: Services) -> dict[str, Any]:

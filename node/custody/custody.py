@@ -24,6 +24,7 @@ from consilium.node.custody.durability import Durability
 from consilium.node.custody.eraser import Eraser
 from consilium.node.custody.erasure_guard import ErasureGuard, GuardedShares, GuardedVault
 from consilium.node.custody.ledger_reader import LedgerReader
+from consilium.node.custody.lost_erasures.service import LostErasures
 from consilium.node.custody.read_repair import ReportingEnvelopes
 from consilium.node.custody.release_reporter import ReleaseReporter
 from consilium.node.custody.replication import KINDS as ENVELOPE_KINDS, FreshnessCheck, Replicator
@@ -92,6 +93,7 @@ class Custody:
         wallet: Wallet | None,
         executor: Executor,
         stores: CustodyStores,
+        lost_erasures: LostErasures,
         peers: Peers,
         submitter: InstitutionSubmitter | None,
         clear_other_stores: Callable[[], object],
@@ -104,11 +106,12 @@ class Custody:
         next_block: Callable[[], asyncio.Event] = asyncio.Event,
         describe_peer: Callable[[bytes], str] = lambda peer: "",
     ) -> None:
-        chain, anchors = executor.store, AnchorIndex(stores.index)
+        chain, anchors = lost_erasures.chain, AnchorIndex(stores.index)
         institution = None if wallet is None else wallet.identity
         share_cache = ShareCache()
         self._metrics = metrics
         self._freshness = freshness
+        self.lost_erasures = lost_erasures
         self._eraser = Eraser(
             institution=institution,
             chain=chain,
@@ -121,6 +124,8 @@ class Custody:
             clear_other_stores=clear_other_stores,
             erase_patient=erase_patient,
             erase_copies=erase_copies,
+            keep_receipt=lost_erasures.note_erasure,
+            save_receipts=lost_erasures.save_receipts,
         )
         self._replicator = Replicator(
             institution=institution,
@@ -171,7 +176,7 @@ class Custody:
         if wallet is not None and submitter is not None:
             self._repair = Repair(
                 wallet=wallet,
-                chain=chain,
+                chain=lost_erasures.chain_for_repair,
                 shares=stores.shares,
                 vault=self.vault,
                 peers=peers,
@@ -270,6 +275,8 @@ class Custody:
         """Return the background tasks by name. Each can fail independently."""
         parts: dict[str, Callable[[], Awaitable[None]]] = {
             **self._replicator.parts(),
+            "replication": self._replicate,
+            "lost erasures": lambda: self.lost_erasures.run(lambda: self.current, self._eraser.apply_lost),
             "durability": self.durability.run,
             "dependency scans": self.dependencies.run,
             "eraser": self._eraser.run,
@@ -282,6 +289,11 @@ class Custody:
         if self.custodian is not None:
             parts["share counter"] = self._single_share_counter.run
         return parts
+
+    async def _replicate(self) -> None:
+        """Run the replicator, which decides when the node may serve records, once the lost erasures are known."""
+        await self.lost_erasures.is_loaded.wait()
+        await self._replicator.run()
 
 
 class SingleShareCounter:

@@ -8,7 +8,7 @@ sign an attestation. Every step is idempotent and is repeated after a crash.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Final, Protocol
 
 import structlog
@@ -77,7 +77,8 @@ class Eraser:
     `institution` is None for an observer, and nothing is attested without a `submitter`. `forget_share` evicts a
     share from memory. `clear_other_stores` removes erased patients' data from other stores, such as emergency
     summaries. `erase_patient` applies a whole patient's erasure to the institution's database, and `erase_copies`
-    applies an erasure of some of a patient's records to it.
+    applies an erasure of some of a patient's records to it. `keep_receipt` receives the id of each applied erasure, and
+    `save_receipts` returns the ids of those whose receipts it cannot save yet.
     """
 
     def __init__(
@@ -94,6 +95,8 @@ class Eraser:
         clear_other_stores: Callable[[], object] = lambda: None,
         erase_patient: Callable[[bytes], object] | None = None,
         erase_copies: Callable[[bytes], object] = lambda patient: None,
+        keep_receipt: Callable[[bytes], object] = lambda erasure_id: None,
+        save_receipts: Callable[[], Collection[bytes]] = tuple,
     ) -> None:
         self._institution = institution
         self._chain = chain
@@ -106,6 +109,8 @@ class Eraser:
         self._clear_other_stores = clear_other_stores
         self._erase_patient = erase_patient
         self._erase_copies = erase_copies
+        self._keep_receipt = keep_receipt
+        self._save_receipts = save_receipts
         self._erased_count, self._scrubbed_count = 1, 0
         """Counters of erasures and of scrubbed erasures. They start unequal, in case a crash interrupted a scrub."""
         self._rounds = 0
@@ -117,6 +122,7 @@ class Eraser:
 
     def apply(self, erasure_event: Erased) -> None:
         """Delete everything that an executed erasure names or covers."""
+        self._keep_receipt(erasure_event.erasure)
         digests = list(erasure_event.envelopes)
         if erasure_event.records is None:
             digests += self._erased_digests(erasure_event.patient)
@@ -133,6 +139,11 @@ class Eraser:
         _log.info(
             "vault.erased", erasure=erasure_event.erasure.hex(), envelopes=envelope_count, shares=share_count
         )
+
+    def apply_lost(self, erasure_event: Erased) -> None:
+        """Apply an erasure that the ledger has lost. It has no holders, but it must still reach the database."""
+        self.apply(erasure_event)
+        self._pending_erasures.add(erasure_event.erasure)
 
     def destroy(self, digests: Sequence[bytes]) -> int:
         """Permanently delete envelopes, and return how many were stored here."""
@@ -265,6 +276,9 @@ class Eraser:
         erased_count = self._erased_count
         if not pending_ids and erased_count == self._scrubbed_count and self._rounds % IDLE_ROUNDS:
             return []  # Data that was only replaced or garbage-collected can wait.
+        # A recovery may lose the block, so the node keeps the receipt before it erases the database or attests.
+        unsaved_ids = self._save_receipts()
+        pending_ids = [erasure_id for erasure_id in pending_ids if erasure_id not in unsaved_ids]
         self._clear_other_stores()
         self._erase_patients(pending_ids)
         shares_scrubbed = (

@@ -59,6 +59,8 @@ class Submissions:
         self._latency = Latency(metrics.commit_latency)
         self.require_roles: Callable[[Transaction], Awaitable[None]] | None = None
         """Raises Refused if the sender's roles do not allow a transaction. It never judges a peer's batch."""
+        self.refuse_erased: Callable[[Verified[Transaction]], None] = lambda transaction: None
+        """Raises Refused if a transaction writes into an account whose erasure the ledger has lost."""
         self._checking = 0
         """The number of transactions being verified, for which mempool space is reserved."""
         self._admitted: OrderedDict[bytes, int] = OrderedDict()
@@ -118,6 +120,7 @@ class Submissions:
             if role_refusal is not None:
                 raise role_refusal
             refuse_blocked_erasure(verification.value, self._store.state, self._store.tip.time_ms)
+            self.refuse_erased(verification)
             self._mempool.admit(verification, self._store.tip.time_ms)
         except Refused as refusal:
             return self._reject(transaction_id, refusal)

@@ -21,6 +21,7 @@ from scripts import _portal
 from tests.architecture.rules import PROJECT
 from tests.cluster.deployed_network_fixtures import NAMES, import_chart, permit
 from tests.cluster.founded_network import WITHIN_S, command, founded, session_at, wait_healthy, wait_status
+from tests.cluster.lost_erasures_fixtures import ErasedPatients
 from tests.cluster.newcomers import until_base
 from tests.cluster.quorum_recovery_fixtures import (
     CONFIRM,
@@ -63,6 +64,7 @@ async def test_the_network_recovers_after_two_and_then_three_institutions_restor
         return await attempt("records", "read", "--node", north, "--patient", patient, "--out", out)
 
     ada = await import_chart(west, 1, tmp_path)
+    erased = await ErasedPatients.imported(network, tmp_path)
     kept = west / "patients"
     wallet = ("--wallet", kept / ada, "--passphrase-file", kept / "passphrase")
     grant = (
@@ -112,6 +114,8 @@ async def test_the_network_recovers_after_two_and_then_three_institutions_restor
     assert len(json.loads(await read(ada))["records"]) == 3
 
     # Three institutions restore older backups, while the only member that holds a later revocation is offline.
+    # Two erasures are lost with it.
+    await erased.erase()
     await command("consent", "revoke", consent, "--node", west, *wallet)
     denial = ("consent", "grant", "--node", west, *wallet, "--grantee", "south", "--deny")
     denied = (await command(*denial, "--until", "30d", "--yes"))["consent"]
@@ -128,6 +132,8 @@ async def test_the_network_recovers_after_two_and_then_three_institutions_restor
     await operators.until(
         "west", lambda now: now["recovery"]["halted"] and now["recovery"]["absent"] == ["east"]
     )
+    await erased.assert_enforced_without_the_ledger()
+    assert "erasure.not_restored" in await operators.type("west", "consilium doctor node")
     assert "east: not connected" in await attempt("network", "recover", west, "--timeout", "1")
     await operators.follow("west", RECOVER, 1, " --without east")
     assert "is not complete" in await attempt("network", "recover", west, "--confirm", "--timeout", "1")
@@ -165,6 +171,8 @@ async def test_the_network_recovers_after_two_and_then_three_institutions_restor
     assert "Observation" not in await read(ada)
     await permit(west, ada, "north")
     assert len(json.loads(await read(ada))["records"]) == 3
+
+    await erased.assert_restored()
 
     # The lost patient can be imported again, although the database of the absent member remembers the first import.
     bob = await import_chart(folders["east"], 2, tmp_path)

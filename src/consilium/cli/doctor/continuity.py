@@ -17,7 +17,7 @@ from consilium.runtime.clock import wall_ms
 
 @check(after=(configuration, secrets))
 def recovery(node: ExaminedNode) -> Iterator[Finding]:
-    """The chain needs no recovery, and no recovery awaits confirmation."""
+    """The chain needs no recovery, no recovery awaits confirmation, and no lost erasure awaits restoration."""
     recovery_status = (node.status or {}).get("recovery", {})
     if recovery_status.get("problem"):
         should_recover = recovery_status["approved_height"] is None and not recovery_status["absent"]
@@ -25,6 +25,8 @@ def recovery(node: ExaminedNode) -> Iterator[Finding]:
         yield Finding("recovery.needed", recovery_status["problem"], command)
     if recovery_status.get("warning"):
         yield Finding("recovery.unconfirmed", recovery_status["warning"])
+    if recovery_status.get("lost_erasures"):
+        yield Finding("erasure.not_restored", recovery_status["lost_erasures"])
 
 
 @check(after=(configuration, secrets))
