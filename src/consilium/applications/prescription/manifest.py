@@ -14,7 +14,8 @@ APPLICATION = Application(
     uses=(hooks.PACKS,),
     stores=(Store("slips", "The prescription tokens that the institution holds.", schema="database.schema"),),
     privacy="privacy",
-    unlinked="Prescriptions that were issued without the patient's account.",
+    unlinked="Prescriptions for which the prescriber gave neither an account nor a chart, prescriptions that an "
+    "earlier release only checked against a chart, and the files in a `--slips` folder.",
     staff_actions="routes.staff",
     routes="routes",
     converter="formats.converter",

@@ -197,7 +197,7 @@ async def issue(
         bytes | None,
         option(
             "--chart ID",
-            "The patient whose chart is checked, if the order names no account.",
+            "The patient's account, if the order names none. It has the effect of --patient.",
             parser=identity_id,
         ),
     ] = None,
@@ -247,6 +247,7 @@ async def issue(
         report.note(card.text())
     with with_error_origin(report, printout.answer(issued_slips, skipped_orders, cards)):
         new_orders = alerts.with_override(new_orders, cards, override)
+    new_orders = await issuing.with_accounts(dispensing_point, new_orders, chart, replaced_status)
     for order in new_orders:
         with with_error_origin(report, printout.answer(issued_slips, skipped_orders, cards)):
             status = await issuing.issue(dispensing_point, doctor, order, replaced_status, review)

@@ -32,6 +32,7 @@ from consilium.applications.prescription.model.document import (
     WORD_CHARS_MAX,
     Limits,
     Prescription,
+    as_ordered,
 )
 from consilium.applications.prescription.model.slip import View
 from consilium.client import Session
@@ -316,7 +317,9 @@ def _subjects(prescription: Prescription, *, with_content: bool) -> dict[tuple[s
     order_fields = _OrderFields(
         system="",
         group=_normalise(requests[0]["groupIdentifier"]["value"].text()),
-        patient_id=min((value for value, _ in _split_identifiers(prescription.patient)), default=""),
+        patient_id=min(
+            (value for value, _ in _split_identifiers(as_ordered(prescription).patient)), default=""
+        ),
         patient_name=" ".join(sorted(re.findall(r"\w+", _normalise(display.patient_of(prescription))))),
         code=min((value for value, _ in _split_identifiers(prescription.products)), default=""),
         medication=_normalise(prescription.medicine).replace(" ", ""),

@@ -1,7 +1,7 @@
 """The tables of an institution's saved slips and drafts.
 
-A slip is encrypted under its patient's key if the prescription names the patient's id on the ledger. Most name no such
-id, so that nobody can link them to a chart, and the institution's key encrypts those.
+A slip is encrypted under its patient's key if the institution knows the patient's account. A patient needs no account
+to get a prescription, and the institution's key encrypts those slips.
 """
 
 from __future__ import annotations
@@ -51,3 +51,18 @@ DRAFTS: Final = SCHEMA.table(
 @SCHEMA.migration
 def _add_drafts(operations: Operations, transaction: DatabaseTransaction) -> None:
     DRAFTS.create(transaction.connection)
+
+
+@SCHEMA.migration
+def _link_slips_to_the_patients_of_their_drafts(
+    operations: Operations, transaction: DatabaseTransaction
+) -> None:
+    from consilium.applications.prescription.database.tables import SlipTables
+    from consilium.applications.prescription.model import slip as slips
+    from consilium.applications.prescription.model.draft import Draft
+
+    for page in transaction.pages(DRAFTS, DRAFTS.c.patient.is_not(None)):
+        for row in page:
+            draft = transaction.unpack(row.draft, Draft)
+            if draft.patient is not None:
+                SlipTables(transaction).link(slips.read(draft.code), draft.patient)

@@ -22,7 +22,7 @@ class _Row(msgspec.Struct, frozen=True):
     Attributes:
         names: The slip's local names, of which the first is shown. The full code and the read-only code each give one.
         queued: Further outbox entries. An earlier release could have one in each of two files for the same slip.
-        account: The patient's id, if the prescription names it. An earlier release's row gets it when it is next saved.
+        account: The patient's id, if it is known. An earlier release's row gets it when it is next saved.
     """
 
     names: tuple[str, ...]
@@ -66,6 +66,12 @@ class SlipTables:
             slip, _Row(names, stored_slip, utc_now().timestamp(), queued_entries, account), patient_ref
         )
         return names[0]
+
+    def link(self, slip: View, patient: bytes) -> None:
+        """Give a saved slip to a patient if it has none."""
+        row, patient_ref = self._load_row(slip)
+        if row is not None and patient_ref is None:
+            self._write(slip, replace(row, account=patient), self._database.patient_ref(patient))
 
     def account_of(self, slip: View) -> bytes | None:
         """Return the id of a saved slip's patient, if it is known."""
@@ -133,6 +139,10 @@ class SlipTables:
         prefixes = {self._prefix_hash(name) for name in row.names}
         if row.kept.seen is not None and row.kept.seen.refill_ms:
             prefixes.add(self._patient_hash(refills.patient_key(row.kept.seen)))
+        # A prefix that an earlier version of the slip had must follow it to its patient.
+        self._transaction.execute(
+            PREFIXES.update().where(PREFIXES.c.key == key_columns["key"]).values(patient=patient_ref)
+        )
         self._transaction.upsert(PREFIXES, [{**key_columns, "prefix": prefix} for prefix in prefixes])
 
     def _load_row(self, slip: View) -> tuple[_Row | None, PatientRef | None]:

@@ -30,8 +30,10 @@ REASON_PREFIX: Final = "Not a duplicate: "
 """The start of the entry in `Limits.rules` that holds the prescriber's reason for issuing a suspected duplicate."""
 OVERRIDE_PREFIX: Final = "Alert overridden: "
 """The start of the entry in `Limits.rules` that holds the prescriber's reason for overriding a critical alert."""
+CHART_PREFIX: Final = "urn:consilium:chart|"
+"""The start of the entry in `Prescription.patient` that names an account which the order itself does not name."""
 
-_ACCOUNT: Final = re.compile(r"(?:urn:consilium:person|Patient)\|([0-9a-f]{32})")
+_ACCOUNT: Final = re.compile(r"(?:urn:consilium:(?:chart|person)|Patient)\|([0-9a-f]{32})")
 
 _TEXT: Final = Tag("consilium/prescription/text/1")
 _ENTRY: Final = Tag("consilium/prescription/note/1")
@@ -310,3 +312,20 @@ def account_of(patient_identifiers: Iterable[str]) -> bytes | None:
     return next(
         (bytes.fromhex(match[1]) for match in map(_ACCOUNT.fullmatch, patient_identifiers) if match), None
     )
+
+
+def with_account(prescription: Prescription, account: bytes | None) -> Prescription:
+    """Name the patient's account in a prescription, so that the patient's erasure reaches every institution's copy.
+
+    `withAccount` in `portal/account-link.ts` does the same in the browser.
+    """
+    if account is None or account_of(prescription.patient) == account:
+        return prescription
+    identifiers = (f"{CHART_PREFIX}{account.hex()}", *prescription.patient)
+    return msgspec.structs.replace(prescription, patient=identifiers[:NAMES_MAX])
+
+
+def as_ordered(prescription: Prescription) -> Prescription:
+    """Remove what `with_account` has added, so that an order is recognised whether or not a chart was chosen for it."""
+    identifiers = tuple(name for name in prescription.patient if not name.startswith(CHART_PREFIX))
+    return msgspec.structs.replace(prescription, patient=identifiers)

@@ -48,6 +48,9 @@ export class Alerts extends Part {
   /** Counts the checks, so that a late response for another patient is ignored. */
   #turn = 0;
 
+  /** The account of the patient whose chart was chosen, even if the check has failed. */
+  account: string | undefined;
+
   get #api(): Api {
     return new Api(this.shift, "prescription");
   }
@@ -78,9 +81,11 @@ export class Alerts extends Part {
   async #run(find: () => Promise<Candidate | null>): Promise<void> {
     const turn = ++this.#turn;
     [this.#state, this.#patient, this.#cards, this.#override] = ["checking", null, [], null];
+    this.account = undefined;
     this.requestUpdate();
     try {
       const patient = await find();
+      if (turn === this.#turn) this.account = patient?.id;
       const cards = patient ? await this.#call(patient) : [];
       if (turn === this.#turn) [this.#state, this.#patient, this.#cards] = [patient ? "checked" : "no-patient", patient, cards];
     } catch {
@@ -112,7 +117,7 @@ export class Alerts extends Part {
 
   #checked(patient: Candidate): unknown {
     const limits = this.#cards.flatMap((card) => card.extension["consilium.card"].limits ?? []);
-    return html`<p>${t("cds.chartOf", { patient: describe(patient) })}
+    return html`<p>${t("cds.chartOf", { patient: describe(patient) })} ${t("cds.linked")}
         <button class="link" @click=${() => this.#run(async () => null)}>${t("cds.otherPatient")}</button></p>
       <div role="alert">${this.#cards.map(cardView)}</div>
       <div class="limits soft" lang="en">${bullets(limits)}</div>`;

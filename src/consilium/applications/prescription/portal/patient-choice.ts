@@ -1,9 +1,9 @@
 // Finds the chart against which a prescription is checked, among the institution's patients.
 
 import type { Api, Query } from "consilium-web/portal/parts/api.ts";
+import { accountOf } from "./account-link.ts";
 
 const CANDIDATES_MAX = 10;
-const ACCOUNT = /^(?:urn:consilium:person|Patient)\|([0-9a-f]{32})$/;
 
 export interface Candidate { id: string; name: string; born: string; number: string }
 
@@ -17,7 +17,7 @@ interface Patient {
 
 /** Returns the patients who may be meant. `match` is the only one with these identifiers, or with exactly this name. */
 export async function candidatesFor(api: Api, identifiers: string[], name: string): Promise<{ candidates: Candidate[]; match: Candidate | null }> {
-  const account = identifiers.map((one) => ACCOUNT.exec(one)?.[1]).find(Boolean);
+  const account = accountOf(identifiers);
   if (account) return { candidates: [], match: { id: account, name: name || account, born: "", number: "" } };
   const numbers = identifiers.filter((one) => /^[a-z]+:[^|]*\|[^|]+$/.test(one));
   const identified = numbers.length ? await patients(api, { identifier: numbers.map(escaped).join(",") }) : [];

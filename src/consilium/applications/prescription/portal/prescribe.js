@@ -9,6 +9,7 @@ import "consilium-web/portal/parts/own-key.js";
 import { Page } from "consilium-web/portal/parts/page.js";
 import { takePrefill } from "consilium-web/portal/parts/prefill.ts";
 import { qr } from "consilium-web/portal/parts/qr.js";
+import { withAccount } from "./account-link.ts";
 import "./alerts.ts";
 import { readDraft, signText } from "./document.js";
 import { draftList, issueDraft, loadDrafts } from "./drafts.ts";
@@ -113,9 +114,11 @@ class Prescribe extends Page {
 
   /** @param {import("consilium-web/client/wallet.js").Wallet} wallet */
   async #sign(wallet) {
-    const { slip, task, raw, says } = this.draft;
+    const { slip, task, says } = this.draft;
     require(wallet.identity === this.shift.practitioner && says.doctor === wallet.identity, "prescription.not_signed", wallet.identity);
-    await /** @type {import("./alerts.ts").Alerts} */ (this.querySelector("cs-cds-cards")).recordOverrides();
+    const alerts = /** @type {import("./alerts.ts").Alerts} */ (this.querySelector("cs-cds-cards"));
+    const raw = withAccount(this.draft.raw, alerts.account);
+    await alerts.recordOverrides();
     if (task) {
       const token = await issueDraft(this.shift, task, signText(raw, this.session.chainId, wallet));
       [this.slip, this.#waiting] = [token, this.#waiting.filter((one) => one.id !== task)];

@@ -52,7 +52,7 @@ async def fetch(context: Context, request: Request) -> Response:
     slip = messages.Parameters(request, _TOKEN).slip()
     dispensing_point = await portal_dispensing_point(context.desk, "dispense")
     status = await client.show(dispensing_point.session, await dispensing_point.slips.find(slip.code))
-    return await _respond(dispensing_point, await require_readable(context.desk, status))
+    return await _respond(context, dispensing_point, await require_readable(context.desk, status))
 
 
 async def accept(context: Context, request: Request) -> Response:
@@ -63,10 +63,13 @@ async def accept(context: Context, request: Request) -> Response:
     ) as status:
         is_held = status.state.pharmacy == dispensing_point.session.identity
         return await _respond(
+            context,
             dispensing_point,
             status
             if is_held
-            else await client.claim(dispensing_point.session, status, keep=dispensing_point.slips),
+            else await client.claim(
+                dispensing_point.session, status, keep=await dispensing_point.outbox_for(status)
+            ),
         )
 
 
@@ -77,6 +80,7 @@ async def release(context: Context, request: Request) -> Response:
         context, dispensing_point, messages.Parameters(request, _TOKEN).slip()
     ) as status:
         return await _respond(
+            context,
             dispensing_point,
             status
             if status.state.pharmacy is None
@@ -103,7 +107,7 @@ async def cancel(context: Context, request: Request) -> Response:
                 await client.cancel(dispensing_point.session, status)
             )
         await prescriber.update_chart(context, dispensing_point, new_status)
-        return await _respond(dispensing_point, new_status)
+        return await _respond(context, dispensing_point, new_status)
 
 
 async def dispense(context: Context, request: Request) -> Response:
@@ -140,9 +144,12 @@ async def dispense(context: Context, request: Request) -> Response:
             prescription_text.prescription,
             datetime.fromtimestamp(dispensing_point.session.clock_ms / 1_000, UTC),
         )
-        patient = (
-            await _patient_account(context, prescription_text, dispenses) if parameters.get("chart") else None
-        )
+        account = await _patient_account(context, prescription_text, dispenses)
+        if parameters.get("chart") and account is None:
+            raise messages.invalid(
+                "chart", "needs a prescription or a dispense that identifies one patient's account", 422
+            )
+        outbox_store = await dispensing_point.outbox_for(previous_status, account)
         recorded_resources = _recorded_resources(
             previous_status.note or Note(),
             dispenses,
@@ -155,24 +162,22 @@ async def dispense(context: Context, request: Request) -> Response:
             status = previous_status
         elif pack_codes:
             status = await dispense_input.from_packs(
-                dispensing_point, context.database, pack_codes, previous_status, dispensing_point.slips
+                dispensing_point, context.database, pack_codes, previous_status, outbox_store
             )
         else:
-            status = await dispense_input.record(
-                client.fill, dispensing_point, previous_status, dispensing_point.slips
-            )
+            status = await dispense_input.record(client.fill, dispensing_point, previous_status, outbox_store)
         if status is not previous_status and status.state.pharmacy == dispensing_point.session.identity:
             with suppress(Refused):  # The Task then shows that this pharmacy still holds the remainder.
                 status = await client.release(dispensing_point.session, status)
-        if patient is not None:
+        if parameters.get("chart") and account is not None:
             dispense_ids = {new_dispense.id for new_dispense in dispenses}
             await file_in_chart(
                 context,
                 chart_entries.dispenses(
-                    status, prescription_text, dispensing_point.session.identity, patient, dispense_ids
+                    status, prescription_text, dispensing_point.session.identity, account, dispense_ids
                 ),
             )
-        return await _respond(dispensing_point, status)
+        return await _respond(context, dispensing_point, status, account)
 
 
 @asynccontextmanager
@@ -187,9 +192,16 @@ async def _locked_status(
         yield await require_readable(context.desk, status)
 
 
-async def _respond(dispensing_point: DispensingPoint, status: SlipStatus) -> Response:
+async def _respond(
+    context: Context,
+    dispensing_point: DispensingPoint,
+    status: SlipStatus,
+    known_account: bytes | None = None,
+) -> Response:
     status = await dispensing_point.with_text(status)
-    _, summary = await dispensing_point.save(status)
+    if known_account is None and status.text is not None and not account_of(status.text.prescription.patient):
+        known_account = await _patient_account(context, status.text)
+    _, summary = await dispensing_point.save(status, account=known_account)
     for note in (await dispensing_point.with_refill_warnings(status.slip, summary)).notes:
         strict.note(note)
     time_ms = await dispensing_point.session.tip_ms()
@@ -278,27 +290,13 @@ def _amount(quantity: dict[str, object] | None) -> typed_orders.Amount | None:
     return typed_orders.Amount(Decimal(str(value)), unit)
 
 
-async def _patient_account(context: Context, prescription_text: Text, dispenses: Sequence[Dispense]) -> bytes:
-    """Return the account that the prescription names, or else the one that the pharmacy's own dispense names."""
-    prescribed_account = await find_account(
-        context, prescription_text.prescription.patient, are_own_ids=False
-    )
-    dispensed_account = await find_account(
-        context,
-        [name for pharmacy_dispense in dispenses for name in pharmacy_dispense.patient],
-        are_own_ids=True,
-    )
-    if (
-        len(
-            accounts := {
-                candidate_account
-                for candidate_account in (prescribed_account, dispensed_account)
-                if candidate_account is not None
-            }
-        )
-        != 1
-    ):
-        raise messages.invalid(
-            "chart", "needs a prescription or a dispense that identifies one patient's account", 422
-        )
-    return accounts.pop()
+async def _patient_account(
+    context: Context, prescription_text: Text, dispenses: Sequence[Dispense] = ()
+) -> bytes | None:
+    """Return the account that the prescription and the pharmacy's own dispenses identify, if there is exactly one."""
+    dispensed_to = [name for pharmacy_dispense in dispenses for name in pharmacy_dispense.patient]
+    accounts = {
+        await find_account(context, prescription_text.prescription.patient, are_own_ids=False),
+        await find_account(context, dispensed_to, are_own_ids=True),
+    } - {None}
+    return accounts.pop() if len(accounts) == 1 else None

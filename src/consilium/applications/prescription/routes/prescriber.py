@@ -105,13 +105,18 @@ async def create(context: Context, request: Request) -> Response:
         if draft is None or (draft.state == "cancelled" and is_deliberate):
             slip = slips.new()
             await order_marks.reserve(session, order.prescription, slip.signing.public, None, review, time_ms)
+            patient = await _patient_account(context, order.prescription, is_for_chart)
             unsigned_text = prescribing.unsigned_text(
-                slip, session, prescriber_id, time_ms, order.prescription, limits
+                slip,
+                session,
+                prescriber_id,
+                time_ms,
+                document.with_account(order.prescription, patient),
+                limits,
             )
             document.seal_text(
                 slip.document_key, unsigned_text
             )  # Refuse a document that is too long to be issued.
-            patient = await _patient_account(context, unsigned_text, is_for_chart)
             until_ms = min(time_ms + DRAFT_LIFETIME_MS, order.limits.until_ms)
             draft = Draft(
                 id=task_id,
@@ -162,7 +167,7 @@ async def sign(context: Context, request: Request) -> Response:
     signed_text = _signed_text(messages.Parameters(request, {"text": "valueBase64Binary"}).require("text"))
     slip = slips.read((await _require_draft(context, request)).code)
     async with exclusive(context, slip):
-        draft = await _require_draft(context, request)
+        draft = _with_chosen_chart(await _require_draft(context, request), signed_text)
         dispensing_point, time_ms = (
             await _prescribing_context(context, draft.text.doctor),
             await context.session.tip_ms(),
@@ -261,12 +266,21 @@ async def update_chart(context: Context, dispensing_point: DispensingPoint, slip
         await _record_issued(context, dispensing_point, draft, slip_status)
 
 
+def _with_chosen_chart(draft: Draft, signed_text: Text) -> Draft:
+    """Link a draft to the chart that the prescriber chose while signing, unless it belongs to another account."""
+    account = document.account_of(signed_text.prescription.patient)
+    if document.account_of(draft.text.prescription.patient) or draft.patient not in (None, account):
+        return draft
+    prescription = document.with_account(draft.text.prescription, account)
+    return replace(draft, patient=account, text=replace(draft.text, prescription=prescription))
+
+
 def _task_id(
     context: Context, prescriber: bytes, prescription: Prescription, limits: Limits, *, is_for_chart: bool
 ) -> str:
     """Derive a draft's id from its content, so that a repeated request finds the same draft."""
     reason = order_marks.Review.from_limits(limits).reason or ""
-    content = (prescriber, codec.encode(prescription), reason, int(is_for_chart))
+    content = (prescriber, codec.encode(document.as_ordered(prescription)), reason, int(is_for_chart))
     return context.database.lookup("prescription.task", *content).hex()
 
 
@@ -365,7 +379,7 @@ async def _record_issued(
     context: Context, dispensing_point: DispensingPoint, draft: Draft, slip_status: SlipStatus
 ) -> Draft:
     """Save an issued prescription's state, and file it in the chart if the patient has agreed."""
-    await dispensing_point.save(slip_status)
+    await dispensing_point.save(slip_status, account=draft.patient)
     time_ms = await context.session.tip_ms()
     if draft.state != "issued":
         draft = replace(draft, state="issued", until_ms=time_ms + TOKEN_LIFETIME_MS)
@@ -423,7 +437,7 @@ async def _with_patient(
     """Add the patient's details to a single MedicationRequest whose subject refers to a chart, because the pharmacy
     cannot resolve that reference.
 
-    The name is always added. The account is added only if the patient has agreed to chart entries.
+    The name is always added. The resource gets the account only if the patient has agreed to chart entries.
     """
     subject = resource.get("subject")
     if resource.get("resourceType") != "MedicationRequest" or not isinstance(subject, dict):
@@ -438,8 +452,8 @@ async def _with_patient(
     return {**resource, "subject": subject_additions | subject}
 
 
-async def _patient_account(context: Context, prescription_text: Text, is_for_chart: bool) -> bytes | None:
-    account = await find_account(context, prescription_text.prescription.patient, are_own_ids=True)
+async def _patient_account(context: Context, prescription: Prescription, is_for_chart: bool) -> bytes | None:
+    account = await find_account(context, prescription.patient, are_own_ids=True)
     if account is not None:
         await require_not_erased(context.session, account)
     elif is_for_chart:

@@ -13,8 +13,11 @@ from typer.testing import CliRunner
 
 from consilium.appkit import DemoSite, utc_now
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
+from consilium.applications.prescription import client
 from consilium.applications.prescription.demo import data as demo_data
 from consilium.applications.prescription.demo.alerts import ALLERGIC_PATIENT
+from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.model.document import CHART_PREFIX
 from consilium.applications.prescription.tests.fhir_fixtures import bundle, raw, request
 from consilium.cli.demo.roles.seeding import DOCTOR
 from consilium.cli.main import app
@@ -83,6 +86,10 @@ async def _in_the_browser(demo: Demo, visitor: Visitor) -> None:
         lambda status: '"anchored"' in json.dumps(status),
     )
     await demo.wait_level()
+    code = await page.locator("p.slip").inner_text()
+    status = await client.show(demo.network.session(DemoSite.HOSPITAL), slips.read(code))
+    assert status.text is not None
+    assert status.text.prescription.patient == (f"{CHART_PREFIX}{patient}",)
 
 
 async def _overdue_care(demo: Demo, visitor: Visitor) -> None:

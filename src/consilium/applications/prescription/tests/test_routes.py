@@ -19,14 +19,16 @@ from msgspec.structs import replace
 from playwright.async_api import expect
 
 from consilium import sdk
-from consilium.applications.prescription import client
+from consilium.applications.prescription import client, privacy
 from consilium.applications.prescription.formats import orders
-from consilium.applications.prescription.model.document import Text
+from consilium.applications.prescription.model.document import Text, with_account
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
 from consilium.client.operations.identity import sessions
 from consilium.client.wallet import Wallet
+from consilium.config.layout import node_config
 from consilium.contracts.api import classes
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database import open_database
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
@@ -250,6 +252,24 @@ async def test_only_a_patient_who_agrees_gets_chart_entries(town: Any) -> None:
         lambda: chart(town.ehr, grace, "MedicationRequest", 1), lambda found: found[0]["status"] != "active"
     )
     assert [one["status"] for one in statuses] == ["stopped"]
+
+
+async def test_the_chart_that_the_prescriber_chooses_while_signing_owns_the_draft(town: Any) -> None:
+    request = order(town.ada, town.session.clock_ms, subject={"display": "Augusta King"})
+    (task,) = of_type((await town.ehr.post(DRAFT, parameters(request=request))).json, "Task")
+    text = codec.decode(base64.b64decode(task["input"][0]["valueBase64Binary"]), Text, 64 * 1024)
+    linked_text = replace(text, prescription=with_account(text.prescription, town.ada))
+    task["input"][0]["valueBase64Binary"] = base64.b64encode(codec.encode(linked_text)).decode()
+    accepted = await town.counter.post("/fhir/Task/$accept", parameters(token=await signed(town, task)))
+    assert accepted.status == 200, accepted.text
+    for index, sections in enumerate(({"prescriptions", "drafts"}, {"prescriptions"})):
+        node = town.cluster.nodes[index]
+        with (
+            open_database(node_config(node.folder), town.cluster.session(index).wallet) as database,
+            database.read() as transaction,
+        ):
+            items = list(privacy.export(transaction, town.ada))
+        assert {section for section, item in items if "Augusta King" in str(item)} == sections
 
 
 async def test_a_pharmacist_sees_no_prescription_in_a_category_that_the_patient_denied(town: Any) -> None:

@@ -7,7 +7,7 @@ after a connection failure is therefore recorded only once.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from decimal import Decimal
 from pathlib import Path
@@ -39,7 +39,7 @@ from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.slip_store import SlipStore
-from consilium.client import Outbox, RefusedByLedger, Session, Wallet, is_erased
+from consilium.client import IDENTITY_SYSTEM, Outbox, RefusedByLedger, Session, Wallet, is_erased
 from consilium.ledger.api import Refused
 
 HELD_ELSEWHERE_CODES: Final = frozenset({contract.NOT_THE_HOLDER.code, contract.WITH_A_PHARMACY.code})
@@ -181,10 +181,14 @@ class DispensingPoint:
                 )
         return await self.answer(status)
 
-    async def issue(self, submit: Callable[[Keep], Awaitable[SlipStatus]]) -> SlipStatus:
-        """Issue a prescription. If the outcome is unknown, save the slip and tell the user how to check it."""
+    async def issue(
+        self, submit: Callable[[Keep], Awaitable[SlipStatus]], account: bytes | None = None
+    ) -> SlipStatus:
+        """Issue a prescription for the patient with this account. If the outcome is unknown, save the slip and tell the
+        user how to check it.
+        """
         try:
-            status = await submit(self.slips)
+            status = await submit(self.slips.for_patient(account))
         except Interrupted as interrupted:
             local_name = await self.slips.save_summary(interrupted.unfinished.slip())
             self.report.note(
@@ -220,20 +224,56 @@ class DispensingPoint:
             warnings = (f"The other saved slips were not checked for an early refill: {refusal.words}",)
         return msgspec.structs.replace(summary, notes=(*summary.notes, *warnings))
 
-    async def save(self, status: SlipStatus, *, save_full_slip: bool = False) -> tuple[str, Seen]:
-        """Save a slip's current state, and return its local name and its summary for lists."""
+    async def save(
+        self, status: SlipStatus, *, save_full_slip: bool = False, account: bytes | None = None
+    ) -> tuple[str, Seen]:
+        """Save a slip's current state, and return its local name and its summary for lists.
+
+        `account` is the patient whom the caller has identified. It applies if the prescription names none.
+        """
         status = await self.with_text(status)
         time_ms, previous_summary = await self.session.tip_ms(), await self.slips.last_summary(status.slip)
         summary = status_text.summarise(
             status, time_ms, previous_summary, await self._reported_quantity(status)
         )
-        patient_identifiers = () if status.text is None else status.text.prescription.patient
-        account = account_of(patient_identifiers) if self.slips.is_in_database else None
-        if account is not None and await is_erased(self.session, account):
+        owner = self._owner(status, account)
+        if owner is not None and await is_erased(self.session, owner):
             return await self.slips.discard(status.slip), summary
-        return await self.slips.save_summary(
-            status.slip, summary, save_full_slip=save_full_slip, patient_identifiers=patient_identifiers
-        ), summary
+        store = self.slips.for_patient(owner)
+        return await store.save_summary(status.slip, summary, save_full_slip=save_full_slip), summary
+
+    async def outbox_for(self, status: SlipStatus, account: bytes | None = None) -> Keep:
+        """Return the store for an operation's outbox entry, so that not even that entry is saved without its patient.
+
+        `account` is as in `save`.
+        """
+        if (
+            self.slips.is_in_database
+            and status.text is None
+            and not await self.slips.last_summary(status.slip)
+        ):
+            with suppress(Refused):  # An operation that needs the text reports this error itself.
+                status = await client.show(self.session, status)
+        owner = self._owner(status, account)
+        if owner is None or await is_erased(self.session, owner):
+            return self.slips
+        return self.slips.for_patient(owner)
+
+    def _owner(self, status: SlipStatus, identified_account: bytes | None) -> bytes | None:
+        """Return the account that owns a slip in the database: the one that the prescription names, that the caller
+        has identified, or that a dispense names.
+        """
+        if not self.slips.is_in_database:
+            return None
+        dispensed_to = (
+            identifier
+            for entry in (status.note.entries if status.note else ())
+            for dispense in entry.dispenses
+            for identifier in dispense.patient
+            if identifier.startswith(f"{IDENTITY_SYSTEM}|")
+        )
+        prescribed_for = () if status.text is None else status.text.prescription.patient
+        return account_of(prescribed_for) or identified_account or account_of(dispensed_to)
 
     async def _reported_quantity(self, status: SlipStatus) -> Decimal:
         """Return the quantity that the pharmacy has reported as pending, or 0 if it is unavailable."""
@@ -262,8 +302,11 @@ class DispensingPoint:
     async def _perform(
         self, slip: View, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]
     ) -> SlipStatus:
+        async def perform_with_outbox(status: SlipStatus) -> SlipStatus:
+            return await perform(status, await self.outbox_for(status))
+
         try:
-            return await with_current_state(self.session, slip, lambda status: perform(status, self.slips))
+            return await with_current_state(self.session, slip, perform_with_outbox)
         except Interrupted:
             self.report.note(
                 "It is not yet known whether the transaction committed. Repeat the same command: it takes "

@@ -14,13 +14,15 @@ from consilium.applications.prescription.client.submission import Keep
 from consilium.applications.prescription.errors import BAD_DOCUMENT, BAD_MEMBER, DUPLICATE_ORDER
 from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.formats.orders import Ordered
+from consilium.applications.prescription.model.document import account_of, with_account
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
-from consilium.client import Session, Wallet
+from consilium.client import Session, Wallet, require_linkable
 from consilium.ledger.api import Refused
 
 ALREADY_ISSUED: Final = "already issued"
 NO_SLIP: Final = bytes(32)
+NOT_A_PATIENT_CODES: Final = frozenset({"identity.unknown", "records.not_a_patient"})
 
 
 @contextmanager
@@ -65,6 +67,30 @@ async def new_orders(
     return unissued_orders
 
 
+async def with_accounts(
+    dispensing_point: DispensingPoint, orders: Sequence[Ordered], chart: bytes | None, replaces: View | None
+) -> list[Ordered]:
+    """Name the patient's account in the orders that name none. It is `chart`, or else the account of the replaced
+    prescription if that has the same patient name.
+
+    Raises Refused `erasure.erased`.
+    """
+    if chart is not None:
+        try:
+            await require_linkable(dispensing_point.session, chart)
+        except Refused as refusal:
+            if refusal.code not in NOT_A_PATIENT_CODES:
+                raise
+            chart = None  # A card has already said that no chart was checked.
+    linked_orders = []
+    for order in orders:
+        account = account_of(order.prescription.patient) or chart
+        if account is None and replaces is not None:
+            account = await dispensing_point.slips.account_if_same_name(replaces, order.prescription)
+        linked_orders.append(order._replace(prescription=with_account(order.prescription, account)))
+    return linked_orders
+
+
 async def issue(
     dispensing_point: DispensingPoint, doctor: Wallet, order: Ordered, replaces: View | None, review: Review
 ) -> SlipStatus:
@@ -84,8 +110,8 @@ async def issue(
         )
 
     try:
-        return await dispensing_point.issue(attempt)
+        return await dispensing_point.issue(attempt, account_of(order.prescription.patient))
     except Refused as refusal:
         if refusal.code != contract.PLACE_TAKEN.code:
             raise
-    return await dispensing_point.issue(attempt)
+    return await dispensing_point.issue(attempt, account_of(order.prescription.patient))

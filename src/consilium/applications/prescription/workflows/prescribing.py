@@ -23,13 +23,15 @@ from consilium.applications.prescription.model.document import (
     Limits,
     Prescription,
     Text,
+    account_of,
+    as_ordered,
     is_signed,
 )
 from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
     portal_dispensing_point,
 )
-from consilium.client import Session, texts
+from consilium.client import Session, require_linkable, texts
 from consilium.contracts.api import DAY_MS, identity
 from consilium.ledger.api import Refused, codec
 
@@ -160,11 +162,15 @@ async def issue_signed(
         siblings=siblings,
         saved_slips=dispensing_point.slips.undispensed_for,
     )
+    prescription = signed_text.prescription
+    if prescription != as_ordered(prescription) and (account := account_of(prescription.patient)):
+        await require_linkable(dispensing_point.session, account)
     try:
         return await dispensing_point.issue(
             lambda keep: client.issue_signed(
                 dispensing_point.session, slip, signed_text, review=review, keep=keep
-            )
+            ),
+            account_of(prescription.patient),
         )
     except Refused as refusal:
         if refusal.code != contract.PLACE_TAKEN.code:

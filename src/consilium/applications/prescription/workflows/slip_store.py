@@ -6,6 +6,7 @@ outbox entry of an unconfirmed operation until it is resolved.
 
 from __future__ import annotations
 
+import copy
 import re
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -87,11 +88,18 @@ class SlipStore:
 
     def __init__(self, location: Database | StoreLocation) -> None:
         self._path = location.path if isinstance(location, StoreLocation) else None
+        self._patient: bytes | None = None
         self._storage: SlipFiles | LazyStore
         if isinstance(location, StoreLocation) and not location.is_in_node_folder:
             self._storage = SlipFiles(location.path)
         else:
             self._storage = LazyStore(location, SCHEMA_MODULE, self._path)
+
+    def for_patient(self, account: bytes | None) -> SlipStore:
+        """Return the same store, in which the slips that the caller saves belong to this account."""
+        store = copy.copy(self)
+        store._patient = account
+        return store
 
     async def find(self, slip_reference: str) -> View:
         """Resolve a code, a link, a file that contains either, or the first characters of a saved slip.
@@ -140,6 +148,13 @@ class SlipStore:
         return await self._run(
             lambda records: [records.account_of(stored_slip.slip()) for stored_slip in stored_slips]
         )
+
+    async def account_if_same_name(self, slip: View, prescription: Prescription) -> bytes | None:
+        """Return the id of a saved slip's patient if it is known, and the prescription has that patient's name."""
+        summary, name_words = await self.last_summary(slip), _words(display.patient_of(prescription))
+        if summary is None or not name_words or _words(summary.patient) != name_words:
+            return None
+        return await self._run(lambda records: records.account_of(slip))
 
     async def undispensed_for(self, prescription: Prescription) -> list[View]:
         """Return the newest saved slips whose patient has the same name as the prescription's, and that were
@@ -206,7 +221,7 @@ class SlipStore:
         """
         if isinstance(slip, LostSlip):
             return slip.reference
-        patient_id = account_of(patient_identifiers)
+        patient_id = account_of(patient_identifiers) or self._patient
 
         def write_slip(records: SlipRecords) -> str:
             stored_slip = _stored_or_new(records, slip)
@@ -241,7 +256,7 @@ class SlipStore:
         slip, encoded_entry = unfinished.slip(), codec.encode(unfinished)
         await self._run(
             lambda records: records.put(
-                slip, replace(_stored_or_new(records, slip), unfinished=encoded_entry)
+                slip, replace(_stored_or_new(records, slip), unfinished=encoded_entry), self._patient
             ),
             write=True,
         )

@@ -133,6 +133,7 @@ export default {
   "prescribe.own": "Unterschreiben Sie mit Ihrem eigenen Schlüssel. Er bleibt nur für den Moment im Speicher dieses Browsers.",
   "cds.title": "Warnungen",
   "cds.checking": "Die Patientenakte wird geprüft …",
+  "cds.linked": "Das Rezept nennt das Konto dieser Person, und die Apotheke kann es sehen.",
   "cds.chartOf": "Geprüft anhand der Akte von {patient}.",
   "cds.otherPatient": "Das ist die falsche Person",
   "cds.checkChartOf": "Akte von {patient} prüfen",

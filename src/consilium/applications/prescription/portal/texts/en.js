@@ -133,6 +133,7 @@ export default {
   "prescribe.own": "Sign with your own key. It stays in this browser's memory for the moment.",
   "cds.title": "Alerts",
   "cds.checking": "Checking the patient's chart…",
+  "cds.linked": "The prescription will name this patient's account, which the pharmacy can see.",
   "cds.chartOf": "Checked against the chart of {patient}.",
   "cds.otherPatient": "This is the wrong patient",
   "cds.checkChartOf": "Check the chart of {patient}",

@@ -1,0 +1,92 @@
+"""Each institution's copy of a prescription belongs to the patient whenever the product knows the account."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from consilium.appkit import Report
+from consilium.applications.prescription import client
+from consilium.applications.prescription.client.order_marks import Review
+from consilium.applications.prescription.database import drafts
+from consilium.applications.prescription.database.schema import PREFIXES, SCHEMA, SLIPS
+from consilium.applications.prescription.database.tables import SlipTables
+from consilium.applications.prescription.formats import orders, typed_orders
+from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.model.document import account_of
+from consilium.applications.prescription.model.draft import Draft
+from consilium.applications.prescription.tests.client_fixtures import town
+from consilium.applications.prescription.workflows import issuing
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
+from consilium.applications.prescription.workflows.slip_store import SlipStore
+from consilium.database import versions
+from consilium.database.schema import STORES
+from consilium.ledger.errors import Refused
+
+NOBODY = b"n" * 16
+
+
+async def order_for(here, name, medicine="Dolutegravir 50 mg"):
+    order = typed_orders.Order(medicine, None, typed_orders.amount("30 tablets"), 0, 0, name, None, True)
+    return await orders.parse_orders(here.clinic, order, "Dr Lee", None, None)
+
+
+@pytest.fixture
+def saved_owners(monkeypatch):
+    """Collect the owner of every version of a slip that is written, because the journal may ship any of them."""
+    owners, write = set(), SlipTables._write
+
+    def record_owner(tables, slip, row, patient_ref):
+        owners.add(patient_ref)
+        write(tables, slip, row, patient_ref)
+
+    monkeypatch.setattr(SlipTables, "_write", record_owner)
+    return owners
+
+
+async def test_the_practice_and_the_pharmacy_save_a_prescription_from_a_chart_for_its_patient(
+    database, saved_owners
+):
+    async with town() as here:
+        account, store = here.care.patient.identity, SlipStore(database)
+        practice = DispensingPoint(here.clinic, store, Report(as_json=True))
+        pharmacy = DispensingPoint(here.linden, store, Report(as_json=True))
+        typed_order = await order_for(here, "Ines Moreau")
+        (order,) = await issuing.with_accounts(practice, typed_order, account, None)
+        status = await issuing.issue(practice, here.doctor, order, None, Review())
+        await practice.save(status)
+        with pytest.raises(Refused, match="duplicate"):
+            await issuing.issue(practice, here.doctor, typed_order[0], None, Review())
+
+        for name, expected_account in (("Moreau, Ines", account), ("Bea Other", None)):
+            (renewal,) = await issuing.with_accounts(practice, await order_for(here, name), None, status.slip)
+            assert account_of(renewal.prescription.patient) == expected_account
+        assert await issuing.with_accounts(practice, typed_order, NOBODY, None) == list(typed_order)
+
+        database.erase(account, [SCHEMA])  # The same database now stands for the pharmacy's.
+        assert await store.all_slips() == []
+        await pharmacy.act(
+            status.slip.code, lambda current, keep: client.claim(here.linden, current, keep=keep)
+        )
+        assert len(await store.all_slips()) == 1
+        assert saved_owners == {database.patient_ref(account)}
+
+
+async def test_an_upgrade_gives_a_slip_to_the_patient_of_its_draft(database):
+    async with town() as here:
+        status, store, account = await here.issue(), SlipStore(database), b"a" * 16
+        await DispensingPoint(here.clinic, store, Report(as_json=True)).save(status)
+    other_name = await store.save_summary(slips.new())
+    draft = Draft(
+        id="1", code=status.slip.view.code, text=status.text, state="issued", patient=account, until_ms=1
+    )
+    with database.write() as transaction:
+        drafts.put(transaction, draft)
+        drafts.put(transaction, replace(draft, id="2", code=slips.new().code))
+        transaction.execute(STORES.update().where(STORES.c.name == SCHEMA.name).values(version=2))
+    versions.upgrade(database, SCHEMA)
+    assert await store.last_summary(status.slip) is not None
+    database.erase(account, [SCHEMA])
+    assert [name for name, _ in await store.all_slips()] == [other_name]
+    with database.read() as transaction:
+        assert [len(transaction.execute(table.select()).all()) for table in (SLIPS, PREFIXES)] == [1, 1]
