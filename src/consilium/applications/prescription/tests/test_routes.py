@@ -25,7 +25,6 @@ from consilium.applications.prescription.model.document import Text, with_accoun
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
 from consilium.client.operations.identity import sessions
 from consilium.client.wallet import Wallet
-from consilium.config.layout import node_config
 from consilium.contracts.api import classes
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import open_database
@@ -265,7 +264,7 @@ async def test_the_chart_that_the_prescriber_chooses_while_signing_owns_the_draf
     for index, sections in enumerate(({"prescriptions", "drafts"}, {"prescriptions"})):
         node = town.cluster.nodes[index]
         with (
-            open_database(node_config(node.folder), town.cluster.session(index).wallet) as database,
+            open_database(node.config(), town.cluster.session(index).wallet) as database,
             database.read() as transaction,
         ):
             items = list(privacy.export(transaction, town.ada))
