@@ -57,7 +57,7 @@ async def _approve(world: World, proposal: str, voters: list[Institution]) -> No
     """Let members approve a proposal until it is accepted."""
     for voter in voters:
         await world.settle()
-        if (await voter.command("governance", "vote", proposal, "--yes"))["outcome"] != "open":
+        if (await voter.command("governance", "vote", proposal))["outcome"] != "open":
             return
 
 
