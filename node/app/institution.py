@@ -22,6 +22,7 @@ from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
 from consilium.node.app.application_jobs import ApplicationJobs
 from consilium.node.app.retention_expiry import RetentionExpiry
+from consilium.node.app.row_expiry import RowExpiry
 from consilium.node.app.startup import NodeResources
 from consilium.node.consensus.freshness import Freshness
 from consilium.node.consensus.membership import reaches_quorum
@@ -80,6 +81,7 @@ class Institution:
         )
         store = lost_erasures.chain  # Every service must obey the erasures that a recovery has lost.
         self._config, self._wallet, self._chain = config, resources.wallet, store
+        self._clock = resources.clock
         self._summaries: SummaryService | None = None
         if resources.wallet is not None:
             self._summaries = SummaryService(
@@ -254,6 +256,7 @@ class Institution:
             tasks_by_name["retention expiry"] = self._retention.run
         if self.database is not None:
             tasks_by_name["claimed accounts"] = ClaimedAccounts(self._chain, self.database).run
+            tasks_by_name["row expiry"] = RowExpiry(self.database, self._clock).run
         return tasks_by_name
 
     def _collect_staff_names(self) -> None:

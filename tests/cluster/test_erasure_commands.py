@@ -114,7 +114,10 @@ async def test_the_cli_takes_an_erasure_from_its_order_to_a_verified_certificate
     verify = ("erasure", "verify", file, "--genesis", str(tmp_path / "genesis.json"))
     proved = await run(*verify)
     assert (proved["valid"], proved["complete"], proved["records"]) == (True, True, [second])
-    assert "Complete." in await shown(*verify)
+    assert {"claims", "prescription"} <= set(proved["unaffected"])
+    description = await shown(*verify)
+    assert "covers only chart records" in description
+    assert "Complete." in description
     damage(Path(file))
     assert "error" in await run(*verify, status=1)
 

@@ -78,6 +78,7 @@ def erasure_value(erasure_id: bytes, erasure: Erasure) -> dict[str, Any]:
 
 def certified_value(certificate: Certified) -> dict[str, Any]:
     """Return a verified erasure certificate as JSON. `recipients` is reported by the issuing node and is not proved."""
+    is_whole_patient = certificate.records is None and certificate.compartment is None
     return {
         "erasure": certificate.erasure.hex(),
         "patient": certificate.patient.hex(),
@@ -90,9 +91,8 @@ def certified_value(certificate: Certified) -> dict[str, Any]:
         "basis": certificate.basis,
         "outcome": certificate.outcome,
         "kept": [held_item_value(held_item) for held_item in certificate.kept],
-        "unlinked": unlinked_data()
-        if certificate.records is None and certificate.compartment is None
-        else {},
+        "unlinked": unlinked_data() if is_whole_patient else {},
+        "unaffected": [] if is_whole_patient else _applications_with_personal_data(),
         "ordered_ms": certificate.ordered_ms,
         "attested": {holder.hex(): time_ms for holder, time_ms in certificate.attested.items()},
         "missing": [holder.hex() for holder in certificate.missing],
@@ -175,9 +175,27 @@ def describe_certificate(certificate: dict[str, Any]) -> str:
             for recipient in certificate["recipients"]
         ),
         *describe_unlinked(certificate["unlinked"]),
+        *_describe_unaffected(certificate["unaffected"]),
         "Complete." if certificate["complete"] else "Not complete.",
     ]
     return "\n".join(lines)
+
+
+def _applications_with_personal_data() -> list[str]:
+    return [
+        name
+        for name, plugin in plugins.installed().items()
+        if any(store.personal for store in plugin.manifest.stores)
+    ]
+
+
+def _describe_unaffected(applications: list[str]) -> list[str]:
+    if not applications:
+        return []
+    return [
+        "The erasure covers only chart records. These applications keep any entries of their own on the same subject "
+        f"until the whole patient is erased: {', '.join(applications)}."
+    ]
 
 
 def _describe_scope(erasure: dict[str, Any]) -> str:
