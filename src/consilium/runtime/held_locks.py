@@ -80,12 +80,13 @@ def on_behalf_of(holds: Iterable[Hold]) -> Iterator[None]:
 @contextmanager
 def kept() -> Iterator[None]:
     """Keep the caller's locks until a blocking block ends, even if their holders give up meanwhile."""
-    with _extended(current()) as new_holds:
-        token = _holds.set(new_holds)
+    holds = current()
+    with _extended(holds) as new_holds:
+        _holds.set(new_holds)
         try:
             yield
         finally:
-            _holds.reset(token)
+            _holds.set(holds)
 
 
 def call_under(holds: Iterable[Hold], work: Callable[[], _T]) -> _T:

@@ -61,6 +61,7 @@ class ExitStatus(IntEnum):
 UNREACHABLE_CODES: Final = frozenset(
     {
         "cluster.not_ready",
+        "database.lock_lost",
         "database.locked",
         "database.unreachable",
         "following.undecided",
