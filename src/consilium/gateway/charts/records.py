@@ -200,13 +200,13 @@ class ChartReader:
         ]
         # Without records of its own, only a decision can open the chart.
         compartments = sorted(requested_scope.permitted) if not own_ids and previous_chart is None else []
-        own_read, external_read = await asyncio.gather(
+        own_opened, external_read = await asyncio.gather(
             _read_own(requester, patient, own_ids),
             self._read_external(
                 requester, requested_lines, compartments, is_receiving_events=is_receiving_events
             ),
         )
-        own_opened, own_lost_ids = own_read.opened, _lost_ids(own_read.withheld)
+        own_lost_ids = _lost_ids(own_opened.withheld if isinstance(own_opened, Fetched) else ())
         is_behind = isinstance(external_read, Refused) or external_read.is_incomplete or bool(uncertified_ids)
         # A record outside the reader's scope must not show that it exists, even during an outage.
         unreached_ids = (
@@ -413,7 +413,7 @@ async def read_own_records(
         for record_line in shown_lines
         if record_line.record in record_ids and record_line.author == institution
     ]
-    reads = [(record, None) for record in (await _read_own(requester, patient, own_ids)).opened]
+    reads = [(record, None) for record in await _read_own(requester, patient, own_ids)]
 
     def assemble() -> OpenChart:
         current_ids = {record_line.record for record_line in newest_lines(record_lines, shown_lines)}
@@ -465,9 +465,11 @@ async def _uncertified_corrections(
     }
 
 
-async def _read_own(requester: FhirRequester, patient: bytes, record_ids: Sequence[bytes]) -> Fetched:
+async def _read_own(
+    requester: FhirRequester, patient: bytes, record_ids: Sequence[bytes]
+) -> Sequence[Opened]:
     if not record_ids:
-        return Fetched((), ())
+        return ()
     return await own_records.read_own(requester.session, requester.purpose, patient, record_ids, partial=True)
 
 
