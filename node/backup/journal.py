@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import cache, lru_cache
+from itertools import groupby
 from typing import Any, Final, TypeAlias, TypeVar
 
 import msgspec
@@ -29,6 +30,7 @@ from consilium.database.keys import (
     key_id_of,
 )
 from consilium.database.schema import ERASURES, PATIENT, WRITTEN_ROWS
+from consilium.database.store_keys import store_of
 from consilium.ledger.errors import Refused
 from consilium.node.backup.key_store import KeyPart, journal_keys_name, load_keys
 from consilium.node.backup.packs import PACK_BYTES, Item
@@ -40,6 +42,7 @@ from consilium.runtime.clock import wall_ms
 
 SEGMENT_CHANGES_MAX: Final = 2_000
 KEYS_PER_QUERY: Final = 500
+SMALL_VALUE_BYTES_MAX: Final = 16 * 1024
 CACHED_STATEMENTS_MAX: Final = 1_024
 TRIGGER_CHECK_EVERY_MS: Final = 5_000
 """How often the shipper of an idle database checks that no migration has dropped a trigger."""
@@ -183,46 +186,39 @@ class Shipper:
         change_markers: list[sa.Row[Any]] = []
         changes: list[Change] = []
         segment_bytes = 0
-        for marker in (marker for page in pages for marker in page):
-            if len(change_markers) == SEGMENT_CHANGES_MAX or segment_bytes >= PACK_BYTES:
-                yield change_markers, changes, True
-                change_markers, changes, segment_bytes = [], [], 0
-            change_markers.append(marker)
-            if (table := self._tables.get(marker.source)) is None:
-                continue  # Its application has been removed. The next backup includes the table.
-            key = dict(
-                zip(
-                    (column.name for column in table.primary_key),
-                    journal.primary_key_of(table, marker.row_key),
-                    strict=True,
-                )
+        for source, group in (item for page in pages for item in groupby(page, lambda marker: marker.source)):
+            markers = list(group)
+            # A table is unknown if its application has been removed. The next backup includes it.
+            table = self._tables.get(source)
+            table_changes = (
+                [None] * len(markers) if table is None else _read_changes(snapshot, table, markers)
             )
-            row = snapshot.execute(_select_row(table), _key_parameters(table, key)).first()
-            changes.append((table.name, key, False) if row is None else (table.name, row._asdict(), True))
-            segment_bytes += len(encode(changes[-1]))
+            for marker, change in zip(markers, table_changes, strict=True):
+                if len(change_markers) == SEGMENT_CHANGES_MAX or segment_bytes >= PACK_BYTES:
+                    yield change_markers, changes, True
+                    change_markers, changes, segment_bytes = [], [], 0
+                change_markers.append(marker)
+                if change is not None:
+                    changes.append(change)
+                    segment_bytes += len(encode(change))
         yield change_markers, changes, False
 
     def _write_segment(
         self, segment_number: int, changes: Sequence[Change], *, follows_gap: bool, is_partial: bool
     ) -> None:
         items: list[Item] = []
-        key_ids: set[bytes] = set()
-
-        @cache
-        def key_of(table_name: str, patient: PatientRef) -> Key | None:
-            keys = (
-                key_of_rows(self._database, self._tables[table_name], patient),
-                self._database.keys.of_patient(patient),
-            )
-            key_ids.update(key.id for key in keys if key is not None)
-            return keys[0]
-
+        keys_by_owner = self._keys_of(changes)
+        key_ids = {key.id for key in keys_by_owner.values()}
         for change in changes:
             table_name, values, exists = change
             if not exists or not isinstance(patient := values.get(PATIENT), bytes):
                 items.append((False, False, encode(change)))
-            elif key := key_of(table_name, PatientRef(patient)):
-                items.append((True, False, key.encrypt(encode(change))))
+            else:
+                table, patient_ref = self._tables[table_name], PatientRef(patient)
+                owner = self._database.keys.owner_in(store_of(table), patient_ref)
+                if key := keys_by_owner.get(owner) or key_of_rows(self._database, table, patient_ref):
+                    items.append((True, False, key.encrypt(encode(change))))
+                    key_ids.add(key.id)
             # A value may be encrypted under another key than its row. An id that names no key is ignored.
             key_ids.update(key_id_of(value) for value in values.values() if is_ciphertext(value))
         repository = self._repository
@@ -234,6 +230,17 @@ class Shipper:
         versions = {table_name: self._versions[table_name] for table_name, _, _ in changes}
         segment = Segment(follows_gap, is_partial, bool(key_rows), versions, repository.seal(items), True)
         repository.write(segment_name(segment_number), segment)
+
+    def _keys_of(self, changes: Sequence[Change]) -> dict[PatientRef, Key]:
+        """Return the existing keys of the changed rows' patients, and those patients' keys in the rows' stores."""
+        keys = self._database.keys
+        patients = {
+            (store_of(self._tables[table_name]), PatientRef(patient))
+            for table_name, values, exists in changes
+            if exists and isinstance(patient := values.get(PATIENT), bytes)
+        }
+        owners = {owner for store, patient in patients for owner in (patient, keys.owner_in(store, patient))}
+        return keys.of_patients(list(owners)) if owners else {}
 
     def _key_rows(self, key_ids: Collection[bytes]) -> list[dict[str, Any]]:
         """Return the key store's rows for those of the ids that it has."""
@@ -262,6 +269,35 @@ class Shipper:
             transaction.execute(
                 POSITION.update().values(segment=segment_number, rounds=rounds, has_gap=False)
             )
+
+
+def _read_changes(
+    snapshot: DatabaseTransaction, table: sa.Table, change_markers: Sequence[sa.Row[Any]]
+) -> Iterator[Change]:
+    """Yield the change for each of a table's markers. One query reads all of the small rows."""
+    key_columns = list(table.primary_key)
+    key_names = [column.name for column in key_columns]
+    keys = [tuple(journal.primary_key_of(table, marker.row_key)) for marker in change_markers]
+    small_rows: dict[tuple[Any, ...], dict[str, Any]] = {}
+    if snapshot.connection.dialect.name != "sqlite":  # SQLite has no round trips to save.
+        is_small = (
+            sa.func.coalesce(sa.func.length(column), 0) <= SMALL_VALUE_BYTES_MAX
+            for column in table.c
+            if type(column.type) in (sa.LargeBinary, sa.Text)
+        )
+        for row in snapshot.execute(table.select().where(sa.tuple_(*key_columns).in_(keys), *is_small)):
+            values = row._asdict()
+            small_rows[tuple(values[name] for name in key_names)] = values
+    for key in keys:
+        if key in small_rows:
+            yield table.name, small_rows[key], True
+            continue
+        parameters = {f"key_{position}": value for position, value in enumerate(key)}
+        found_row = snapshot.execute(_select_row(table), parameters).first()
+        if found_row is None:
+            yield table.name, dict(zip(key_names, key, strict=True)), False
+        else:
+            yield table.name, found_row._asdict(), True
 
 
 def _has_key(table: sa.Table) -> list[sa.ColumnElement[bool]]:
