@@ -73,7 +73,7 @@ class ErasedPatients:
                 old, new = (
                     verify_certificate(raw, session.genesis) for raw in (old_certificate, new_certificate)
                 )
-                assert (new.patient, new.ordered_by) == (old.patient, old.ordered_by)
+                assert (new.patient, new.ordered_by, new.epoch) == (old.patient, old.ordered_by, old.epoch)
                 assert (new.compartment, len(new.keys)) == (old.compartment, len(old.keys))
                 assert (new.complete, len(new.holders)) == (True, len(self._folders))
                 assert {key.destroyed for key in new.keys} == {True}

@@ -41,7 +41,7 @@ export async function verifyCertificate(bytes, genesis) {
   const made = whole(body, BYTES_MAX, certificate);
   require(same(made.checksum, tagged("consilium/erasure-certificate/1", body.subarray(0, -34))), CODE, "the checksum is wrong");
   const order = await verifyReceipt(made.order, genesis);
-  const asked = requestIn(order);
+  const asked = requestIn(order, made.erasure);
   let verdict = asked.result;
   require(asked.body.erasure === made.erasure, CODE, "the order is of another erasure");
   if (made.carriedOut) {
@@ -70,11 +70,12 @@ export async function verifyCertificate(bytes, genesis) {
     missing: verdict.holders.filter((one) => !attested.has(one)), recipients: made.recipients };
 }
 
-// The receipt of a restoration stands for the request that a quorum recovery has lost.
-function requestIn(order) {
-  const isRestored = order.code === "ok" && order.operations.some((operation) => operation.name === "erasure.restore");
-  if (!isRestored) return { ...operationOf(order, "erasure.request"), sender: order.sender, timeMs: order.timeMs };
-  const { erasure, entry } = operationOf(order, "erasure.restore").result;
+// For a restored erasure, the receipt of its state entry replaces the receipt of the request, which a recovery may have lost.
+function requestIn(order, erasure) {
+  if (!order.value || order.key !== stateKey("erasure", erasure)) {
+    return { ...operationOf(order, "erasure.request"), sender: order.sender, timeMs: order.timeMs };
+  }
+  const entry = stateValue("erasure", fromHex(order.value));
   return { body: { ...entry, erasure }, result: entry, sender: entry.requested_by, timeMs: entry.requested_ms };
 }
 

@@ -81,7 +81,8 @@ export async function erasureCertificate(session, id) {
   const recipients = await recipientsOf(session, known, new Set(places.map(([compartment]) => compartment)));
   const version = shared.length > epochs.length ? 2n : 1n; // Version 2 names former custodians.
   const magic = new TextEncoder().encode(`consilium erasure certificate ${version}\n`);
-  const [order, execution] = restorations.length ? [restorations[0], null] : [orders[0], carried[0] ?? null];
+  const [order, execution] = restorations.length ? [await receipt({ kind: "state", key: stateKey("erasure", id) }), null]
+    : [orders[0], carried[0] ?? null];
   const body = packed([version, fromHex(id), order, execution, attestations, shared, recipients, new Uint8Array(32)]);
   // The checksum is the last field: two bytes that announce it, then 32.
   return join(magic, body.subarray(0, -32), tagged("consilium/erasure-certificate/1", body.subarray(0, -34)));

@@ -67,7 +67,7 @@ class ReceiptStore:
     """The receipts of one node. `database` is None if the node has no wallet. Any thread may call its methods."""
 
     def __init__(self, data_dir: Path, chain: ChainStore, database: LazyDatabase | None) -> None:
-        self._folder = data_dir / FOLDER
+        self._data_dir, self._folder = data_dir, data_dir / FOLDER
         self._chain = chain
         self._database = database
         self._lock = threading.Lock()
@@ -188,5 +188,5 @@ class ReceiptStore:
     def _write_file(self, name: str, raw: bytes) -> None:
         if not self._folder.exists():
             self._folder.mkdir(0o700, parents=True)
-            files.sync_folder(self._folder.parent)
+            files.sync_folder(self._data_dir)
         files.write_atomically(self._folder / name, raw, 0o600)

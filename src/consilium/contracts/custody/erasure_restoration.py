@@ -23,6 +23,7 @@ from consilium.contracts.erasure.erasure_types import (
     Erased,
     Erasure,
     ErasureAsked,
+    ErasureVerdict,
     Institutions,
 )
 from consilium.contracts.kernel import fields, keys, weights
@@ -83,13 +84,6 @@ class DestroyKey(codec.Wire, frozen=True):
     erasure: fields.Id
 
 
-class Restored(codec.Wire, frozen=True):
-    """The result of `erasure.restore` and the data of `erasure.restored`: the erasure's new state entry."""
-
-    erasure: fields.Id
-    entry: Annotated[Erasure, fields.PARTS]
-
-
 class KeyReports(codec.Wire, frozen=True):
     """The institutions that have sent `erasure.destroy_key` for a restored erasure."""
 
@@ -97,7 +91,7 @@ class KeyReports(codec.Wire, frozen=True):
 
 
 KEY_REPORTS: Final = Slot(keys.KEY_REPORTS, (ID_BYTES,), KeyReports, 8_192)
-RESTORED: Final = EventKind("erasure.restored", Restored)
+RESTORED: Final = EventKind("erasure.restored", ErasureAsked)
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,6 +156,8 @@ def require_signed(
     Raises Refused `erasure.bad_receipt`, `receipt.wrong_chain`, `receipt.invalid`, `certificate.invalid` or `codec.*`.
     """
     proof = proof_in(receipt)
+    if len({validator.key for validator in receipt.validators}) < len(receipt.validators):
+        raise Refused("erasure.bad_receipt", "the receipt lists a validator twice")
     validator_sets = light_client.verify_header(proof, chain_id, ValidatorSet(receipt.validators))
     if any(validator_set.hash == current.hash for validator_set in validator_sets):
         return
@@ -280,7 +276,7 @@ def _tombstone_for(state: StateReader, erasure: ExecutedErasure) -> Tombstone | 
 # --- handlers ---------------------------------------------------------------------------------------------------------
 
 
-def _restore(body: RestoreErasure, context: OperationContext) -> Restored:
+def _restore(body: RestoreErasure, context: OperationContext) -> ErasureVerdict:
     state, validators = context.state, _validators(context)
     if not _is_institution(state, context.sender):
         raise Refused("identity.not_an_institution", context.sender.hex())
@@ -293,7 +289,7 @@ def _restore(body: RestoreErasure, context: OperationContext) -> Restored:
     stored_entry = ERASURES.get(state, erasure.id)
     is_listed = stored_entry is not None and _is_same_request(stored_entry, entry)
     if stored_entry is not None and not is_listed:
-        # Ids are public, so anybody could otherwise prevent the restoration by using the id first.
+        # Ids are public, so another patient could otherwise prevent the restoration by using the id first.
         erasure = replace(erasure, id=_SUBSTITUTE_ID.digest(context.transaction, erasure.id)[:ID_BYTES])
         if ERASURES.get(state, erasure.id) is not None:
             raise Refused("erasure.id_taken", erasure.id.hex())
@@ -301,15 +297,12 @@ def _restore(body: RestoreErasure, context: OperationContext) -> Restored:
     members = [validator.institution for validator in validators.validators]
     holders = sorted({*members, *(holder for holder in entry.holders if _is_institution(state, holder))})
     event = write_effects(state, erasure, holders)
-    subjects = _subjects(erasure)
+    subjects, outcome = _subjects(erasure), ErasureAsked(erasure.id, entry.outcome, entry.due_ms)
     if not is_listed:
-        REQUESTED.emit(context, subjects, ErasureAsked(erasure.id, entry.outcome, entry.due_ms))
+        REQUESTED.emit(context, subjects, outcome)
     CARRIED.emit(context, subjects, event)
-    restored = Restored(
-        erasure.id, msgspec.structs.replace(entry, epoch=event.epoch, holders=holders, attested=[])
-    )
-    RESTORED.emit(context, subjects, restored)
-    return restored
+    RESTORED.emit(context, subjects, outcome)
+    return ErasureVerdict(erasure.id, entry.outcome, entry.due_ms, entry.kept, holders)
 
 
 def _destroy_key(body: DestroyKey, context: OperationContext) -> None:
@@ -365,7 +358,7 @@ ERASURE: Final = replace(
             "erasure.restore",
             RestoreErasure,
             _restore,
-            Restored,
+            ErasureVerdict,
             rank=Rank.TAKES_RIGHTS,
             weight=Weight(fixed=1_000, each=32),
             quota=Quota.NEVER_REFUSED,

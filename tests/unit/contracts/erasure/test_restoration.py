@@ -7,13 +7,19 @@ from msgspec.structs import replace
 
 from consilium.contracts.custody.erasure_restoration import (
     DestroyKey,
-    Restored,
     claimed_by,
     is_in_force,
     proof_in,
 )
 from consilium.contracts.erasure.erasure import CONTEST_MS
-from consilium.contracts.erasure.erasure_types import ERASURES, AttestErasure, CarryOutErasure, ContestErasure
+from consilium.contracts.erasure.erasure_types import (
+    ERASURES,
+    AttestErasure,
+    CarryOutErasure,
+    ContestErasure,
+    Erasure,
+    ErasureVerdict,
+)
 from consilium.contracts.erasure.retention_rules import DeclareRetention, retained_by, rule_id
 from consilium.contracts.network import ballot
 from consilium.contracts.records import records, tombstones
@@ -56,8 +62,12 @@ def lose(world, *steps, **options):
     return receipt_of(branch, erasure_id(), options.pop("signers", VALIDATORS), **options)
 
 
-def restore(world, receipt) -> Restored:
-    return codec.decode(world.ok(WEST, receipt).results[0], Restored, 1 << 14)
+def restore(world, receipt) -> Erasure:
+    """Restore an erasure, and return its state entry."""
+    verdict = codec.decode(world.ok(WEST, receipt).results[0], ErasureVerdict, 1 << 14)
+    entry = ERASURES.get(world.state, verdict.erasure)
+    assert (verdict.kept, verdict.holders) == (entry.kept, entry.holders)
+    return entry
 
 
 def erased(state, *anchors) -> list[bool]:
@@ -83,7 +93,7 @@ def test_an_erasure_is_enforced_and_restored_with_its_scope_after_two_recoveries
     restore(second_branch, receipt)
     for kept_receipt in (receipt, receipt_of(second_branch, erasure_id(), VALIDATORS)):
         recovered = lost_branch(world)
-        entry = restore(recovered, kept_receipt).entry
+        entry = restore(recovered, kept_receipt)
         assert erased(recovered.state, *anchors) == expected
         assert entry == ERASURES.get(recovered.state, erasure_id())
         assert (entry.requested_by, entry.carried_out_ms) == (
@@ -116,7 +126,7 @@ def test_the_holds_and_retention_rules_of_the_erasure_apply_and_later_ones_do_no
     rule = DeclareRetention("claims", "legal-obligation", DAY_MS)
     receipt = lose(world, (NORTH, holding()), (WEST, rule), (PETRA, erasing()))
     world.ok(SOUTH, holding("later"))
-    entry = restore(world, receipt).entry
+    entry = restore(world, receipt)
     assert erased(world.state, BY_NORTH, BY_SOUTH) == [False, True]
     assert retained_by(world.state, WEST.id, PETRA.id) == {rule_id("claims"): entry.carried_out_ms + DAY_MS}
 
@@ -152,7 +162,7 @@ def test_an_epoch_that_began_after_the_recovery_is_not_erased(world):
 
 def test_the_key_of_an_epoch_that_had_ended_is_destroyed_at_once(world):
     world.ok(PETRA, beginning(PETRA))
-    assert restore(world, lose(world, (PETRA, CATEGORY))).entry.epoch == 0
+    assert restore(world, lose(world, (PETRA, CATEGORY))).epoch == 0
     assert tombstones.shares_erased(world.state, PETRA.id, GENERAL, 0)
 
 
@@ -160,7 +170,7 @@ def test_a_key_that_later_records_may_need_is_destroyed_only_if_an_honest_valida
     receipt = lose(world, (PETRA, CATEGORY))
     for_repair = StateWithErasures(world.state, [claimed_by(receipt)], hides_keys=True)
     assert tombstones.shares_erased(for_repair, PETRA.id, GENERAL, 0)
-    assert restore(world, receipt).entry.epoch is None
+    assert restore(world, receipt).epoch is None
     assert world.refused(NORTH, LATER) == "erasure.erased"
     world.ok(NORTH, AttestErasure(erasure_id()))
     report = DestroyKey(erasure_id())
@@ -178,7 +188,7 @@ def test_a_key_that_later_records_may_need_is_destroyed_only_if_an_honest_valida
 def test_taking_an_erasures_id_does_not_prevent_its_restoration(world, order):
     receipt = lose(world, (PETRA, order))
     world.ok(PAUL, erasing(patient=PAUL))
-    assert restore(world, receipt).erasure != erasure_id()
+    assert restore(world, receipt).patient == PETRA.id
     assert ERASURES.get(world.state, erasure_id()).patient == PAUL.id
     assert erased(world.state, BY_NORTH) == [True]
     assert is_in_force(world.state, claimed_by(receipt))

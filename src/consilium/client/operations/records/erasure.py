@@ -486,7 +486,7 @@ async def certificate(session: Session, erasure: bytes) -> bytes:
     erasure_state = await status(session, erasure)
     request_receipt: bytes | None = None
     execution_receipt: bytes | None = None
-    restoration_receipt: bytes | None = None
+    is_restored = False
     attestations: list[bytes] = []
     async for event_entry in events_of(
         session.rpc, (*ERASURE_KINDS, erasure_restoration.RESTORED.name), erasure
@@ -497,12 +497,15 @@ async def certificate(session: Session, erasure: bytes) -> bytes:
         elif event_entry.event.kind == erasure_types.REQUESTED.name:
             request_receipt = receipt
         elif event_entry.event.kind == erasure_restoration.RESTORED.name:
-            restoration_receipt = receipt
+            is_restored = True
         else:
             attestations.clear()  # The holders attest again if a restored erasure destroys its key later.
             execution_receipt = receipt if erasure_state.due_ms > erasure_state.requested_ms else None
-    if restoration_receipt is not None:
-        request_receipt, execution_receipt = restoration_receipt, None
+    if (
+        is_restored
+    ):  # The blocks with the request's receipts may be lost, so the state entry proves the erasure.
+        request_receipt = await session.rpc.state_receipt(erasure_types.ERASURES.key(erasure))
+        execution_receipt = None
     if request_receipt is None:
         raise Refused("erasure.unknown", erasure.hex())
     epoch_keys = await _epoch_state_keys(session, erasure_state)

@@ -17,8 +17,8 @@ from typing import Annotated, Final, TypeVar
 
 import msgspec
 
-from consilium.contracts.custody.erasure_restoration import Restored
 from consilium.contracts.erasure.erasure_types import (
+    ERASURES,
     HOLDERS_MAX,
     AttestErasure,
     CarryOutErasure,
@@ -260,19 +260,16 @@ def verify_certificate(raw: bytes, genesis: Genesis, trusted: bytes | None = Non
 
 
 def _order(receipt: Proved) -> tuple[RequestErasure, ErasureVerdict, bytes, int]:
-    """Return the request, its verdict, its sender and its time, from the receipt of a request or of a restoration."""
-    if receipt.transaction is not None and receipt.leaf is not None and receipt.leaf.code == OK:
-        for operation, raw in zip(receipt.transaction.operations, receipt.leaf.results, strict=True):
-            if operation.name == "erasure.restore":
-                restored = codec.decode(raw, Restored, RESULT_BYTES_MAX)
-                erasure_id, entry = restored.erasure, restored.entry
-                request = RequestErasure(
-                    erasure_id, entry.patient, entry.records, entry.compartment, entry.epoch, entry.basis
-                )
-                verdict = ErasureVerdict(erasure_id, entry.outcome, entry.due_ms, entry.kept, entry.holders)
-                return request, verdict, entry.requested_by, entry.requested_ms
-    request, verdict = _operation(receipt, "erasure.request", RequestErasure, ErasureVerdict)
-    return request, verdict, _sender(receipt), receipt.time_ms
+    """Return the request, its verdict, its sender and its time. A restored erasure has its state entry's receipt."""
+    if receipt.key is None or receipt.value is None or not receipt.key.startswith(keys.ERASURE):
+        request, verdict = _operation(receipt, "erasure.request", RequestErasure, ErasureVerdict)
+        return request, verdict, _sender(receipt), receipt.time_ms
+    erasure_id, entry = receipt.key[1:], ERASURES.decode(receipt.value)
+    request = RequestErasure(
+        erasure_id, entry.patient, entry.records, entry.compartment, entry.epoch, entry.basis
+    )
+    verdict = ErasureVerdict(erasure_id, entry.outcome, entry.due_ms, entry.kept, entry.holders)
+    return request, verdict, entry.requested_by, entry.requested_ms
 
 
 def _operation(
