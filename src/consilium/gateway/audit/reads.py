@@ -34,7 +34,9 @@ def request_reads(request: AuditedRequest, *, is_read: bool) -> list[tuple[bytes
     refused_patients = set(facts.refused)
     if request.status < 400:
         # An application names the patients of its response, and some of its operations are writes.
-        concerned_patients = facts.patients - facts.refused if is_read and not facts.source else set()
+        # A requester who is refused a chart may still read the records that they have just written to it.
+        unopened_patients = facts.refused - facts.charts.keys()
+        concerned_patients = facts.patients - unopened_patients if is_read and not facts.source else set()
         read_patients = facts.read | concerned_patients
     elif is_read and request.status == 403:
         refused_patients |= facts.hidden or facts.patients

@@ -49,7 +49,7 @@ REPAIR_WAIT_S: Final = 1.0
 """How long to wait for the repair of an older record's envelope. The wait is longer for a new record, which may still
 be replicating.
 """
-OUTAGES: Final = ("rpc.", "custodian.stale", "recovery.unconfirmed")
+OUTAGES: Final = ("rpc.", "custodian.stale", "recovery.unconfirmed", "vault.behind")
 """The prefixes of a custodian's transient errors, after which the next request may succeed."""
 _QUOTA_FULL: Final = "the patient's apps and share links have used up their quota; try again in a few hours"
 
@@ -206,8 +206,14 @@ class ChartReader:
                 requester, requested_lines, compartments, is_receiving_events=is_receiving_events
             ),
         )
-        own_lost_ids = _lost_ids(own_opened.withheld if isinstance(own_opened, Fetched) else ())
-        is_behind = isinstance(external_read, Refused) or external_read.is_incomplete or bool(uncertified_ids)
+        own_withheld = own_opened.withheld if isinstance(own_opened, Fetched) else ()
+        own_lost_ids = _lost_ids(own_withheld)
+        own_outages = [record.refusal for record in own_withheld if record.refusal.code.startswith(OUTAGES)]
+        is_behind = (
+            isinstance(external_read, Refused)
+            or external_read.is_incomplete
+            or bool(uncertified_ids or own_outages)
+        )
         # A record outside the reader's scope must not show that it exists, even during an outage.
         unreached_ids = (
             {record_line.record for record_line in external_lines if scope.permits(record_line)}
@@ -219,7 +225,7 @@ class ChartReader:
                 raise external_read
             external_read = _ExternalRead()
         elif not (own_opened or own_lost_ids) and external_read.until_ms is None and previous_chart is None:
-            raise Refused("gateway.denied")
+            raise own_outages[0] if own_outages else Refused("gateway.denied")
         reads = [*reused_reads, *((record, None) for record in own_opened), *external_read.reads]
 
         def assemble() -> tuple[AssembledChart, set[bytes]]:

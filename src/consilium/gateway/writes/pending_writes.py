@@ -88,6 +88,7 @@ class PendingWrites:
             chart = await self.with_writes(requester, empty_chart)
             if chart is empty_chart:
                 raise
+            request_facts.report_chart(patient, has_general_records=False)
             return chart
         return await self.with_writes(requester, chart)
 
@@ -103,6 +104,8 @@ class PendingWrites:
                 chart := await self.with_writes(requester, charts_by_patient.get(patient, empty_chart))
             ) is not empty_chart:
                 charts.append(chart)
+                if patient not in charts_by_patient:
+                    request_facts.report_chart(patient, has_general_records=False)
         return charts
 
     def opened(self, requester: FhirRequester) -> list[OpenChart]:

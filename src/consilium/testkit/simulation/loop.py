@@ -126,7 +126,7 @@ class SimulatedLoop(VirtualTimeLoop):
     async def sock_connect(self, sock: socket.socket, address: Any) -> None:
         self._dialled[sock] = self._dial(address[0], address[1])
 
-    async def create_connection(  # type: ignore[override]
+    async def create_connection(
         self, protocol_factory: Any, host: Any = None, port: Any = None, *, sock: Any = None, **options: Any
     ) -> tuple[MemoryTransport, Any]:
         if sock is None:
@@ -134,7 +134,7 @@ class SimulatedLoop(VirtualTimeLoop):
         sock.close()
         return self._attach(self._dialled.pop(sock), protocol_factory())
 
-    async def connect_accepted_socket(  # type: ignore[override]
+    async def connect_accepted_socket(
         self, protocol_factory: Any, sock: Any, **options: Any
     ) -> tuple[MemoryTransport, Any]:
         return self._attach(sock, protocol_factory())

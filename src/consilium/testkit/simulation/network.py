@@ -50,6 +50,8 @@ START_POLL: Final = Retry(first_s=0.01, max_s=0.2, within_s=120.0)
 SETTLE_POLL: Final = Retry(first_s=0.01, max_s=0.5, within_s=120.0)
 HEALTH_POLL: Final = Retry(first_s=0.1, max_s=2.0, within_s=300.0)
 FAULT_PAUSE_S: Final = 0.2
+CATCH_UP_S: Final = 1.5
+"""A node that has started serves no records until its peers have announced their heights, once a second."""
 JUMP_TIMEOUT_S: Final = 300.0
 
 
@@ -175,7 +177,7 @@ class Network:
         self.on_error = on_error
         ports = range(FIRST_PORT, FIRST_PORT + 2 * len(NAMES))
         self.is_on_old_protocol = protocol < NEWEST_PROTOCOL
-        self.is_healing = False
+        self.is_healing = self.has_starting_node = False
         self.events: set[str] = set()
         """Labels for the report, such as `after a restore`."""
         with patch.object(ceremony, "SHARED", range(protocol + 1)):
@@ -196,6 +198,7 @@ class Network:
         """The kinds of fault that are in effect."""
         conditions = {
             "partition": bool(self.switch.links.cut),
+            "node starting": self.has_starting_node,
             "node down": not all(member.has_node for member in self.members),
             "gateway down": any(member.gateway and not member.has_gateway for member in self.members),
         }
@@ -225,7 +228,11 @@ class Network:
         """Restore all links, start all stopped processes, and wait until every node is healthy."""
         self.is_healing = True
         self.switch.links.cut.clear()
-        await asyncio.gather(*(member.start_node() for member in self.members if not member.has_node))
+        stopped_members = [member for member in self.members if not member.has_node]
+        await asyncio.gather(*(member.start_node() for member in stopped_members))
+        if stopped_members or self.has_starting_node:
+            await self.pause(CATCH_UP_S)
+        self.has_starting_node = False
         if problem := await HEALTH_POLL.poll(self._health_problem, lambda problem: not problem):
             raise Violation(DRAINED, f"the nodes did not become healthy: {problem}")
         await asyncio.gather(
@@ -236,7 +243,7 @@ class Network:
     async def settle(self) -> None:
         """Wait until every node has certified every committed transaction. During a fault, wait briefly instead."""
         if self.faults:
-            await asyncio.sleep(FAULT_PAUSE_S)
+            await asyncio.sleep(0 if self.has_starting_node else FAULT_PAUSE_S)
         elif not await SETTLE_POLL.poll(self._is_level):
             raise TimeoutError(
                 f"the nodes stay at the heights {[member.disk.height for member in self.members]}"

@@ -176,7 +176,7 @@ class _Run:
                 raise
             self.outcome.refusals += 1
             self.outcome.sentences[-1] += " The attempt fails."
-            self.logs.lines.append(f"the client: {refusal!r}")
+            self.logs.lines.append(f"the client: {type(refusal).__name__}: {refusal}")
         else:
             self.outcome.pairs.update((step["action"], state) for state in states or {"ordinary"})
         await world.settle()

@@ -12,6 +12,7 @@ from consilium.testkit.simulation.declarations import (
     DRAINED,
     NOTHING_LOST,
     Action,
+    Violation,
     invariant,
     pick,
 )
@@ -70,6 +71,8 @@ async def read_at_gateway(world: World, clinician: str, patient: str, route: str
     items = [
         item for item in world.model.chart(patient) if item.kind == "Condition" or route == "$everything"
     ]
+    if reply.status == HTTPStatus.FORBIDDEN and any(world.model.owes(clinician, item) for item in items):
+        raise Violation(DRAINED, f"{clinician} was denied {patient}'s chart: {reply.text[:300]}")
     world.expect(DRAINED, clinician, items, reply.body, f"{route} (status {reply.status})")
 
 

@@ -73,6 +73,23 @@ class Restart(Action, frozen=True):
         await world.network.heal()
 
 
+class Bounce(Action, frozen=True):
+    """The node of {member} crashes and starts again, and nobody waits until it has caught up."""
+
+    is_interruptible = False
+    member: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        return cls(pick(rng, [*world.members, *world.members[:2]]))
+
+    async def run(self, world: World) -> None:
+        institution = world.institution(self.member)
+        await _crash(institution, "node")
+        world.network.has_starting_node = True
+        await institution.start_node()
+
+
 class Partition(Action, frozen=True):
     """Some nodes lose their links to the others."""
 
