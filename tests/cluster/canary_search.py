@@ -10,6 +10,7 @@ from itertools import islice, product
 from pathlib import Path
 
 import msgspec
+import psycopg
 
 from consilium.cli.demo.canaries import CANARY_PREFIX, files_below, forms_of
 from consilium.client.crypto import boxes, records, texts
@@ -23,6 +24,7 @@ from consilium.node.backup.keys import load_recovery_key
 from consilium.node.backup.repository import MAGIC
 from consilium.node.services.private_data.service import in_vault
 from consilium.storage import schema
+from consilium.storage.vault.s3 import digest_in
 from tests.cluster.erasure_needles import windows_of
 
 SQLITE_MAGIC = b"SQLite format 3\0"
@@ -38,6 +40,11 @@ FORM_BYTES_MAX = 128
 ENCRYPTED_RECORD = "encrypted record"
 """The canary for the ciphertext of her records, which a store's files could keep after it has deleted the rows."""
 VAULT_PREFIX = in_vault(b"")[1]
+TABLES, BUCKET = "tables", "bucket"
+"""The imaginary subfolders of a node's folder for its database's tables and for its vault's objects."""
+POSTGRESQL_TABLES = (
+    "SELECT schemaname, tablename FROM pg_tables WHERE schemaname IN ('public', 'consilium_keys')"
+)
 
 
 class Canaries:
@@ -71,21 +78,50 @@ class Canaries:
 
 @dataclass(frozen=True)
 class Institution:
-    """A node's folder, its backup target and the recovery key of that target."""
+    """A node's folder, its backup target and the recovery key of that target.
+
+    An institution may have a PostgreSQL database at `url`, and keep its vault and its backups in `buckets`.
+    """
 
     name: str
     folder: Path
     backups: Path
     recovery_key: Path
+    url: str = ""
+    buckets: tuple = ()
 
     def has(self, path):
         return path.is_relative_to(self.folder) or path.is_relative_to(self.backups)
 
     def files(self):
-        """Yield the name and content of each file."""
+        """Yield the name and content of each file and object, and the values of each table as one more file.
+
+        The tables are read too, because a database's files split long values across pages. A PostgreSQL server's
+        own files are left out, because an erasure does not reach them.
+        """
         for path in files_below([self.folder, self.backups]):
             with suppress(FileNotFoundError):  # A running store replaces its files.
-                yield path, path.read_bytes()
+                yield path, (raw := path.read_bytes())
+                if raw.startswith(SQLITE_MAGIC):
+                    with closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as database:
+                        yield from self._tables(
+                            database, "SELECT 'main', name FROM sqlite_master WHERE type = 'table'"
+                        )
+        if self.url:
+            with psycopg.connect(self.url, autocommit=True) as database:
+                yield from self._tables(database, POSTGRESQL_TABLES)
+        for folder, bucket in zip((self.folder / BUCKET, self.backups), self.buckets, strict=False):
+            for name, raw in bucket.objects():
+                yield folder / name, raw
+
+    def _tables(self, database, listing):
+        for schema_name, table in database.execute(listing).fetchall():
+            rows = database.execute(f'SELECT * FROM "{schema_name}"."{table}"').fetchall()
+            values = [
+                value if isinstance(value, bytes) else str(value).encode() for row in rows for value in row
+            ]
+            if values:
+                yield self.folder / TABLES / table, msgspec.msgpack.encode(values)
 
 
 def readable(institutions, canaries):
@@ -93,7 +129,7 @@ def readable(institutions, canaries):
     found = defaultdict(set)
     for institution in institutions:
         for path, raw in institution.files():
-            for name in set().union(*map(canaries.found_in, (raw, *_decompressed(raw), *_cells(path, raw)))):
+            for name in set().union(*map(canaries.found_in, (raw, *_decompressed(raw)))):
                 found[name].add(path)
     return dict(found)
 
@@ -112,18 +148,30 @@ class Recovery:
         self._wallets = {one.name: open_wallet(node_config(one.folder)) for one in institutions}
         self._wrapped_keys = {}
 
-    def recoverable(self):
-        """Return the files from which each canary can be recovered. All institutions' wallets are tried on each."""
+    def recoverable(self, below=None):
+        """Return the files from which each canary can be recovered. All institutions' wallets are tried on each.
+
+        Args:
+            below: The folder to which the search is limited.
+        """
         found = defaultdict(set)
         for institution in self._institutions:
-            self._seen, self._keys = set(), self._database_keys(institution)
+            self._expanded, self._keys = {}, self._database_keys(institution)
             self._recovery = load_recovery_key(institution.recovery_key)
             for path, raw in institution.files():
+                if below is not None and not path.is_relative_to(below):
+                    continue
                 if raw.startswith(MAGIC):
                     parts = [raw[BACKUP_HEADER_BYTES:]]
+                elif path.parent == institution.folder / TABLES:
+                    parts = [raw]
+                elif path.is_relative_to(institution.folder / BUCKET):
+                    parts = self._vault_contents(
+                        digest_in(str(path.relative_to(institution.folder / BUCKET))), raw
+                    )
                 else:
-                    parts = [*_decompressed(raw), *_cells(path, raw), *self._remnants(raw)]
-                plaintexts = [raw, *(plain for part in parts for plain in self._expand(part))]
+                    parts = [*_decompressed(raw), *self._remnants(raw)]
+                plaintexts = {raw}.union(*map(self._expand, parts))
                 for name in self._canaries.found_in(b"\n".join(plaintexts)):
                     found[name].add(path)
         return dict(found)
@@ -149,12 +197,10 @@ class Recovery:
                     yield _without_authentication(key.secret, locked)
 
     def _expand(self, raw):
-        """Yield the bytes and everything that they contain, unless another file of the institution had them."""
-        if raw not in self._seen:
-            self._seen.add(raw)
-            yield raw
-            for inner in self._contents(raw):
-                yield from self._expand(inner)
+        """Return the bytes and everything that they contain."""
+        if raw not in self._expanded:
+            self._expanded[raw] = {raw}.union(*map(self._expand, self._contents(raw)))
+        return self._expanded[raw]
 
     def _contents(self, raw):
         try:
@@ -262,14 +308,3 @@ def _decompressed(raw):
             with suppress(zlib.error):
                 if plain := zlib.decompressobj(zlib.MAX_WBITS | 32).decompress(memoryview(raw)[at:]):
                     yield plain
-
-
-def _cells(path, raw):
-    """Yield the values of an SQLite database, because its file splits long values across pages."""
-    if raw.startswith(SQLITE_MAGIC):
-        with closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as database:
-            for (table,) in database.execute(
-                "SELECT name FROM sqlite_master WHERE type = 'table'"
-            ).fetchall():
-                for row in database.execute(f'SELECT * FROM "{table}"').fetchall():
-                    yield from (one if isinstance(one, bytes) else str(one).encode() for one in row)

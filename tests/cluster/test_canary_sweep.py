@@ -4,7 +4,8 @@ import asyncio
 import base64
 import gzip
 import zlib
-from contextlib import chdir
+from contextlib import chdir, suppress
+from dataclasses import replace
 
 import pytest
 
@@ -20,16 +21,21 @@ from consilium.config.layout import node_config
 from consilium.contracts.erasure.retention_rules import rule_id
 from consilium.contracts.records.records import RECORDS
 from consilium.database import open_database
+from consilium.node.backup.repository import JOURNAL, PACKS
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.canary_hosting import hosting as hosting
 from tests.cluster.canary_scenarios import CLINIC, PAYER, SCENARIOS, WAYS_IN, Journey, demo_of
 from tests.cluster.canary_search import (
+    BUCKET,
     ENCRYPTED_RECORD,
     FORM_BYTES_MAX,
+    TABLES,
     Canaries,
     Institution,
     Recovery,
     readable,
 )
+from tests.cluster.erasure_fixtures import until
 from tests.cluster.founded_network import command
 from tests.cluster.own_records_fixtures import PASSPHRASE
 from tests.notification_servers import notification_servers
@@ -89,11 +95,50 @@ def test_the_canary_search_finds_every_encoding_of_a_maximum_length_canary(paddi
         assert canaries.found_in(padding + form + padding) == {name}
 
 
-def test_every_application_that_stores_personal_data_has_a_scenario():
+def storing_applications():
+    """Return the applications that have a store, an erasure hook, or personal data that no erasure finds."""
     manifests = {name: plugin.manifest for name, plugin in plugins.installed().items()}
-    storing = {name for name, one in manifests.items() if one.privacy or one.unlinked}
-    assert storing
-    assert storing <= SCENARIOS.keys() <= manifests.keys()
+    return {
+        name
+        for name, manifest in manifests.items()
+        if manifest.stores or manifest.privacy or manifest.unlinked
+    }
+
+
+def test_every_application_that_stores_personal_data_has_a_scenario():
+    assert storing_applications()
+    assert storing_applications() <= SCENARIOS.keys() <= plugins.installed().keys()
+
+
+def applications_with_canaries(paths_by_canary):
+    """Return the applications in whose own tables the search has found a canary."""
+    tables = {path.name for paths in paths_by_canary.values() for path in paths if path.parent.name == TABLES}
+    return {
+        name
+        for name in plugins.names()
+        if any(table.name in tables for schema in plugins.schemas_of(name) for table in schema.tables)
+    }
+
+
+def idle_hooks(institution, patient):
+    """Return the applications whose erasure hook finds nothing of the patient. The deletions are rolled back."""
+    idle = set()
+    with database_of(institution) as database:
+        for name, hooks in plugins.privacy_hooks().items():
+            if hooks.erase is None:
+                continue
+            tables = [table for schema in plugins.schemas_of(name) for table in schema.tables]
+            with suppress(RollBack), database.write() as transaction:
+                rows_before = [transaction.execute(table.select()).all() for table in tables]
+                hooks.erase(transaction, patient)
+                if rows_before == [transaction.execute(table.select()).all() for table in tables]:
+                    idle.add(name)
+                raise RollBack
+    return idle
+
+
+class RollBack(Exception):
+    """Ends a transaction without a commit."""
 
 
 async def contexts_of(session, patient):
@@ -116,10 +161,17 @@ async def erase(patient):
     return verify_certificate(await sdk.erasure.certificate(patient, ordered.erasure), patient.genesis)
 
 
-def has_key(institution, patient):
+def database_of(institution):
     config = node_config(institution.folder)
-    with open_database(config, institution_wallet.open_wallet(config)) as database:
-        return database.keys.of_patient(database.patient_ref(patient)) is not None
+    return open_database(config, institution_wallet.open_wallet(config))
+
+
+def has_key(database, patient, store=None):
+    """Return whether the patient's own key exists, or the key of their retainable rows in a store."""
+    owner = database.patient_ref(patient)
+    return (
+        database.keys.of_patient(owner if store is None else database.keys.owner_in(store, owner)) is not None
+    )
 
 
 def plant(institution, canaries):
@@ -127,22 +179,23 @@ def plant(institution, canaries):
     (institution.folder / "old.log.gz").write_bytes(
         gzip.compress(base64.b64encode(canaries.word("planted in a log").encode()))
     )
-    config = node_config(institution.folder)
-    with (
-        open_database(config, institution_wallet.open_wallet(config)) as database,
-        database.write() as transaction,
-    ):
+    with database_of(institution) as database, database.write() as transaction:
         ClaimsTables(transaction).set("planted", canaries.word("planted in a row").encode("utf-16-le"))
     return {"planted in a log", "planted in a row"}
 
 
 @pytest.mark.cluster
 @pytest.mark.timeout(900)
-async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tmp_path, monkeypatch, capfd):
+async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(
+    hosting, tmp_path, monkeypatch, capfd
+):
+    """The clinic uses PostgreSQL and S3, and the other institutions use SQLite and folders."""
     monkeypatch.chdir(tmp_path)
     async with (
         notification_servers() as servers,
-        LocalCluster(nodes=4, settings={"notifications": servers.settings}) as cluster,
+        LocalCluster(
+            nodes=4, settings={"notifications": servers.settings}, prepare=hosting.prepare
+        ) as cluster,
     ):
         canaries = Canaries()
         journey = Journey(cluster, tmp_path, canaries)
@@ -152,11 +205,23 @@ async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tm
             name: Institution(name, folder, tmp_path / f"{name}.backups", tmp_path / f"{name}.key")
             for name, folder in journey.folders.items()
         }
+        clinic = institutions[CLINIC] = replace(
+            institutions[CLINIC], url=hosting.url, buckets=hosting.buckets
+        )
         everyone = [*institutions.values()]
-        for one in everyone:
+        for institution in everyone:
+            target = hosting.backup_target if institution is clinic else institution.backups
             await command(
-                "backup", "init", one.folder, "--to", one.backups, "--recovery-key", one.recovery_key
+                "backup",
+                "init",
+                institution.folder,
+                "--to",
+                target,
+                "--recovery-key",
+                institution.recovery_key,
             )
+        payers_journal = institutions[PAYER].backups / JOURNAL
+        await command("backup", "create", institutions[PAYER].folder)  # This starts the payer's journal.
 
         for way_in in WAYS_IN:
             await way_in(journey)
@@ -164,12 +229,18 @@ async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tm
         scenarios = {name: SCENARIOS.get(name, demo_of(name))(journey) for name in plugins.names()}
 
         async def advance_scenarios():
+            """Run the next part of each scenario, and return the applications that have planted a canary in it."""
+            planting = set()
             for name, scenario in scenarios.items():
+                earlier_canaries = canaries.names()
                 (tmp_path / name).mkdir(exist_ok=True)
                 with chdir(tmp_path / name):
                     await anext(scenario, None)
+                if canaries.names() != earlier_canaries:
+                    planting.add(name)
+            return planting
 
-        await advance_scenarios()
+        assert storing_applications() - await advance_scenarios() == set()
         patient, payer = cluster.session(0, journey.patient), journey.sessions[PAYER]
         await cluster.wait_level()
         disclosed = (await patient_data.disclosures_of(patient)).items.values()
@@ -180,7 +251,11 @@ async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tm
             if one.logged_ms
         }
         assert logged >= DISCLOSURES
-        exported = repr((await patient_data.data_of(patient)).items)
+        exported_items = (await patient_data.data_of(patient)).items
+        exporting = {item.application for items in exported_items.values() for item in items}
+        assert plugins.privacy_hooks().keys() - exporting == set()
+        assert await asyncio.to_thread(idle_hooks, clinic, patient.identity) == set()
+        exported = repr(exported_items)
         assert [name for name in EXPORTED if canaries.word(name) not in exported] == []
         recovery = Recovery(everyone, canaries, await contexts_of(patient, patient.identity))
 
@@ -190,8 +265,21 @@ async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tm
                 await command("backup", "create", one.folder)
             return await asyncio.to_thread(recovery.recoverable)
 
+        # A backup prunes the journal, so the search reads the journal first.
+        async def has_shipped_journal():
+            return (await command("backup", "status", institutions[PAYER].folder))["changes_waiting"] == 0
+
+        await until(has_shipped_journal)
+        at_payer = Recovery([institutions[PAYER]], canaries, {})
+        assert "claim diagnosis" in await asyncio.to_thread(at_payer.recoverable, payers_journal)
+
         # The keys recover every stored canary, which shows that the search reaches each store.
-        assert (await recoverable()).keys() == canaries.names() - journey.unstored
+        stored = await recoverable()
+        assert stored.keys() == canaries.names() - journey.unstored
+        assert plugins.privacy_hooks().keys() - applications_with_canaries(stored) == set()
+        places = [clinic.folder / TABLES, clinic.folder / BUCKET, clinic.backups / PACKS]
+        paths = set().union(*stored.values())
+        assert [place for place in places if not any(path.is_relative_to(place) for path in paths)] == []
         assert (await asyncio.to_thread(readable, everyone, canaries)).keys() <= {ENCRYPTED_RECORD}
 
         # A payer must retain its claims, and a site its trial records. The certificate names both rules.
@@ -213,10 +301,15 @@ async def test_no_canary_is_readable_at_rest_or_recoverable_after_the_erasure(tm
         }
 
         # The payer's node deletes the claims when the period ends.
-        await cluster.pass_time(hours=3)
-        async with asyncio.timeout(120):
-            while await asyncio.to_thread(has_key, institutions[PAYER], patient.identity):  # noqa: ASYNC110
-                await asyncio.sleep(0.2)
+        with await asyncio.to_thread(database_of, institutions[PAYER]) as database:
+            assert (has_key(database, patient.identity), has_key(database, patient.identity, "claims")) == (
+                False,
+                True,
+            )
+            await cluster.pass_time(hours=3)
+            async with asyncio.timeout(120):
+                while await asyncio.to_thread(has_key, database, patient.identity, "claims"):  # noqa: ASYNC110
+                    await asyncio.sleep(0.2)
         planted = await asyncio.to_thread(plant, institutions[CLINIC], canaries)
         left = await recoverable()
         assert left.keys() == planted | TRIAL_RECORDS, left
