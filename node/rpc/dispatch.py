@@ -21,6 +21,7 @@ from consilium.client.rpc.values import (
     encode_json,
     from_json_value,
 )
+from consilium.formats.input_limits import value_problem
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.api import NodeApi
@@ -255,7 +256,10 @@ def _parse_params(params_type: Any, arguments: dict[str, Any] | list[Any]) -> An
                 f"{len(arguments)} positional parameters; at most {len(names)} are taken"
             )
         arguments = dict(zip(names, arguments, strict=False))
-    return from_json_value(arguments, params_type)
+    params = from_json_value(arguments, params_type)
+    if problem := value_problem(params):
+        raise msgspec.ValidationError(f"A parameter {problem}")
+    return params
 
 
 def _printable(text: str) -> str:

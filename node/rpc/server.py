@@ -44,6 +44,7 @@ from consilium.node.rpc.subscriptions import (
 )
 from consilium.runtime.net.abort import abort_transport
 from consilium.runtime.net.certificate import Certificate
+from consilium.runtime.net.http_headers import with_text_headers
 from consilium.runtime.net.http_listener import HttpListener
 from consilium.runtime.net.listener import is_address
 from consilium.runtime.retry import RetryLater
@@ -208,6 +209,7 @@ class RpcServer:
     @web.middleware
     async def _guard(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
         """Apply the connection limit and the host and origin checks to every request."""
+        request = with_text_headers(request)
         if self._listener is not None:
             self._listener.record_request(request.protocol)
         server = self._runner.server if self._runner is not None else None

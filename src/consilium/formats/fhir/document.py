@@ -16,11 +16,11 @@ import msgspec
 from consilium.formats.fhir.strict_json import read_json
 from consilium.formats.fhir.values import parts
 from consilium.formats.fhir.xml import json_of
+from consilium.formats.input_limits import DEPTH_MAX, XML_DEPTH_MAX
 from consilium.ledger.errors import Refusal, Refused
 from consilium.runtime.encodings import as_utf8
 
 DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
-DEPTH_MAX: Final = 64
 VALUES_MAX: Final = 1_000_000
 
 _XML_ENCODING: Final = re.compile(rb"""<\?xml[^>]*?\bencoding\s*=\s*["']([A-Za-z0-9._-]+)["']""")
@@ -176,7 +176,7 @@ def _parse_file(raw: bytes, refusal: Refusal) -> Any:
                 raise refusal(
                     f"the file declares the encoding {encoding_match[1].decode()}, but cannot be decoded with it"
                 ) from None
-        text = json_of(text.lstrip(), VALUES_MAX, 2 * DEPTH_MAX)
+        text = json_of(text.lstrip(), VALUES_MAX, XML_DEPTH_MAX)
     try:
         return read_json(text, DEPTH_MAX, VALUES_MAX)
     except Refused as error:

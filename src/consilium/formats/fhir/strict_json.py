@@ -69,7 +69,7 @@ def read_json(raw: bytes, depth_max: int, values_max: int) -> Any:
     except UnicodeDecodeError as error:
         position = error.start + len(raw) - len(without_bom)
         raise Refused("bundle.not_utf8", f"byte {position} is not UTF-8") from None
-    _check_shape(raw, depth_max, values_max)
+    check_shape(raw, depth_max, values_max)
     value = _parse(text)
     if _SURROGATE.search(text):
         _check_surrogates(text)
@@ -96,8 +96,8 @@ def original_resources(raw: bytes) -> list[bytes]:
     return [bytes(entry.resource) for entry in bundle.entry]
 
 
-def _check_shape(raw: bytes, depth_max: int, values_max: int) -> None:
-    """Check the limits on depth and value count before parsing.
+def check_shape(raw: bytes, depth_max: int, values_max: int) -> None:
+    """Check the limits on depth and value count before parsing. Raises Refused `bundle.oversized`, `bundle.too_deep`.
 
     The limits also hold for invalid JSON: the patterns and the parser agree on string boundaries up to the first
     syntax error, at which the parser stops.
@@ -129,7 +129,10 @@ def _parse(text: str) -> Any:
         return _mark_duplicate(members, pairs)
 
     decoder = json.JSONDecoder(
-        object_pairs_hook=build_object, parse_float=_number, parse_int=_integer, parse_constant=_constant
+        object_pairs_hook=build_object,
+        parse_float=parse_decimal,
+        parse_int=_integer,
+        parse_constant=_constant,
     )
     try:
         value = decoder.decode(text)
@@ -179,7 +182,8 @@ def _check_surrogates(text: str) -> None:
         ) from None
 
 
-def _number(text: str) -> Decimal:
+def parse_decimal(text: str) -> Decimal:
+    """Convert a JSON number with a fraction or an exponent. Raises ValueError if it is too long or too large."""
     if len(text) > NUMBER_CHARS_MAX:
         raise ValueError(f"a number has more than {NUMBER_CHARS_MAX} characters")
     try:

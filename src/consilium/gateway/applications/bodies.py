@@ -6,7 +6,7 @@ import asyncio
 import re
 from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping
-from functools import cache
+from functools import cache, partial
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -14,8 +14,9 @@ from aiohttp import hdrs, web
 
 from consilium.appkit.routes import FhirOperation, Request, Response, Route, RouteError
 from consilium.gateway.applications.idempotency import Reply
-from consilium.gateway.rest import responses
+from consilium.gateway.rest import request_limits, responses
 from consilium.ledger.errors import Refused
+from consilium.runtime.encodings import as_utf8
 
 _CREDENTIALS: Final = frozenset({"authorization", "cookie", "proxy-authorization"})
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f]")
@@ -36,9 +37,11 @@ async def parse(
         _require_media_type(request, route)
         body = await _read(request, route.bytes_max)
         if route.body is not None:
-            decoded_body = await _decoded(
-                body.removeprefix(BOM_UTF8) or b"{}", _json_decoder(route.body).decode
+            decoded_body = await _run(
+                partial(_decode, _json_decoder(route.body)), body.removeprefix(BOM_UTF8) or b"{}"
             )
+        elif _is_json(request.content_type):
+            await _run(lambda raw: request_limits.check_json(as_utf8(raw)), body)
     headers = {
         name.lower(): header_value
         for name, header_value in request.headers.items()
@@ -83,7 +86,7 @@ async def _resource(request: web.Request, route: FhirOperation) -> tuple[bytes, 
         body = await responses.json_of_xml(body)
     elif request.content_type not in responses.JSON_TYPES:
         raise Refused("gateway.unsupported_media", f"Content-Type: {request.content_type[:100]}")
-    resource = await _decoded(body, responses.decode)
+    resource = await _run(responses.decode_resource, body)
     if not isinstance(resource, dict) or not isinstance(resource.get("resourceType"), str):
         error = Refused("gateway.bad_request", "the body is not a FHIR resource")
         raise RouteError(error, field="resourceType", issue="structure")
@@ -94,7 +97,7 @@ def _require_media_type(request: web.Request, route: Route) -> None:
     media_type = request.content_type
     if not request.body_exists or "*/*" in route.accepts or media_type in route.accepts:
         return
-    if route.accepts or (route.body is not None and not media_type.endswith(("/json", "+json"))):
+    if route.accepts or (route.body is not None and not _is_json(media_type)):
         expected = " or ".join(route.accepts) or "application/json"
         raise Refused("gateway.unsupported_media", f"Content-Type: {media_type[:100]}; expected {expected}")
 
@@ -120,13 +123,19 @@ def _json_decoder(body_type: Any) -> msgspec.json.Decoder[Any]:
     return msgspec.json.Decoder(body_type)
 
 
-async def _decoded(raw: bytes, decode: Callable[[bytes], _T]) -> _T:
+def _is_json(media_type: str) -> bool:
+    return media_type.endswith(("/json", "+json"))
+
+
+async def _run(read: Callable[[bytes], _T], body: bytes) -> _T:
+    return await asyncio.to_thread(read, body) if len(body) >= responses.HEAVY_BYTES else read(body)
+
+
+def _decode(decoder: msgspec.json.Decoder[Any], body: bytes) -> Any:
     try:
-        return await asyncio.to_thread(decode, raw) if len(raw) >= responses.HEAVY_BYTES else decode(raw)
+        return request_limits.check_numbers(request_limits.decode_json(body, decoder.decode))
     except msgspec.ValidationError as error:
         raise _invalid(error) from None
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, ArithmeticError) as error:
-        raise Refused("gateway.bad_request", f"the body is not valid UTF-8 JSON: {error}") from None
 
 
 def _parameters(query: Mapping[str, list[str]], query_type: type[msgspec.Struct]) -> msgspec.Struct:
@@ -137,11 +146,9 @@ def _parameters(query: Mapping[str, list[str]], query_type: type[msgspec.Struct]
             raise RouteError(Refused("gateway.bad_request", "may be given only once"), field=name[:100])
         arguments[name] = values if is_list else values[0]
     try:
-        return msgspec.convert(arguments, query_type, strict=False)
+        return request_limits.check_numbers(msgspec.convert(arguments, query_type, strict=False))
     except msgspec.ValidationError as error:
         raise _invalid(error) from None
-    except UnicodeError:
-        raise Refused("gateway.bad_request", "the query is not valid UTF-8") from None
 
 
 @cache

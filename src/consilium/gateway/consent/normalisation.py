@@ -16,6 +16,7 @@ from consilium.contracts.kernel.purposes import PURPOSES
 from consilium.formats.fhir.code_systems import plain_system
 from consilium.formats.fhir.definitions import resource_types
 from consilium.formats.fhir.strict_json import read_json
+from consilium.formats.input_limits import DEPTH_MAX
 from consilium.gateway.consent.terminology import (
     ACT_REASON,
     BASE_RULES,
@@ -30,7 +31,6 @@ from consilium.gateway.consent.terminology import (
 from consilium.ingest.classification.table import Table
 from consilium.ledger.errors import Refused
 
-DEPTH_MAX: Final = 64
 VALUES_MAX: Final = 65_536
 
 _ACTIONS: Final = ("access", "collect", "correct", "disclose", "use")

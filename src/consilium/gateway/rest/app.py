@@ -12,9 +12,11 @@ import re
 from collections.abc import Awaitable, Callable, Container, Iterable
 from typing import Final, Protocol, runtime_checkable
 
+import structlog
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Middleware
 
+from consilium.formats.input_limits import is_overflow
 from consilium.gateway.charts.polling import REQUEST_KEY
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.rest.addresses import BASE, route_of
@@ -26,11 +28,13 @@ from consilium.gateway.rest.outcomes import (
     outcome_of,
     reportable,
 )
+from consilium.gateway.rest.request_limits import check_texts
 from consilium.gateway.rest.responses import BODY_BYTES_MAX, encode, fhir_response, require_readable_body
 from consilium.gateway.rest.route_options import options_of
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
 from consilium.runtime.net.abort import abort_transport
+from consilium.runtime.net.http_headers import with_text_headers
 
 HANDLER_TIMEOUT_S: Final = 60.0
 """The timeout for handling a request, including reading its body and waiting for access decisions."""
@@ -61,6 +65,7 @@ _PATIENT_PATH: Final = re.compile(r"/fhir/Patient/(?:[0-9a-f]{32}){1,2}")
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 OriginCheck = Callable[[str], Awaitable[bool]]
 _ALLOWS_ORIGIN: Final = web.AppKey[OriginCheck]("allows origin")
+_log = structlog.get_logger("gateway")
 
 
 @runtime_checkable
@@ -102,6 +107,7 @@ def application(
     @web.middleware
     async def tracing_middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
         on_request(request.protocol)
+        request = with_text_headers(request)
         route = route_of(request)
         method = request.method if route and request.method in hdrs.METH_ALL else "HTTP"
         with tracing.span(f"{method} {route}".strip(), headers=request.headers) as attributes:
@@ -172,18 +178,29 @@ def polling_key(request: web.Request) -> str:
 
 @web.middleware
 async def _error_middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
-    """Convert `Refused` errors and aiohttp's own errors to OperationOutcomes."""
-    REQUEST_KEY.set(polling_key(request))
+    """Check the URL, and convert `Refused` errors and aiohttp's own errors to OperationOutcomes."""
     try:
+        check_texts([("the path", request.path), *request.query.items()])
+        REQUEST_KEY.set(polling_key(request))
         require_readable_body(request)
         return await handler(request)
     except Refused as refusal:
         return await _error_response(request, refusal)
+    except (ArithmeticError, ValueError) as error:
+        if not is_overflow(error):
+            raise
+        _log.warning("gateway.out_of_range", route=route_of(request), error=type(error).__name__)
+        reason = "a date or a number is outside the range that this route supports"
+        return await _error_response(request, Refused("gateway.bad_request", reason))
     except web.RequestPayloadError:
         reason = "the body does not match its Content-Encoding or Transfer-Encoding"
         response = await _error_response(request, Refused("gateway.bad_request", reason))
         response.force_close()
         return response
+    except ConnectionError:
+        if request.transport is not None:
+            raise
+        return await _error_response(request, Refused("gateway.bad_request", "the client has disconnected"))
     except web.HTTPNotFound:
         return await _error_response(
             request, Refused("gateway.not_found", f"nothing is served at {request.path[:200]}")

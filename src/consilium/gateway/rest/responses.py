@@ -19,8 +19,11 @@ import msgspec
 from aiohttp import hdrs, web
 
 from consilium.formats.fhir import xml
+from consilium.formats.fhir.strict_json import parse_decimal
+from consilium.formats.input_limits import XML_DEPTH_MAX
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.core import partial_results
+from consilium.gateway.rest.request_limits import decode_json
 from consilium.gateway.rest.senders import SENDER, SENDERS
 from consilium.ledger.errors import Refused
 
@@ -36,7 +39,6 @@ HEAVY_BYTES: Final = 256 * 1024
 HEAVY_XML_BYTES: Final = 16 * 1024
 """Larger JSON is converted to XML in a worker thread."""
 BODY_BYTES_MAX: Final = 1024 * 1024
-XML_DEPTH_MAX: Final = 128
 XML_ELEMENTS_MIN: Final = 2_000
 XML_BYTES_PER_ELEMENT_MIN: Final = 20
 """Beyond XML_ELEMENTS_MIN, a body may have one more element per this many bytes, so memory use is bounded by its size.
@@ -68,6 +70,7 @@ _MEDIA_TYPE: Final = re.compile(r"[\w.+-]{1,60}/[\w.+-]{1,60}", re.ASCII)
 _VERSION: Final = re.compile(r"4\.0(\.[0-9]+)?")
 _encoder: Final = msgspec.json.Encoder(decimal_format="number")
 _decoder: Final = msgspec.json.Decoder(float_hook=Decimal)
+_request_decoder: Final = msgspec.json.Decoder(float_hook=parse_decimal)
 
 
 def encode(value: Any) -> bytes:
@@ -237,7 +240,12 @@ async def read_resource(request: web.Request) -> Any:
     """
     if request.content_type not in (*JSON_TYPES, *XML_TYPES):
         raise Refused("gateway.unsupported_media", f"Content-Type: {request.content_type[:100]}")
+    return decode_resource(await body_of(request))
+
+
+def decode_resource(raw: bytes) -> Any:
+    """Check and decode the JSON of a request's resource. Raises Refused `gateway.bad_request`, `bundle.too_deep`."""
     try:
-        return decode(await body_of(request))
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise Refused("gateway.bad_request", f"the body is not valid UTF-8 JSON: {error}") from None
+        return decode_json(raw, _request_decoder.decode)
+    except msgspec.ValidationError as error:
+        raise Refused("gateway.bad_request", str(error)) from None

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 import msgspec
 from aiohttp import web
 
+from consilium.gateway.rest.request_limits import check_numbers, decode_json
 from consilium.gateway.rest.responses import PRIVATE
 from consilium.ledger.errors import Refused
 
@@ -15,10 +16,12 @@ T = TypeVar("T")
 
 
 async def read_value(request: web.Request, body_type: type[T]) -> T:
-    """Decode a request's JSON body as `body_type`. Raises Refused `gateway.bad_request`."""
+    """Decode a request's JSON body as `body_type`. Raises Refused `gateway.bad_request`, `bundle.too_deep`."""
     try:
-        return msgspec.json.decode(await request.read(), type=body_type)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        return check_numbers(
+            decode_json(await request.read(), lambda raw: msgspec.json.decode(raw, type=body_type))
+        )
+    except msgspec.ValidationError as error:
         raise Refused("gateway.bad_request", str(error)) from None
 
 

@@ -31,6 +31,7 @@ from consilium.gateway.gate.token_limits import (
 )
 from consilium.gateway.rest.addresses import ROOT, TYPE, base_of, chart_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.request_limits import check_texts
 from consilium.gateway.rest.responses import FORM_FORMAT, fhir_response
 from consilium.gateway.rest.senders import SENDERS, OwnWrites, TranslatedSearch
 from consilium.gateway.search.bundles import CURSOR, bundle_of
@@ -301,7 +302,7 @@ async def read_form(request: web.Request) -> list[tuple[str, str]]:
     """Parse a form body. An unreadable one is an error, because ignoring it would change the search.
 
     Raises:
-        Refused: `gateway.unsupported_media` or `search.over_limit`.
+        Refused: `gateway.unsupported_media`, `gateway.bad_request` or `search.over_limit`.
     """
     if not request.body_exists:
         return []
@@ -316,6 +317,7 @@ async def read_form(request: web.Request) -> list[tuple[str, str]]:
             "search.over_limit", f"the search has {parameter_count} parameters; the limit is {PARAMETERS_MAX}"
         )
     form = parse_qsl(raw.decode(charset, "replace").strip(), keep_blank_values=True, encoding=charset)
+    check_texts(form)
     if requested_format := dict(form).get("_format"):
         request[FORM_FORMAT] = requested_format
     return form

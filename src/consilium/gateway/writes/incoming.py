@@ -11,10 +11,12 @@ from typing import Any, Final
 from aiohttp import hdrs, web
 
 from consilium.formats.fhir.strict_json import BYTE_ORDER_MARK, read_json
+from consilium.formats.input_limits import DEPTH_MAX
 from consilium.gateway.rest.outcomes import HttpError
+from consilium.gateway.rest.request_limits import check_no_nul
 from consilium.gateway.rest.responses import JSON, JSON_TYPES, XML_TYPES, json_of_xml, require_utf8
 from consilium.gateway.writes.errors import TOO_LARGE
-from consilium.ingest.validation.bundle import JSON_DEPTH_MAX, LIMITS
+from consilium.ingest.validation.bundle import LIMITS
 from consilium.ledger.errors import Refused
 
 BODY_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -61,11 +63,12 @@ async def resource(request: web.Request) -> tuple[bytes, dict[str, Any]]:
 
 
 async def parsed(raw: bytes) -> Any:
-    """Parse strict JSON. Raises Refused `bundle.*` with the position of the error."""
+    """Parse strict JSON. Raises Refused `bundle.*` with the position of the error, or `gateway.bad_request`."""
+    check_no_nul(raw)
     values_max = min(LIMITS.values_max, VALUES_MIN + len(raw) // BYTES_PER_VALUE_MIN)
     if len(raw) < HEAVY_BYTES:
-        return read_json(raw, JSON_DEPTH_MAX, values_max)
-    return await asyncio.to_thread(read_json, raw, JSON_DEPTH_MAX, values_max)
+        return read_json(raw, DEPTH_MAX, values_max)
+    return await asyncio.to_thread(read_json, raw, DEPTH_MAX, values_max)
 
 
 def preferred_return(request: web.Request, default: str) -> str:

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import jsonpatch
 
+from consilium.formats.input_limits import DEPTH_MAX
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.writes.errors import INVALID
@@ -25,7 +26,8 @@ def patched(resource: Any, patch: Any, *, merges: bool = False) -> bytes:
     """Apply a patch and return the resulting JSON. If `merges` is set, an object is treated as a merge patch.
 
     Raises:
-        Refused: `gateway.bad_request` for an invalid patch, or `gateway.not_patched` if it does not apply.
+        Refused: `gateway.bad_request` for an invalid patch, `gateway.not_patched` if it does not apply, or
+            `bundle.too_deep`.
     """
     if merges and isinstance(patch, dict):
         if patch.get("resourceType") not in (None, resource["resourceType"]):
@@ -38,7 +40,11 @@ def patched(resource: Any, patch: Any, *, merges: bool = False) -> bytes:
     if sum(isinstance(operation, dict) and operation.get("op") == "copy" for operation in patch) > COPIES_MAX:
         raise Refused("gateway.bad_request", f"a JSON Patch may have at most {COPIES_MAX} copy operations")
     try:
-        patched_resource = jsonpatch.JsonPatch(patch).apply(resource)
+        return _encode_patched(jsonpatch.JsonPatch(patch).apply(resource), resource["resourceType"])
+    except RecursionError:  # Each operation can add a value at the bottom of the one before.
+        raise Refused(
+            "bundle.too_deep", f"the patched resource nests more than {DEPTH_MAX} levels deep"
+        ) from None
     except (
         jsonpatch.JsonPatchConflict,
         jsonpatch.JsonPatchTestFailed,
@@ -52,7 +58,6 @@ def patched(resource: Any, patch: Any, *, merges: bool = False) -> bytes:
         raise HttpError("gateway.not_patched", reason, INVALID) from None
     except (jsonpatch.JsonPatchException, TypeError, ValueError, AttributeError):
         raise Refused("gateway.bad_request", "the body is not a valid JSON Patch") from None
-    return _encode_patched(patched_resource, resource["resourceType"])
 
 
 def reads_content(patch: Any) -> bool:

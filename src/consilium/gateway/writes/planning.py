@@ -9,6 +9,7 @@ import asyncio
 import hashlib
 import secrets
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -426,7 +427,7 @@ class WritePlanner:
                 and not previous_version.entry.deleted
                 and not step.moves
             ):
-                original = decode(previous_version.entry.original)
+                original = _original_resource(previous_version.entry.original)
                 is_same = has_same_content(served_form(step), previous_version.entry.resource, original)
                 step.record = b"" if is_same or has_same_content(step.value, original) else step.record
         for step in (planned_step for planned_step in self._steps if planned_step.record):
@@ -501,3 +502,13 @@ def _with_first_version(resource: Mapping[str, Any], version_number: int) -> dic
     meta = authors_meta(resource)
     extensions = [*meta.get("extension", ()), {"url": FIRST_VERSION, "valuePositiveInt": version_number}]
     return {**resource, "meta": {**meta, "extension": extensions}}
+
+
+def _original_resource(original: bytes) -> dict[str, Any]:
+    """Return the resource in a record. Raises Refused `gateway.bad_request` if the record is a file, such as a PDF."""
+    with suppress(ValueError, ArithmeticError, RecursionError):
+        if isinstance(resource := decode(original), dict) and isinstance(resource.get("meta", {}), dict):
+            return resource
+    raise Refused(
+        "gateway.bad_request", "the record is not a FHIR resource, so this endpoint cannot change it"
+    )

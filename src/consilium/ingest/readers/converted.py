@@ -14,10 +14,12 @@ from typing import Any, Final
 import msgspec
 
 from consilium.formats.fhir.strict_json import read_json
+from consilium.formats.input_limits import NUL_REASON, has_nul
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import RESOURCE_VALUES_MAX, check
 from consilium.ingest.validation.bundle import JSON_DEPTH_MAX
 from consilium.ingest.validation.problems import LISTED_MAX, Problem
+from consilium.ledger.errors import Refused
 
 Json = dict[str, Any]
 
@@ -26,8 +28,10 @@ _json: Final = msgspec.json.Encoder()
 
 
 def resource(resource_json: Json, location: str, full_url: str) -> Resource:
-    """Encode a converted value as a `Resource`."""
+    """Encode a converted value as a `Resource`. Raises Refused `bundle.*` if it exceeds a limit on input."""
     raw = _json.encode(resource_json)
+    if has_nul(raw):
+        raise Refused("bundle.malformed", f"{location} {NUL_REASON}".strip())
     return Resource(raw, location, full_url, read_json(raw, JSON_DEPTH_MAX, RESOURCE_VALUES_MAX))
 
 

@@ -7,12 +7,13 @@ from collections.abc import Iterator
 from typing import Final
 
 from consilium.formats.fhir.xml import MEDIA_TYPE, json_of
+from consilium.formats.input_limits import XML_DEPTH_MAX
 from consilium.ingest.readers.content import Content
 from consilium.ingest.readers.fhir_json import read_document
 from consilium.ingest.readers.original import original_document
 from consilium.ingest.readers.reader import Document, Resource
 from consilium.ingest.readers.xml_encoding import xml_text
-from consilium.ingest.validation.bundle import JSON_DEPTH_MAX, LIMITS
+from consilium.ingest.validation.bundle import LIMITS
 
 _ROOT: Final = re.compile(
     r"<(?:[\w.-]+:)?([A-Za-z]+)[^>]*xmlns(?::[\w.-]+)?\s*=\s*[\"']http://hl7\.org/fhir[\"']", re.DOTALL
@@ -30,7 +31,7 @@ class FhirXml:
 
     def read(self, content: Content) -> Iterator[Document]:
         """Yield the file's single document."""
-        json_bytes = json_of(xml_text(content), LIMITS.values_max, 2 * JSON_DEPTH_MAX)
+        json_bytes = json_of(xml_text(content), LIMITS.values_max, XML_DEPTH_MAX)
         document = read_document(json_bytes)
         items = list(document.items)
         resources = [item for item in items if isinstance(item, Resource)]

@@ -200,10 +200,10 @@ def _skip_reason(entry: Entry) -> str | None:
 def _checked(files: PackageFiles, entry: Entry) -> ValidatedResource:
     """Validate a record. One that has neither a URL nor an id gets a URL, so that its Provenance can name it."""
     raw = resource_bytes(files, entry)
-    validated = check(Resource(raw, entry.file, entry.full_url or None))
+    validated = check(Resource(raw, entry.file, entry.full_url or None), is_stored=True)
     if entry.full_url or validated.id:
         return validated
-    return check(Resource(raw, entry.file, uuid.UUID(entry.record).urn))
+    return check(Resource(raw, entry.file, uuid.UUID(entry.record).urn), is_stored=True)
 
 
 def _add(spool: Spool, validated: ValidatedResource, entry: Entry) -> int:

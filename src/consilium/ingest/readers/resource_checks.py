@@ -14,6 +14,7 @@ from urllib.parse import parse_qsl
 
 from consilium.formats.fhir.definitions import resource_types
 from consilium.formats.fhir.strict_json import read_json
+from consilium.formats.input_limits import NUL_REASON, has_nul
 from consilium.ingest.readers import reference_names
 from consilium.ingest.readers.fhir_releases import R4B_ONLY, other_release, r4b_findings
 from consilium.ingest.readers.reader import Resource
@@ -62,8 +63,8 @@ class ValidatedResource:
         return Problem(code, path, reason, full_url=self.resource.full_url, place=self.resource.place)
 
 
-def check(resource: Resource) -> ValidatedResource:
-    """Validate one resource.
+def check(resource: Resource, *, is_stored: bool = False) -> ValidatedResource:
+    """Validate one resource. If it `is_stored`, a ledger has already accepted it, so it may contain a NUL character.
 
     Raises:
         Refused: `bundle.other_release` if it is from another FHIR release, because the whole document would be
@@ -95,6 +96,8 @@ def check(resource: Resource) -> ValidatedResource:
         if release is not None:
             location = f"{resource.place} {findings.faults[0][0]}".strip()
             raise Refused("bundle.other_release", f"{location}: this is FHIR {release}")
+    if not is_stored and has_nul(resource.raw):
+        validated.faults.append(validated.problem("bundle.invalid_resource", "", NUL_REASON))
     if findings.faults or findings.remarks:
         is_known = resource_type in resource_types() or resource_type in R4B_ONLY
         code = "bundle.invalid_resource" if is_known else "bundle.malformed"

@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from consilium.formats.fhir.definitions import resource_types
 from consilium.formats.fhir.strict_json import original_resources, read_json
+from consilium.formats.input_limits import DEPTH_MAX
 from consilium.ingest.validation.conditions import Condition, condition_of
 from consilium.ingest.validation.patient_identifiers import (
     PatientKey as PatientKey,
@@ -39,7 +40,7 @@ from consilium.ledger.errors import Refused
 BUNDLE_BYTES_MAX: Final = 64 * 1024 * 1024
 BUNDLE_ENTRIES_MAX: Final = 20_000
 BUNDLE_VALUES_MAX: Final = 4_000_000
-JSON_DEPTH_MAX: Final = 64
+JSON_DEPTH_MAX: Final = DEPTH_MAX
 RESOURCE_BYTES_MAX: Final = 16 * 1024 * 1024
 BEGINNING_BYTES: Final = 64
 

@@ -28,7 +28,12 @@ from consilium.gateway.smart.oauth import OAuthResponse, Request
 from consilium.gateway.smart.offline_access import has_left
 from consilium.gateway.smart.patient_apps import PatientApps
 from consilium.gateway.smart.patients import Patients
-from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response, unavailable
+from consilium.gateway.smart.routes.http_adapters import (
+    Handler,
+    form_parameters,
+    to_http_response,
+    unavailable,
+)
 from consilium.gateway.smart.server import Server
 from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.store import Token
@@ -86,7 +91,7 @@ class Applications:
         return handle
 
     async def _answer(self, endpoint: str, request: web.Request) -> OAuthResponse:
-        form = parameters(await request.post())
+        form = await form_parameters(request)
         require_plain(form)
         require_one_method(request.headers, form)
         client_id, header = _claimed_client(request.headers, form)

@@ -6,9 +6,11 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from aiohttp import hdrs, web
+from aiohttp.http import HttpProcessingError
 from authlib.oauth2.rfc6749 import InvalidRequestError
 
 from consilium.gateway.rest.outcomes import RETRY_AFTER_S, public_refusal
+from consilium.gateway.rest.request_limits import check_texts
 from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.smart.oauth import OAuthResponse
 from consilium.ledger.errors import Refused
@@ -24,6 +26,16 @@ def parameters(multidict: Any) -> dict[str, str]:
             raise InvalidRequestError("A parameter is repeated or is a file upload.")
         values_by_name[name] = value
     return values_by_name
+
+
+async def form_parameters(request: web.Request) -> dict[str, str]:
+    """Return the parameters in a request's form. Raises InvalidRequestError if the form is unreadable or invalid."""
+    try:
+        form = parameters(await request.post())
+        check_texts(form.items())
+    except (ValueError, LookupError, RuntimeError, HttpProcessingError, Refused):
+        raise InvalidRequestError("The body is not a form with valid text.") from None
+    return form
 
 
 def unavailable(refusal: Refused) -> web.Response:

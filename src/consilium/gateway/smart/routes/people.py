@@ -20,7 +20,13 @@ from consilium.gateway.smart import demo, pages
 from consilium.gateway.smart.error_descriptions import sanitise_description, sentence_of
 from consilium.gateway.smart.logins import BROWSER_BYTES, LOGIN_S, Logins, PatientPrompt
 from consilium.gateway.smart.oauth import OAuthResponse
-from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response, unavailable
+from consilium.gateway.smart.routes.http_adapters import (
+    Handler,
+    form_parameters,
+    parameters,
+    to_http_response,
+    unavailable,
+)
 from consilium.gateway.smart.server import Server
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
@@ -63,8 +69,8 @@ class _Browsers:
                 f"Try again in {wait_s} seconds.",
                 429,
             )
-        request_parameters = parameters(
-            await request.post() if request.method == hdrs.METH_POST else request.query
+        request_parameters = (
+            await form_parameters(request) if request.method == hdrs.METH_POST else parameters(request.query)
         )
         cookie_value = browser_cookie(request) or secrets.token_urlsafe(BROWSER_BYTES)
         response = to_http_response(await self._logins.begin(request_parameters, cookie_value))
@@ -88,13 +94,13 @@ class _Browsers:
         return _step_response(await self._logins.handle_callback(request_parameters, browser_cookie(request)))
 
     async def patient(self, request: web.Request) -> web.Response:
-        form = parameters(await request.post())
+        form = await form_parameters(request)
         return _step_response(await self._logins.select_patient(form, browser_cookie(request)))
 
     async def logout(self, request: web.Request) -> web.Response:
         """Handle the identity provider's back-channel logout request (`backchannel_logout_uri`)."""
         try:
-            form = parameters(await request.post())
+            form = await form_parameters(request)
             await self._logins.handle_logout(form.get("logout_token", ""))
         except OAuth2Error as error:
             return to_http_response(self._server.handle_error_response(None, error))
