@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -113,17 +113,22 @@ async def wait_for_login(page: Page) -> None:
 
 @asynccontextmanager
 async def demo_of(
-    parent: Path, *applications: str, nodes: Sequence[DemoSite] = ALL_SITES, people: People = EVERYONE
+    parent: Path,
+    *applications: str,
+    nodes: Sequence[DemoSite] = ALL_SITES,
+    people: People = EVERYONE,
+    prepare: Callable[[Path], None] = lambda folder: None,
 ) -> AsyncIterator[Demo]:
     """Start a demo network in a new folder below `parent`, and seed the named applications.
 
     Only the sites in `nodes` run a node, and only their staff can log in. The others sign at the first node, and
-    the portal shows their ids instead of their names.
+    the portal shows their ids instead of their names. `prepare` receives the network's folder before the nodes start.
     """
     folder = parent / "demo"
     names = [HOSPITALS[site] for site in nodes]
     await asyncio.to_thread(create_cluster, folder, len(nodes), network=NETWORK, names=names)
     try:
+        await asyncio.to_thread(prepare, folder)
         _, modules = await asyncio.gather(
             start_cluster(folder), asyncio.to_thread(seeding.demo_modules, applications)
         )
