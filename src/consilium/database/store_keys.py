@@ -8,7 +8,7 @@ the patient's own key, although a retention rule keeps the claim.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 from weakref import WeakKeyDictionary
 
 import sqlalchemy as sa
@@ -110,5 +110,4 @@ def _with_replaced_literals(
             return element
         return sa.literal(replacements.get(element.value, element.value), sa.LargeBinary)
 
-    copy: sa.UpdateBase = visitors.replacement_traverse(statement, {}, replace)
-    return copy
+    return cast("sa.UpdateBase", visitors.replacement_traverse(statement, {}, replace))
