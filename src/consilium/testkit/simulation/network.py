@@ -178,6 +178,8 @@ class Network:
         ports = range(FIRST_PORT, FIRST_PORT + 2 * len(NAMES))
         self.is_on_old_protocol = protocol < NEWEST_PROTOCOL
         self.is_healing = self.has_starting_node = False
+        self.isolated_member = ""
+        """The only member that is cut off, if every record had its copies when that happened."""
         self.events: set[str] = set()
         """Labels for the report, such as `after a restore`."""
         with patch.object(ceremony, "SHARED", range(protocol + 1)):
@@ -218,6 +220,7 @@ class Network:
 
     def partition(self, isolated: Iterable[Institution]) -> None:
         """Cut the links between some nodes and all others. Clients still reach every node."""
+        self.isolated_member = ""
         indexes = {institution.index for institution in isolated}
         for inside in indexes:
             for outside in set(range(len(NAMES))) - indexes:
@@ -226,7 +229,7 @@ class Network:
 
     async def heal(self) -> None:
         """Restore all links, start all stopped processes, and wait until every node is healthy."""
-        self.is_healing = True
+        self.is_healing, self.isolated_member = True, ""
         self.switch.links.cut.clear()
         stopped_members = [member for member in self.members if not member.has_node]
         await asyncio.gather(*(member.start_node() for member in stopped_members))

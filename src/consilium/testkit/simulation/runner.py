@@ -172,7 +172,7 @@ class _Run:
         except Skip:
             del self.outcome.steps[-1], self.outcome.sentences[-1]
         except REFUSALS as refusal:
-            if not faults and not (action.is_interruptible and world.network.faults):
+            if not action.is_interruptible or not (faults or world.network.faults):
                 raise
             self.outcome.refusals += 1
             self.outcome.sentences[-1] += " The attempt fails."

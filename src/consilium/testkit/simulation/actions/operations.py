@@ -14,6 +14,11 @@ from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 0.5
 REPAIR_TIMEOUT: Final = ("--timeout", "600")
+SHIPPING_S: Final = 0.6
+"""A restore may lose the last changes, because the node ships its journal about four times a second."""
+RESTORE_CHANCE: Final = 0.25
+RELOAD_S: Final = 5
+"""The time in which nodes and gateways notice a new wallet, or a change of the validators."""
 LEAVERS: Final = ("South", "East")
 SUCCESSOR: Final = "North"
 
@@ -86,17 +91,36 @@ class _Procedure(Action, frozen=True):
         raise NotImplementedError
 
 
-class BackUp(_Procedure, frozen=True):
+class BackUp(Action, frozen=True):
     """{member} takes a backup."""
 
     opening = 1
+    member: str
 
     @classmethod
-    def candidates(cls, world: World) -> list[str]:
-        return [*world.members, *world.members[:2] * 3]
+    def choose(cls, world: World, rng: Random) -> Self:
+        return cls(pick(rng, [*world.members, *world.members[:2] * 3]))
 
-    async def perform(self, world: World, institution: Institution) -> None:
-        await back_up(world, institution)
+    async def run(self, world: World) -> None:
+        await back_up(world, world.institution(self.member))
+
+
+def _restorable_members(world: World) -> list[str]:
+    # A restored validator has no vote log, so the others must be a quorum without it.
+    return list(world.state(Backups)) if len(world.members) == len(NAMES) else []
+
+
+async def _restore(world: World, institution: Institution) -> None:
+    await world.network.pause(SHIPPING_S)
+    await institution.kill()
+    shutil.rmtree(institution.folder)
+    folder, target = str(institution.folder), str(backup_target(world, institution))
+    key_file = str(recovery_key(world, institution))
+    await run_command(["backup", "restore", folder, "--from", target, "--recovery-key", key_file])
+    await world.network.heal()
+    await _finish_repair(world)
+    await back_up(world, institution)
+    world.network.events.add("after a restore")
 
 
 class Restore(_Procedure, frozen=True):
@@ -104,23 +128,45 @@ class Restore(_Procedure, frozen=True):
 
     @classmethod
     def candidates(cls, world: World) -> list[str]:
-        # A restored validator has no vote log, so the others must be a quorum without it.
-        return list(world.state(Backups)) if len(world.members) == len(NAMES) else []
+        return _restorable_members(world)
 
     async def perform(self, world: World, institution: Institution) -> None:
-        # The manual promises only the records that are durable, and the changes that the journal has shipped.
-        await run_command(["node", "wait-repaired", str(institution.folder), *REPAIR_TIMEOUT])
-        await world.network.pause(1)
-        await institution.kill()
-        shutil.rmtree(institution.folder)
-        target, key_file = str(backup_target(world, institution)), str(recovery_key(world, institution))
-        await run_command(
-            ["backup", "restore", str(institution.folder), "--from", target, "--recovery-key", key_file]
-        )
-        await world.network.heal()
+        await _finish_repair(world)  # A restore may lose the records that have no copy yet.
+        await _restore(world, institution)
+
+
+class Isolate(_Procedure, frozen=True):
+    """{member} loses its links to all other nodes, so its gateway queues what it accepts."""
+
+    @classmethod
+    def candidates(cls, world: World) -> list[str]:
+        return [name for name in _restorable_members(world) if world.institution(name).has_gateway]
+
+    async def perform(self, world: World, institution: Institution) -> None:
         await _finish_repair(world)
-        await back_up(world, institution)
-        world.network.events.add("after a restore")
+        world.network.partition([institution])
+        world.network.isolated_member = self.member
+
+
+class RestoreIsolated(Action, frozen=True):
+    """{member} loses its machine while it is cut off, and restores its latest backup."""
+
+    weight = 0
+    is_interruptible = False
+    member: str
+
+    @classmethod
+    def is_due(cls, world: World, rng: Random) -> bool:
+        return bool(world.network.isolated_member) and rng.random() < RESTORE_CHANCE
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        require(world.network.faults == ["partition"])
+        return cls(world.network.isolated_member)
+
+    async def run(self, world: World) -> None:
+        require(world.network.faults == ["partition"] and world.network.isolated_member == self.member)
+        await _restore(world, world.institution(self.member))
 
 
 class ReplaceNodeKey(_Procedure, frozen=True):
@@ -134,26 +180,31 @@ class ReplaceNodeKey(_Procedure, frozen=True):
         await _renew_backups(world, [institution])
 
 
+async def _replace_wallet_keys(world: World, institution: Institution) -> None:
+    await institution.command("keys", "replace")
+    institution.reload_wallet()
+    await world.network.pause(RELOAD_S)
+
+
 class ReplaceWalletKeys(_Procedure, frozen=True):
     """{member} replaces its wallet's keys."""
 
     weight = 0.4
 
     async def perform(self, world: World, institution: Institution) -> None:
-        await institution.command("keys", "replace")
-        institution.reload_wallet()
-        await world.network.pause(5)
+        await _replace_wallet_keys(world, institution)
         await _finish_repair(world)
         await _renew_backups(world, world.network.members)
         world.network.events.add("after a key renewal")
 
 
 class RenewPatientKeys(_Procedure, frozen=True):
-    """{member} renews its patients' keys."""
+    """{member} replaces its wallet's keys after a theft, and renews its patients' keys."""
 
     weight = 0.3
 
     async def perform(self, world: World, institution: Institution) -> None:
+        await _replace_wallet_keys(world, institution)
         if proposal := (await institution.command("keys", "renew-patients", "--yes")).get("proposal"):
             await _approve(
                 world, proposal, [member for member in world.network.members if member is not institution]
@@ -186,7 +237,7 @@ class Leave(_Procedure, frozen=True):
         removal = (await institution.command(*leave))["removal"]
         await _finish_repair(world)
         await _approve(world, removal, voters)
-        await world.network.pause(5)
+        await world.network.pause(RELOAD_S)
         institution.has_left = True
         await institution.stop()
         await _finish_repair(world)
