@@ -102,3 +102,13 @@ def _suspend_enrolment(transaction: DatabaseTransaction, has_journal: bool) -> l
         "a second account. Link such patients to their accounts with `consilium records import --patient ID`, and "
         "then run `consilium database confirm NODE enrolment`."
     ]
+
+
+@SCHEMA.after_restore
+def _abandon_saved_transactions(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
+    """Forget the transactions of unfinished imports, because their envelopes may have been lost with the vault.
+
+    Submitting such a transaction again would anchor a record that nobody can read. The import starts over instead.
+    """
+    transaction.execute(IMPORTS.update().where(IMPORTS.c.closing.is_not(None)).values(closing=None))
+    return []
