@@ -10,12 +10,10 @@ import structlog
 
 from consilium.appkit import plugins
 from consilium.database.lazy import LazyDatabase
-from consilium.ledger.errors import Refused
 from consilium.runtime.periodic import Pause, log_outages, periodically
 
 ROUND_EVERY_S: Final = 600.0
 BATCH_EVERY_S: Final = 1.0
-SCRUB_TIMEOUT_S: Final = 1.0
 
 _log = structlog.get_logger("consilium.eraser")
 
@@ -37,15 +35,12 @@ class RowExpiry:
         """
         if not self._database.was_created:
             return None
-        from consilium.database.expiry import delete_expired
+        from consilium.database.expiry import clear_log, delete_expired
 
         database = self._database()
         if delete_expired(database, plugins.schemas(), self._clock_ms()):
             return Pause(BATCH_EVERY_S)
-        if not database.backend.scrub(SCRUB_TIMEOUT_S):
-            raise Refused(
-                "database.locked", f"{database.backend.name}: a reader keeps deleted rows in the log"
-            )
+        clear_log(database)
         return None
 
     async def run(self) -> None:

@@ -22,7 +22,7 @@ from consilium.runtime.threads import own_threads
 
 RECOVERED_AFTER_S: Final = 30.0
 """A restarted task counts as recovered after running this long."""
-DATABASE_OUTAGES: Final = ("database.unreachable", "database.lock_lost")
+DATABASE_OUTAGES: Final = frozenset({"database.unreachable", "database.lock_lost"})
 DATABASE_RESTART_MAX_S: Final = 10.0
 """The longest delay before a component restarts after one of those errors, so that it resumes soon after a failover."""
 CALL_FAILURE_TTL_S: Final = 300.0

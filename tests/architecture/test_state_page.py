@@ -15,7 +15,7 @@ ROW = re.compile(r"^\| `(\S+)`((?: [^|]*?:\d+)*) \| `(\w+) \[(.*?)\]` \| \S", re
 
 
 def _prefix(shown: str) -> bytes:
-    return bytes.fromhex(shown[2:]) if shown.startswith("0x") else shown.encode("ascii")
+    return bytes.fromhex(shown[2:]) if shown.startswith("0x") else shown.replace(r"\|", "|").encode("ascii")
 
 
 def test_the_state_reference_lists_each_key_with_its_parts_and_value() -> None:

@@ -10,7 +10,9 @@ import sqlalchemy as sa
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database.connection import Database
 from consilium.database.schema import PATIENT, STORES, StoreSchema
+from consilium.ledger.errors import Refused
 
+SCRUB_TIMEOUT_S: Final = 1.0
 BATCH_ROWS: Final = 5_000
 """The most rows that one transaction deletes, so that other writers are not delayed."""
 
@@ -46,3 +48,9 @@ def _delete_batch(database: Database, table: sa.Table, now_ms: int) -> int:
     with database.write() as transaction:
         is_in_batch = sa.tuple_(*table.primary_key).in_(expired_keys.limit(BATCH_ROWS))
         return transaction.execute(table.delete().where(is_in_batch)).rowcount
+
+
+def clear_log(database: Database) -> None:
+    """Remove all deleted rows from SQLite's write-ahead log. Raises Refused `database.locked` if a reader prevents it."""
+    if not database.backend.scrub(SCRUB_TIMEOUT_S):
+        raise Refused("database.locked", f"{database.backend.name}: a reader keeps deleted rows in the log")
