@@ -82,6 +82,11 @@ class ReceiptStore:
         """Whether `save_due`, `copy_to_database` or `take_new` has anything to do. This needs no disk access."""
         return bool(self._due_ids or self._uncopied or self._deleted_names or self._unread)
 
+    @property
+    def has_receipts(self) -> bool:
+        """Whether the folder has a receipt."""
+        return bool(self._certified_ms_by_name)
+
     def load_folder(self) -> None:
         """Read the stored receipts, and the erasures whose receipts were still due when the node stopped."""
         with self._lock:
@@ -97,16 +102,23 @@ class ReceiptStore:
                         _log.warning("erasure.bad_receipt", file=name, reason=str(refusal))
 
     def load_database(self) -> None:
-        """Add the receipts that only the database has. Raises Refused `database.*`."""
+        """Add the receipts that only the database has, and queue those that it lacks. Raises Refused `database.*`.
+
+        An unreadable receipt is skipped, because a restored node serves no records until this method has returned.
+        """
         if self._database is None or not self._database.was_created:
             return
         from consilium.node.custody.lost_erasures import table  # It imports the database's libraries.
 
         receipts_by_name = table.read_all(self._database())
         with self._lock:
-            for name, raw in receipts_by_name.items():
-                if name not in self._certified_ms_by_name:
-                    self._write(Receipt.decode(raw))
+            for name in self._certified_ms_by_name.keys() - receipts_by_name.keys():
+                self._uncopied[name] = files.read_bounded(self._folder / name, FILE_BYTES_MAX)
+            for name in sorted(receipts_by_name.keys() - self._certified_ms_by_name.keys()):
+                try:
+                    self._write(Receipt.decode(receipts_by_name[name]))
+                except Refused as refusal:
+                    _log.warning("erasure.bad_receipt", row=name, reason=str(refusal))
 
     def take_new(self) -> list[Receipt]:
         """Return the receipts that were loaded or saved since the last call."""

@@ -176,7 +176,6 @@ class LostErasures:
         """Load and save receipts, and find out which of their erasures the chain lacks."""
         if not self._has_read_folder:
             self._receipts.load_folder()
-            self._has_read_folder = True
         self.save_receipts()
         if self._needs_database:
             try:
@@ -184,6 +183,10 @@ class LostErasures:
                 self._needs_database = False
             except Refused as refusal:
                 self._log_problem(refusal)
+        if not self._has_read_folder and not self._is_restored:
+            # The database may lack a receipt after a crash. The next round checks that, so that the start never waits.
+            self._needs_database |= self._receipts.has_receipts
+        self._has_read_folder = True
         state, lost = self._chain.state, {}
         for receipt in (*self._lost.values(), *self._receipts.take_new()):
             if not restoration.is_in_force(state, receipt.erasure):

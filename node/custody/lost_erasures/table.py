@@ -6,9 +6,13 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 import sqlalchemy as sa
+import structlog
 
 from consilium.database import Database
 from consilium.database.schema import StoreSchema, Unowned
+from consilium.ledger.errors import Refused
+
+UNREADABLE_CODES: Final = ("database.damaged", "database.erased", "database.wallet_outdated")
 
 SCHEMA: Final = StoreSchema("erasure_receipts")
 RECEIPTS: Final = SCHEMA.table(
@@ -21,14 +25,25 @@ RECEIPTS: Final = SCHEMA.table(
     ),
 )
 
+_log = structlog.get_logger("consilium.eraser")
+
 
 def read_all(database: Database) -> dict[str, bytes]:
-    """Return the receipts by name. This blocks, and raises Refused `database.*`."""
+    """Return the receipts by name, without those that cannot be decrypted.
+
+    This blocks, and raises Refused `database.*`.
+    """
     database.prepare(SCHEMA)
+    receipts_by_name = {}
     with database.read() as transaction:
-        return {
-            row.name: transaction.decrypt(row.receipt) for page in transaction.pages(RECEIPTS) for row in page
-        }
+        for row in (row for page in transaction.pages(RECEIPTS) for row in page):
+            try:
+                receipts_by_name[row.name] = transaction.decrypt(row.receipt)
+            except Refused as refusal:
+                if refusal.code not in UNREADABLE_CODES:
+                    raise
+                _log.warning("erasure.bad_receipt", row=row.name, reason=str(refusal))
+    return receipts_by_name
 
 
 def update(database: Database, receipts: Mapping[str, bytes], deleted_names: Collection[str]) -> None:

@@ -230,6 +230,15 @@ def test_a_changed_receipt_is_refused(world):
     assert world.refused(WEST, replace(receipt, erasure=erasure_id("another"))) == "receipt.invalid"
 
 
+def test_a_receipt_with_a_damaged_byte_is_refused_and_changes_no_state(world):
+    receipt = lose(world, (PETRA, erasing()), earlier_signers=VALIDATORS, signers=(*VALIDATORS[:3], NEW))
+    for position in range(0, len(receipt.proof), 11):
+        proof = bytearray(receipt.proof)
+        proof[position] ^= 0x81
+        assert world.refused(WEST, replace(receipt, proof=bytes(proof))), position
+    assert not tombstones.patient_erased(world.state, PETRA.id)
+
+
 def test_the_rule_needs_the_vote_for_version_7():
     assert "erasure.restore" not in Registry(SHARED[6]).operations
     assert "erasure.restore" in Registry(SHARED[7]).operations
