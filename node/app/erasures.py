@@ -23,9 +23,7 @@ def apply_erasure(database: Database, chain: ChainStore, institution: bytes, pat
     """
     if (tombstones := ERASED_PATIENTS.get(chain.state, patient)) is not None:
         ends_on_withdrawal = database.config is not None and database.config.database.erase_on_withdrawal
-        ends_by_rule = retention_ends(
-            chain.state, institution, patient, ends_on_withdrawal=ends_on_withdrawal
-        )
+        ends_by_rule = retention_ends(chain, institution, patient, ends_on_withdrawal=ends_on_withdrawal)
         retained_schemas = plugins.retained_schemas(ends_by_rule, chain.tip.time_ms)
         identity_erasure.apply_erasure(
             database, plugins.schemas(), institution, patient, tombstones, retained_schemas

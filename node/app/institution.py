@@ -111,6 +111,7 @@ class Institution:
                 self._erase_from_database,
                 self._has_key,
                 ends_on_withdrawal=config.database.erase_on_withdrawal,
+                has_recovered=bool(resources.recovery.recoveries),
             )
         )
         self.custody = Custody(

@@ -8,36 +8,55 @@ from typing import Final
 
 import structlog
 
+from consilium.contracts.custody.erasure_restoration import RESTORED
 from consilium.contracts.erasure import retention_rules
+from consilium.contracts.erasure.erasure_types import CARRIED
 from consilium.contracts.kernel import keys
+from consilium.contracts.records.tombstones import ERASED_PATIENTS
 from consilium.ledger.errors import Refused
-from consilium.ledger.state import StateReader
 from consilium.runtime.periodic import Failure, Tolerance, periodically, when_changed
 from consilium.runtime.retry import Retry
 from consilium.storage.chain import ChainStore
+from consilium.storage.events import EVENT_INDEX_LAST, Place
+from consilium.storage.vault.anchors import BEFORE_ALL
 
 ROUND_EVERY_S: Final = 2.0
 BACKOFF: Final = Retry(first_s=4.0, max_s=60.0)
+FIRST_EVENTS: Final = 8
+"""How many of an erasure's events are read. Those of its request and its restoration precede the attestations."""
 
 _log = structlog.get_logger("consilium.eraser")
 
 
 def retention_ends(
-    state: StateReader, institution: bytes, patient: bytes, *, ends_on_withdrawal: bool
+    chain: ChainStore, institution: bytes, patient: bytes, *, ends_on_withdrawal: bool
 ) -> dict[bytes, int]:
     """Return when each of an institution's rules stops retaining an erased patient's data, by rule id.
 
-    With `ends_on_withdrawal`, a rule that the institution has withdrawn since the erasure ended at time 0.
+    With `ends_on_withdrawal`, a rule that the institution has withdrawn since the erasure ended at time 0. A recovery
+    that lost the erasure may have lost the rule too, so a missing rule then does not count as withdrawn.
     """
-    ends_by_rule = retention_rules.retained_by(state, institution, patient)
-    if not ends_on_withdrawal:
+    ends_by_rule = retention_rules.retained_by(chain.state, institution, patient)
+    if not ends_on_withdrawal or not ends_by_rule or _was_erasure_lost(chain, patient):
         return ends_by_rule
     current_rules = {
         retention_rules.rule_id(rule.application)
-        for rule in retention_rules.rules_in(state)
+        for rule in retention_rules.rules_in(chain.state)
         if rule.holder == institution
     }
     return {rule: end_ms if rule in current_rules else 0 for rule, end_ms in ends_by_rule.items()}
+
+
+def _was_erasure_lost(chain: ChainStore, patient: bytes) -> bool:
+    """Return whether a patient's latest erasure was restored from its receipt, or is only enforced by this node."""
+    tombstones = ERASED_PATIENTS.get(chain.state, patient)
+    if tombstones is None:
+        return False
+    tombstone = tombstones.stones[-1]
+    cursor = Place(chain.base, EVENT_INDEX_LAST) if chain.base else BEFORE_ALL
+    kinds = {event.kind for _, event in chain.events_of(tombstone.erasure, cursor, FIRST_EVENTS)}
+    precedes_snapshot = chain.base > 0 and tombstone.until_ms <= chain.header(chain.base).time_ms
+    return RESTORED.name in kinds or not (CARRIED.name in kinds or precedes_snapshot)
 
 
 class RetentionExpiry:
@@ -45,6 +64,7 @@ class RetentionExpiry:
 
     The schedule comes from the ledger's state at each start, so `erase` must be idempotent. An earlier release kept the
     key of a patient with retained rows, so `erase` is also called at the start if `has_key` is true for the patient.
+    With `has_recovered`, an erasure can name a rule although the ledger has never had one.
     """
 
     def __init__(
@@ -55,12 +75,14 @@ class RetentionExpiry:
         has_key: Callable[[bytes], bool] = lambda patient: False,
         *,
         ends_on_withdrawal: bool = False,
+        has_recovered: bool = False,
     ) -> None:
         self._chain = chain
         self._institution = institution
         self._erase = erase
         self._has_key = has_key
         self._ends_on_withdrawal = ends_on_withdrawal
+        self._has_recovered = has_recovered
         self._ends_by_patient: dict[bytes, list[int]] = {}
         self._watch_count = 0
         self._loaded_rules: list[retention_rules.RetentionRule] | None = None
@@ -70,15 +92,16 @@ class RetentionExpiry:
         blocks.
         """
         if ends_by_rule := retention_ends(
-            self._chain.state, self._institution, patient, ends_on_withdrawal=self._ends_on_withdrawal
+            self._chain, self._institution, patient, ends_on_withdrawal=self._ends_on_withdrawal
         ):
             self._ends_by_patient[patient] = sorted(ends_by_rule.values())
             self._watch_count += 1
 
     def round(self) -> None:
         """Erase the data whose retention periods have ended. This call blocks, and errors from `erase` propagate."""
-        if (stored_rules := retention_rules.RULES.get(self._chain.state)) is not None:
-            self._load([rule for rule in stored_rules.rules if rule.holder == self._institution])
+        state = self._chain.state
+        if self._has_recovered or retention_rules.RULES.get(state) is not None:
+            self._load([rule for rule in retention_rules.rules_in(state) if rule.holder == self._institution])
         now_ms = self._chain.tip.time_ms
         for patient, end_times_ms in self._ends_by_patient.copy().items():
             if end_times_ms and end_times_ms[0] <= now_ms:

@@ -6,15 +6,46 @@ import pytest
 
 from consilium.applications.accounts.database.schema import SCHEMA
 from consilium.applications.accounts.database.tables import notes_of, put_notes
+from consilium.contracts.custody.erasure_restoration import RESTORED, executed_in
+from consilium.contracts.erasure.erasure_types import CARRIED
 from consilium.contracts.erasure.retention_rules import DeclareRetention
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
 from consilium.ingest.validation.bundle import PatientKey
 from consilium.node.app.erasures import apply_erasure
 from consilium.node.app.retention_expiry import RetentionExpiry
+from consilium.node.custody.lost_erasures.view import StateWithErasures
 from consilium.testkit.contracts import DAY_MS, NORTH, PAUL, PETRA, ContractHarness
+from tests.unit.contracts.erasure.lost_blocks import lost_branch
 from tests.unit.contracts.golden_erasure_cases import erasing
 from tests.unit.ingest.journals import rows_about
+
+
+def chain_of(world, state, *event_kinds):
+    """Return a chain on which Petra and Paul are erased, and each erasure has events of these kinds."""
+    return SimpleNamespace(
+        state=state,
+        base=0,
+        tip=SimpleNamespace(time_ms=world.time_ms),
+        state_rows=lambda: [(b"", ERASED_PATIENTS.key(patient.id), b"") for patient in (PETRA, PAUL)],
+        events_of=lambda *_: [(None, SimpleNamespace(kind=kind.name)) for kind in event_kinds],
+    )
+
+
+@pytest.mark.parametrize("event_kinds", [(), (CARRIED, RESTORED)], ids=["enforced", "restored"])
+def test_a_rule_that_a_recovery_has_lost_keeps_its_rows_for_exactly_its_period(event_kinds):
+    world = ContractHarness().populate()
+    branch = lost_branch(world)
+    branch.ok(NORTH, DeclareRetention("accounts", "legal-obligation", 3 * DAY_MS))
+    branch.ok(PETRA, request := erasing())
+    state = StateWithErasures(world.state, [executed_in(branch.state, request.erasure)])
+    chain, erased = chain_of(world, state, *event_kinds), []
+    expiry = RetentionExpiry(chain, NORTH.id, erased.append, ends_on_withdrawal=True, has_recovered=True)
+    expiry.round()
+    assert erased == []
+    chain.tip.time_ms += 3 * DAY_MS
+    expiry.round()
+    assert erased == [PETRA.id]
 
 
 def test_an_erasure_keeps_only_retained_rows_and_deletes_them_when_retention_ends(database):
@@ -58,11 +89,7 @@ def test_a_kept_key_is_destroyed_at_the_start_and_a_withdrawal_can_end_the_perio
     world.ok(NORTH, DeclareRetention("accounts", "legal-obligation", DAY_MS))
     for number, patient in enumerate((PETRA, PAUL)):
         world.ok(patient, erasing(str(number), patient=patient))
-    rows = [(b"", ERASED_PATIENTS.key(patient.id), b"") for patient in (PETRA, PAUL)]
-    chain = SimpleNamespace(
-        state=world.state, tip=SimpleNamespace(time_ms=world.time_ms), state_rows=lambda: rows
-    )
-    erased = []
+    chain, erased = chain_of(world, world.state, CARRIED), []
     expiry = RetentionExpiry(
         chain, NORTH.id, erased.append, PETRA.id.__eq__, ends_on_withdrawal=ends_on_withdrawal
     )
