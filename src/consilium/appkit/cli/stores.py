@@ -168,6 +168,16 @@ class LazyStore:
         await lost_operations.wait_until_known(await asyncio.to_thread(self._open))
         return await self.run(lambda transaction: lost_operations.named(transaction, name))
 
+    async def account_with_number(self, identifiers: Iterable[str]) -> bytes | None:
+        """Return the account of the institution's patient who has one of these record numbers, if exactly one has.
+
+        An identifier has the form `system|value`.
+        """
+        from consilium.appkit.record_numbers import find_account
+
+        database = await asyncio.to_thread(self._open)
+        return await database.run(find_account, database, identifiers)
+
     def _open(self) -> Database:
         with self._lock:
             if self._database is None:

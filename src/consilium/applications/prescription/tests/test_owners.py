@@ -21,6 +21,8 @@ from consilium.applications.prescription.workflows.dispensing_point import Dispe
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.database import versions
 from consilium.database.schema import STORES
+from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
+from consilium.ingest.validation.patient_identifiers import record_number_keys
 from consilium.ledger.errors import Refused
 
 NOBODY = b"n" * 16
@@ -70,6 +72,27 @@ async def test_the_practice_and_the_pharmacy_save_a_prescription_from_a_chart_fo
         )
         assert len(await store.all_slips()) == 1
         assert saved_owners == {database.patient_ref(account)}
+
+
+async def test_a_record_number_links_an_order_if_it_identifies_exactly_one_patient(database):
+    ines, bea = b"i" * 16, b"b" * 16
+    for account, number in ((ines, "A-4711"), (bea, "B-815")):
+        identifier = {"system": "urn:oid:1.2.3.4", "value": number}
+        (key, *_) = record_number_keys([identifier], ["urn:oid:1.2.3.4"])
+        IntakeJournal(database).note_known(KnownPerson(account, key))
+    async with town() as here:
+        practice = DispensingPoint(here.clinic, SlipStore(database), Report(as_json=True))
+        (order,) = await order_for(here, "Ines Moreau")
+        for identifiers, expected_account in (
+            (("urn:oid:1.2.3.4|A-4711",), ines),
+            (("https://insurer.example/member|77", "urn:oid:1.2.3.4|B-815"), bea),
+            (("urn:oid:1.2.3.4|A-4711", "urn:oid:1.2.3.4|B-815"), None),
+            (("urn:oid:1.2.3.5|A-4711",), None),
+            (("Patient|A-4711", "|A-4711"), None),
+        ):
+            numbered_order = order._replace(prescription=replace(order.prescription, patient=identifiers))
+            (linked_order,) = await issuing.with_accounts(practice, [numbered_order], None, None)
+            assert account_of(linked_order.prescription.patient) == expected_account, identifiers
 
 
 async def test_an_upgrade_gives_a_slip_to_the_patient_of_its_draft(database):

@@ -70,8 +70,8 @@ async def new_orders(
 async def with_accounts(
     dispensing_point: DispensingPoint, orders: Sequence[Ordered], chart: bytes | None, replaces: View | None
 ) -> list[Ordered]:
-    """Name the patient's account in the orders that name none. It is `chart`, or else the account of the replaced
-    prescription if that has the same patient name.
+    """Name the patient's account in the orders that name none. It is `chart`, the account with the order's record
+    number, or the account of the replaced prescription if that has the same patient name.
 
     Raises Refused `erasure.erased`.
     """
@@ -85,6 +85,8 @@ async def with_accounts(
     linked_orders = []
     for order in orders:
         account = account_of(order.prescription.patient) or chart
+        if account is None:
+            account = await dispensing_point.slips.account_with_number(order.prescription)
         if account is None and replaces is not None:
             account = await dispensing_point.slips.account_if_same_name(replaces, order.prescription)
         linked_orders.append(order._replace(prescription=with_account(order.prescription, account)))

@@ -149,6 +149,12 @@ class SlipStore:
             lambda records: [records.account_of(stored_slip.slip()) for stored_slip in stored_slips]
         )
 
+    async def account_with_number(self, prescription: Prescription) -> bytes | None:
+        """Return the account of the institution's patient whose record number a prescription has, if it is known."""
+        if isinstance(self._storage, SlipFiles) or not prescription.patient:
+            return None
+        return await self._storage.account_with_number(prescription.patient)
+
     async def account_if_same_name(self, slip: View, prescription: Prescription) -> bytes | None:
         """Return the id of a saved slip's patient if it is known, and the prescription has that patient's name."""
         summary, name_words = await self.last_summary(slip), _words(display.patient_of(prescription))
