@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from consilium.appkit import plugins
 from consilium.client.rpc.disclosure_log import RetainedData
 from consilium.contracts.erasure import retention_rules
 from consilium.contracts.erasure.erasure_types import ERASURES
-from consilium.contracts.people import identity, representation
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
 from consilium.database import retained_rows
 from consilium.ledger.errors import Refused
@@ -21,17 +22,9 @@ if TYPE_CHECKING:
     from consilium.database import Database
 
 
-def require_may_ask(state: StateReader, signer: bytes, key: bytes, patient: bytes, time_ms: int) -> None:
-    """Check that a request comes from the patient, or from a guardian's own key.
-
-    Raises Refused `representation.not_appointed` or `identity.session_key`.
-    """
-    if signer == patient:
-        return
-    if representation.capacity_of(state, signer, patient, time_ms) != representation.GUARDIAN:
-        raise Refused("representation.not_appointed", "only the patient or a guardian may ask")
-    if key not in identity.require(state, signer).keys:
-        raise Refused("identity.session_key", signer.hex())
+def encode_entry(entry: RetainedData) -> bytes:
+    """Return an entry as JSON whose length does not depend on `has_data`, because a relaying node sees the length."""
+    return msgspec.json.encode(entry) + (b" " if entry.has_data else b"")
 
 
 def retained_data(

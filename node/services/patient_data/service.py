@@ -32,7 +32,6 @@ from consilium.contracts.access.consent import CONSENTS
 from consilium.contracts.access.disclosures import CONSULTATIONS, Consultation, consultation_problem
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.purposes import require_purpose
-from consilium.contracts.people import identity
 from consilium.contracts.people.representation import require_patient, require_writable
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
@@ -116,8 +115,8 @@ class PatientDataService:
 
         For the part `conditions`, `selector` is the consent's id. For the part `research`, it is the transaction of a
         `disclosure.consult` operation, whose sender signs the request in place of the patient. The part
-        `reads` may have such a selector too. A guardian may sign for the part `retained`, which says what the
-        institution's retention rules have kept.
+        `reads` may have such a selector too. The part `retained` says what the institution's retention rules
+        have kept. Only the patient may sign for it, because the answer can reveal a trial or a clinic.
 
         Raises Refused `readings.*`, `identity.*`, `database.*`, `sealing.*`, `accounting.*`, `access.window_closed`.
         """
@@ -164,13 +163,9 @@ class PatientDataService:
     def _retained(self, patient: bytes, digest: Digest, signed: Signed) -> list[bytes]:
         from consilium.node.services.patient_data import retained
 
-        state = self._state()
-        key_entry = identity.KEYS.get(state, signed.key)
-        signer = patient if key_entry is None else key_entry.identity
-        self._reads.require_signed(signer, signed.key, signed.asked_ms, digest, signed.signature)
-        retained.require_may_ask(state, signer, signed.key, patient, self._clock())
-        entries = retained.retained_data(self._database(), state, self._reads.institution, patient)
-        return [msgspec.json.encode(entry) for entry in entries]
+        self._reads.require_signed(patient, signed.key, signed.asked_ms, digest, signed.signature)
+        entries = retained.retained_data(self._database(), self._state(), self._reads.institution, patient)
+        return [retained.encode_entry(entry) for entry in entries]
 
     def _consultation(self, patient: bytes, transaction_id: bytes | None, key: bytes) -> Consultation:
         """Return the ledger's decision that this key may currently read the patient's accounting."""

@@ -6,8 +6,11 @@ from functools import partial
 
 from consilium import sdk
 from consilium.applications.vaccination import client as vaccination
+from consilium.client import is_erased
+from consilium.client.operations.charts import patient_data
 from consilium.client.patient_requests import send
 from consilium.client.rpc import patient_requests as calls
+from consilium.client.rpc.disclosure_log import RetainedData
 from consilium.client.session import new_id
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
@@ -253,7 +256,10 @@ async def read_log(hospital, actor, patient):
 
 @attempt("Ask what retention rules have kept")
 async def ask_what_was_kept(hospital, actor, patient):
-    answers = await sdk.patient_data.retained_data_of(actor.session, patient.identity)
+    if not await is_erased(actor.session, patient.identity):
+        return False
+    # The SDK asks only about the session's own account, but the node must refuse other signers too.
+    answers = await patient_data._collect(actor.session, "retained", RetainedData, patient=patient.identity)
     for refusal in answers.errors.values():
         raise refusal
     return bool(answers.items)

@@ -91,7 +91,7 @@ export const staffReads = (asker: Asker, patient: string, consultation?: string)
 const isStaffRead = ({ reader, time_ms: timeMs, role, role_title: title, purpose, source }: StaffRead): boolean =>
   isLookup({ institution: reader, time_ms: timeMs }) && [role, title, purpose, source].every((text) => typeof text === "string");
 
-/** Returns what each member's retention rules have kept about an erased patient. Only the patient and guardians get answers. */
+/** Returns what each member's retention rules have kept about an erased patient. Only the patient gets answers. */
 export const retainedData = (asker: Asker, patient: string): Promise<RetainedData[]> =>
   collect(asker, "applications", async (member) => {
     const fetchEntries = () => fetchItems(asker.session, member, "retained", {}, patient);

@@ -131,7 +131,7 @@ async def request(
     answer = _verdict_answer(verdict, commit_result)
     if is_own and any("application" in held_item for held_item in answer.value["kept"]):
         with suppress(Refused):  # The erasure is committed, and `erasure kept` can ask again.
-            answer.value["retained"] = await retained_value(session, session.identity)
+            answer.value["retained"] = await retained_value(session)
             report.note(describe_retained(answer.value["retained"]))
     if accounts and verdict.outcome != "refused":
         answer.value["linked"] = await linked_erasure.carry_over(session, accounts, linked, basis, report)
@@ -307,18 +307,12 @@ async def rules(session: Session) -> Answer:
 
 @app.command("kept", epilog=example("consilium erasure kept --node demo/node-0 --wallet ada.wallet"))
 @signed(by=anybody)
-async def kept(
-    session: Session,
-    patient: Annotated[
-        bytes | None,
-        variant(options.Patient, "The patient, if you are their guardian.", show_default="the signer"),
-    ] = None,
-) -> Answer:
+async def kept(session: Session) -> Answer:
     """Ask each institution what its retention rules have kept about an erased patient.
 
-    Only the patient and their guardians get an answer. Exit status 1 means that an institution did not answer.
+    Only the patient gets an answer. Exit status 1 means that an institution did not answer.
     """
-    retained = await retained_value(session, patient or session.identity)
+    retained = await retained_value(session)
     exit_status = ExitStatus.REFUSED if retained["unanswered"] else ExitStatus.OK
     return Answer(retained, describe_retained(retained), exit_status)
 

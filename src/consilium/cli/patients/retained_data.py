@@ -11,13 +11,13 @@ from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
 
 
-async def retained_value(session: Session, patient: bytes) -> dict[str, Any]:
+async def retained_value(session: Session) -> dict[str, Any]:
     """Return the data that the institutions have kept, and those with a rule or a hold that did not answer, as JSON.
 
     Raises Refused `erasure.unknown` if the whole patient is not erased.
     """
-    answers = await patient_data.retained_data_of(session, patient)
-    tombstones = await session.state(ERASED_PATIENTS, patient)
+    answers = await patient_data.retained_data_of(session)
+    tombstones = await session.state(ERASED_PATIENTS, session.identity)
     erasure = None if tombstones is None else await session.state(ERASURES, tombstones.stones[-1].erasure)
     holders = {kept.holder for kept in (erasure.kept if erasure else ())}
     return {

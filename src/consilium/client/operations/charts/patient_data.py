@@ -205,11 +205,8 @@ async def staff_reads_of(
     return await _collect(session, "reads", StaffRead, consultation, patient)
 
 
-async def retained_data_of(session: Session, patient: bytes | None = None) -> Collected[RetainedData]:
-    """Ask every member what its retention rules have kept about an erased patient.
-
-    Args:
-        patient: The patient's id, if the session is a guardian's.
+async def retained_data_of(session: Session) -> Collected[RetainedData]:
+    """Ask every member what its retention rules have kept about the session's patient, who must be erased.
 
     Returns:
         For each institution, an entry for each of its rules that applied to the erasure. Nothing proves the answers.
@@ -217,10 +214,9 @@ async def retained_data_of(session: Session, patient: bytes | None = None) -> Co
     Raises:
         Refused: `erasure.unknown` if the whole patient is not erased.
     """
-    patient = patient or session.identity
-    if not await is_erased(session, patient):
-        raise Refused("erasure.unknown", f"patient {patient.hex()} has no erasure of all their data")
-    return await _collect(session, "retained", RetainedData, patient=patient)
+    if not await is_erased(session, session.identity):
+        raise Refused("erasure.unknown", f"patient {session.identity.hex()} has no erasure of all their data")
+    return await _collect(session, "retained", RetainedData)
 
 
 async def data_of(session: Session) -> Collected[DataItem]:

@@ -72,6 +72,8 @@ class Node(Hospital):
         signature = signer.key.sign(log_request_digest(CHAIN, disclosure, patients, self.clock_ms))
         return self.service.log(disclosure, patients, Signed(signer.key.public, self.clock_ms, signature))
 
+    reply_lengths = ()
+
     def ask(self, part, patient=PETRA, signer=None, selector=None):
         key, signer, found, more = boxes.new_box_key(), signer or patient, [], True
         named = {"patient": patient.id, "part": part, "asked_ms": self.clock_ms, "ephemeral": key.public}
@@ -79,6 +81,7 @@ class Node(Hospital):
         while more:
             signed = Signed(signer.key.public, self.clock_ms, signature)
             page = self.service.page(patient.id, part, len(found), key.public, signed, selector)
+            self.reply_lengths = (*self.reply_lengths, len(page.sealed))
             kinds = {"data": DataItem, "research": ResearchUse, "reads": StaffRead, "retained": RetainedData}
             kind = kinds.get(part, ProvedDisclosure)
             codec = msgspec.msgpack if kind is ProvedDisclosure else msgspec.json
@@ -163,7 +166,7 @@ def test_a_guardian_sees_only_the_staff_reads_of_general_records(node):
             node.ask("reads", signer=PAUL, selector=selector)
 
 
-def test_only_an_erased_patient_and_her_guardian_learn_what_the_rules_have_kept(node):
+def test_only_an_erased_patient_learns_what_the_rules_have_kept(node):
     def kept(patient, signer=None):
         return {entry.application: entry.has_data for entry in node.ask("retained", patient, signer)}
 
@@ -179,11 +182,12 @@ def test_only_an_erased_patient_and_her_guardian_learn_what_the_rules_have_kept(
     for number, patient in enumerate((PETRA, PAUL)):
         node.world.ok(patient, erasing(str(number), patient=patient))
     nothing = dict.fromkeys(applications, False)
-    assert kept(PETRA) == kept(PETRA, PAUL) == {**nothing, "accounts": True}
+    assert kept(PETRA) == {**nothing, "accounts": True}
     assert kept(PAUL) == nothing
-    for stranger in (DAN, NORTH, SOUTH):
-        with pytest.raises(Refused, match=r"representation\.not_appointed"):
-            kept(PETRA, stranger)
+    assert len(set(node.reply_lengths)) == 1, "a relaying node must not learn the answer from its length"
+    for other_signer in (PAUL, DAN, NORTH, SOUTH):
+        with pytest.raises(Refused, match=r"identity\."):
+            kept(PETRA, other_signer)
 
 
 def test_research_uses_need_the_readers_own_current_consultation_for_that_patient(node):
