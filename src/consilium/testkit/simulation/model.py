@@ -1,7 +1,8 @@
 """What should be true. This module imports nothing from the product, and it refers to everybody by name.
 
 An answer is True, False or None. None means that both outcomes are correct, for example because a request timed out
-during a partition and may still take effect.
+during a partition and may still take effect. The rules come from the manual: the access table, the table of how a
+request is decided, and the pages on authorization, families and erasure.
 """
 
 from __future__ import annotations
@@ -13,6 +14,16 @@ from typing import Final
 Answer = bool | None
 
 GENERAL: Final = "general"
+CATEGORIES: Final = frozenset({GENERAL, "hiv", "psychiatry"})
+"""The categories that the stories use. A provision that has all of them covers every category."""
+FULL_ROLES: Final = frozenset({"clinician", "unassigned"})
+LIMITED_ROLES: Final[dict[str, tuple[str, ...]]] = {
+    "prescription.pharmacist": ("AllergyIntolerance", "Observation"),
+    "claims.billing-clerk": ("Condition",),
+    "recovery.receptionist": (),
+}
+"""The kinds of general record that each role may read, of those that the stories write."""
+PAYMENT_ROLES: Final = frozenset({"claims.billing-clerk"})
 CLOCK_MARGIN_MS: Final = 5 * 60_000
 """The ledger's time lags behind the clock, so a deadline is uncertain within this distance."""
 
@@ -42,12 +53,27 @@ class Fact:
 
 @dataclass
 class Person:
-    """A patient or a staff member. `institution` enrolled or employs them, and `states` are labels for the report."""
+    """A patient or a staff member.
+
+    Attributes:
+        institution: The member that enrolled or employs them.
+        states: Labels for the report.
+        suspended: Whether their employer has suspended them, or their last licence has ended.
+        death_ms: When an attested death takes effect.
+        linked_account: The name of the same patient's other account.
+    """
 
     name: str
     institution: str
     is_staff: bool = False
     states: set[str] = field(default_factory=set)
+    roles: frozenset[str] = frozenset({"unassigned"})
+    suspended: Fact = field(default_factory=Fact)
+    erased: Fact = field(default_factory=Fact)
+    death_attested: Fact = field(default_factory=Fact)
+    death_ms: int = 0
+    birth_date: str = ""
+    linked_account: str = ""
 
 
 @dataclass
@@ -60,6 +86,9 @@ class Item:
         stored: Whether the product has acknowledged it, and must still have it.
         rule: Decides who may receive an application's item. The default is the rule for charts.
         is_logged: Whether the patient's log must show each read by another person.
+        outlives_erasure: Whether the manual lets it stay after its patient's erasure, as under a retention rule.
+        replaced: Whether a correction or a deletion has followed it, so that it is only in the history.
+        corrects: The item's previous version.
     """
 
     marker: str
@@ -71,11 +100,22 @@ class Item:
     erased: Fact = field(default_factory=Fact)
     rule: Callable[[Person], Answer] | None = None
     is_logged: bool = True
+    outlives_erasure: bool = False
+    replaced: Fact = field(default_factory=Fact)
+    corrects: Item | None = None
+
+    @property
+    def first_version(self) -> Item:
+        """The oldest version of the same record."""
+        return self.corrects.first_version if self.corrects else self
 
 
 @dataclass
-class Consent:
-    """A patient's permission for a person or an institution to read some categories for treatment."""
+class Provision:
+    """A consent, a block, an appointment or an emergency, which concerns a person or an institution for a period.
+
+    It is `suspended` after the patient has lost a key, until they confirm it.
+    """
 
     patient: str
     grantee: str
@@ -83,6 +123,7 @@ class Consent:
     until_ms: int
     granted: Fact = field(default_factory=Fact)
     revoked: Fact = field(default_factory=Fact)
+    suspended: Fact = field(default_factory=Fact)
 
 
 @dataclass(frozen=True)
@@ -96,19 +137,31 @@ class Disclosure:
 
 
 class Model:
-    """The people, items and consents of one story."""
+    """The people, items and provisions of one story."""
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
         self.now_ms = now_ms
         self.people: dict[str, Person] = {}
         self.items: dict[str, Item] = {}
-        self.consents: dict[str, Consent] = {}
+        self.consents: dict[str, Provision] = {}
+        self.other_consents: list[Provision] = []
+        """The consents of applications, which open no chart for treatment."""
+        self.blocks: dict[str, Provision] = {}
+        self.guardians: list[Provision] = []
+        self.delegates: list[Provision] = []
+        self.executors: list[Provision] = []
+        self.emergencies: list[Provision] = []
         self.disclosures: list[Disclosure] = []
 
     @property
-    def patients(self) -> list[str]:
-        """The patients' names."""
+    def accounts(self) -> list[str]:
+        """The names of all patients, including the dead and the erased."""
         return [person.name for person in self.people.values() if not person.is_staff]
+
+    @property
+    def patients(self) -> list[str]:
+        """The names of the patients who can act."""
+        return [name for name in self.accounts if self.is_active(name)]
 
     @property
     def staff(self) -> list[str]:
@@ -123,44 +176,127 @@ class Model:
         """Return whether a deadline is still in the future."""
         return None if abs(deadline_ms - self.now_ms()) < CLOCK_MARGIN_MS else self.now_ms() < deadline_ms
 
+    def is_dead(self, name: str) -> Answer:
+        """Return whether a person's death has taken effect."""
+        person = self.people[name]
+        return all_of(person.death_attested.holds, negate(self.is_before(person.death_ms)))
+
+    def is_active(self, name: str) -> bool:
+        """Return whether a person is known, and is certainly neither dead nor erased nor suspended."""
+        if (person := self.people.get(name)) is None:
+            return False
+        return any_of((self.is_dead(name), person.erased.holds, person.suspended.holds)) is False
+
+    def is_in_force(self, provision: Provision) -> Answer:
+        """Return whether a provision has been granted, and has not ended or been suspended."""
+        has_ended = any_of((provision.revoked.holds, provision.suspended.holds))
+        return all_of(provision.granted.holds, negate(has_ended), self.is_before(provision.until_ms))
+
+    def covers(
+        self, provisions: Iterable[Provision], patient: str, grantee: str, category: str = GENERAL
+    ) -> Answer:
+        """Return whether one of a patient's provisions is in force for a grantee and a category."""
+        return any_of(
+            all_of(self.is_in_force(provision), _includes(provision.categories, category))
+            for provision in provisions
+            if (provision.patient, provision.grantee) == (patient, grantee)
+        )
+
+    def is_blocked(self, patient: str, name: str, category: str = GENERAL) -> Answer:
+        """Return whether a patient has denied a person or an institution a category by name."""
+        return self.covers(self.blocks.values(), patient, name, category)
+
+    def represents(self, name: str, patient: str, *, as_guardian: bool = False) -> Answer:
+        """Return whether a person can act for a patient. A block or the death of either one ends that power."""
+        appointments = self.guardians if as_guardian else [*self.guardians, *self.delegates]
+        obstacles = (self.is_blocked(patient, name), self.is_dead(patient), self.is_dead(name))
+        return all_of(self.covers(appointments, patient, name), negate(any_of(obstacles)))
+
     def allows(self, reader_name: str, item: Item) -> Answer:
         """Return whether a person may receive an item. Somebody whom the model does not know receives nothing."""
         if (reader := self.people.get(reader_name)) is None:
             return False
-        has_access = self._may_read_chart(reader, item) if item.rule is None else item.rule(reader)
-        return all_of(has_access, negate(item.erased.holds))
+        if item.rule is not None:
+            has_access = item.rule(reader)
+        elif reader.is_staff:
+            has_access = all_of(_role_allows(reader, item), self._staff_may_read(reader, item))
+        else:
+            has_access = reader.name == item.patient or self._relative_may_read(reader, item)
+        return all_of(has_access, negate(reader.suspended.holds), negate(item.erased.holds))
 
     def owes(self, reader_name: str, item: Item) -> bool:
         """Return whether a complete read must include an item."""
-        return all_of(item.stored.holds, self.allows(reader_name, item)) is True
+        return all_of(item.stored.holds, negate(item.replaced.holds), self.allows(reader_name, item)) is True
 
-    def _may_read_chart(self, reader: Person, item: Item) -> Answer:
-        if not reader.is_staff:
-            return reader.name == item.patient
-        if reader.institution == item.author:
-            return True
-        return any_of(
-            all_of(consent.granted.holds, negate(consent.revoked.holds), self.is_before(consent.until_ms))
-            for consent in self.consents.values()
-            if consent.patient == item.patient
-            and consent.grantee in (reader.name, reader.institution)
-            and item.category in consent.categories
+    def _staff_may_read(self, reader: Person, item: Item) -> Answer:
+        patient, category, parties = item.patient, item.category, (reader.name, reader.institution)
+        has_consent = all_of(
+            any_of(self.covers(self.consents.values(), patient, party, category) for party in parties),
+            not reader.roles <= PAYMENT_ROLES,
+            negate(self.is_blocked(patient, reader.institution, category)),
+            negate(self.is_dead(patient)),
         )
+        has_basis = reader.institution == item.author or has_consent
+        may_read = all_of(has_basis, negate(self.is_blocked(patient, reader.name, category)))
+        # An emergency overrides everything above, but only for the requests that name it as their purpose.
+        return any_of((may_read, all_of(self.covers(self.emergencies, patient, reader.name, category), None)))
+
+    def _relative_may_read(self, reader: Person, item: Item) -> Answer:
+        as_guardian = all_of(
+            self.represents(reader.name, item.patient, as_guardian=True), item.category == GENERAL
+        )
+        as_executor = all_of(
+            self.covers(self.executors, item.patient, reader.name, item.category),
+            self.is_dead(item.patient),
+            negate(self.is_dead(reader.name)),
+            negate(self.is_blocked(item.patient, reader.name, item.category)),
+        )
+        return any_of((as_guardian, as_executor))
 
     def states_of(self, name: str) -> set[str]:
         """Return the labels of a person's states, for the report of what a run has reached."""
         person = self.people[name]
-        states = {*person.states}
-        for consent in self.consents.values():
-            if consent.patient == name:
-                is_current = self.is_before(consent.until_ms)
-                states.add(
-                    "consent revoked"
-                    if consent.revoked.holds
-                    else "consent"
-                    if is_current
-                    else "consent expired"
-                )
-        if any(item.category != GENERAL for item in self.chart(name)):
-            states.add("sensitive records")
-        return states
+        answers = {
+            "dead": self.is_dead(name),
+            "death attested": person.death_attested.holds,
+            "erased": person.erased.holds,
+            "suspended": person.suspended.holds,
+            "linked": bool(person.linked_account),
+            "sensitive records": any(item.category != GENERAL for item in self.chart(name)),
+            "erased records": any(item.erased.holds for item in self.chart(name)),
+        }
+        provisions_by_kind: dict[str, Iterable[Provision]] = {
+            "consent": self.consents.values(),
+            "block": self.blocks.values(),
+            "guardian": self.guardians,
+            "delegate": self.delegates,
+            "executor": self.executors,
+            "emergency": self.emergencies,
+        }
+        return {*person.states, *(label for label, answer in answers.items() if answer)} | {
+            kind if self.is_in_force(provision) else f"{kind} ended"
+            for kind, provisions in provisions_by_kind.items()
+            for provision in provisions
+            if provision.patient == name
+        }
+
+
+def _includes(categories: frozenset[str], category: str) -> Answer:
+    """Return whether a provision with these categories applies to a record.
+
+    An author without the patient's wallet files a sensitive record under every sensitive category. A provision for
+    only some of them may therefore apply to it or not.
+    """
+    if category == GENERAL:
+        return GENERAL in categories
+    return True if categories == CATEGORIES else None if categories - {GENERAL} else False
+
+
+def _role_allows(reader: Person, item: Item) -> Answer:
+    """Return whether a staff member's roles cover a record. The model does not know every role."""
+    return any_of(
+        item.kind in LIMITED_ROLES[role] and item.category == GENERAL
+        if role in LIMITED_ROLES
+        else role in FULL_ROLES or None
+        for role in reader.roles
+    )

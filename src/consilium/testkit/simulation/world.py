@@ -92,6 +92,11 @@ class World:
         self.model.people[person.name] = person
         self.wallets[person.name], self.identities[person.name] = wallet, wallet.identity
 
+    def patient(self, name: str) -> Session:
+        """Return the session of a patient who can act, or skip the action."""
+        require(self.model.is_active(name))
+        return self.session(name)
+
     # Calling the product
 
     def session(self, name: str, at: str = "") -> Session:
@@ -162,6 +167,8 @@ class World:
     def add_item(self, item: Item) -> Item:
         """Add an item before sending it to the product."""
         require(item.marker not in self.model.items)
+        if item.patient in self.model.people and not item.outlives_erasure:
+            item.erased.holds = self.model.people[item.patient].erased.holds
         self.model.items[item.marker] = item
         return item
 
@@ -178,6 +185,21 @@ class World:
             self._acknowledged_changes.pop(fact, None)
         yield
         self._acknowledged_changes |= dict.fromkeys(changed_facts, to)
+
+    @contextmanager
+    def attempt(self, is_allowed: Answer, description: str) -> Iterator[None]:
+        """Check that the product accepts what the model allows, and refuses what it forbids.
+
+        An expected refusal ends the block without an error.
+        """
+        try:
+            yield
+        except REFUSALS:
+            if is_allowed:
+                raise
+        else:
+            if is_allowed is False:
+                raise Violation(ONLY_ALLOWED, f"the product accepted {description}")
 
     async def settle(self) -> None:
         """Wait until every node shows every acknowledged write. The runner calls this after each step."""

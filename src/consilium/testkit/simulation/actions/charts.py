@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from http import HTTPStatus
 from random import Random
 from typing import Any, Final, Self
 
 from consilium.client.operations.charts import charts
-from consilium.testkit.simulation.actions.people import clinicians
+from consilium.testkit.simulation.actions.people import chart_readers, clinicians
+from consilium.testkit.simulation.callers import Reply
 from consilium.testkit.simulation.declarations import (
     DRAINED,
     NOTHING_LOST,
+    ONLY_ALLOWED,
     Action,
     Violation,
     invariant,
     pick,
+    require,
 )
-from consilium.testkit.simulation.markers import new_marker
-from consilium.testkit.simulation.model import GENERAL, Item
-from consilium.testkit.simulation.world import World
+from consilium.testkit.simulation.markers import markers_in, new_marker
+from consilium.testkit.simulation.model import FULL_ROLES, GENERAL, Answer, Item
+from consilium.testkit.simulation.world import World, describe
 
 FREQUENCY: Final = 1
 DIAGNOSES: Final = {
@@ -27,6 +31,13 @@ DIAGNOSES: Final = {
     "psychiatry": ("58214004", "Schizophrenia"),
 }
 """A SNOMED CT concept for each category that the stories use."""
+SEARCHES: Final = {
+    "a search for diagnoses": "Condition",
+    "a search for results": "Observation",
+    "a search for allergies": "AllergyIntolerance",
+}
+ROUTES: Final = (*SEARCHES, "a search for diagnoses", "$everything", "$everything", "$summary")
+WITHHELD: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.GONE)
 
 
 class RecordIds(dict[str, str]):
@@ -44,36 +55,61 @@ def diagnosis(world: World, item: Item) -> dict[str, Any]:
     }
 
 
+def record_id_in(reply: Reply) -> str:
+    """Return the id of a written resource. The body lacks it if the writer may not read the resource."""
+    return reply.accepted().headers["Location"].partition("/_history")[0].rpartition("/")[2]
+
+
+def _must_succeed(world: World, reader: str, items: Iterable[Item]) -> Answer:
+    return any(world.model.owes(reader, item) for item in items) or None
+
+
+def _check_versions(world: World, items: Iterable[Item], resources: list[dict[str, Any]], route: str) -> None:
+    """Check that a read of the current records has no record twice, and none that was replaced."""
+    for item in items:
+        count = sum(
+            resource["resourceType"] == item.kind and item.marker in markers_in(resource)
+            for resource in resources
+        )
+        if count > 1:
+            raise Violation(NOTHING_LOST, f"{route} returned {describe(item)} {count} times")
+        if count and item.replaced.holds and not world.network.faults:
+            raise Violation(NOTHING_LOST, f"{route} returned {describe(item)}, which was replaced")
+
+
 async def read_with_key(world: World, reader: str, patient: str) -> None:
     """Read a chart with the reader's own wallet, and check that the result is complete."""
     person = world.person(reader)
     purpose = "TREAT" if person.is_staff else "PATRQT"
-    chart = await world.call(reader, charts.read_chart, world.nodes, purpose, world.identity(patient))
     # The ledger decides this read, and it gives staff no special access to their employer's records.
     items = [
         item
         for item in world.model.chart(patient)
-        if not person.is_staff or item.author != person.institution
+        if not person.is_staff or (item.author != person.institution and person.roles & FULL_ROLES)
     ]
-    world.expect(NOTHING_LOST if reader == patient else DRAINED, reader, items, chart, "read_chart")
+    with world.attempt(_must_succeed(world, reader, items), "a read"):
+        chart = await world.call(reader, charts.read_chart, world.nodes, purpose, world.identity(patient))
+        world.expect(NOTHING_LOST if reader == patient else DRAINED, reader, items, chart, "read_chart")
+        if reader in chart_readers(world) and not person.roles & FULL_ROLES and markers_in(chart):
+            raise Violation(
+                ONLY_ALLOWED, f"{reader}'s own key read records, which needs a role for every type"
+            )
 
 
-async def read_at_gateway(world: World, clinician: str, patient: str, route: str) -> None:
-    """Read a chart through FHIR, and check that the result is complete."""
-    patient_id = world.identity(patient).hex()
-    paths = {
-        "a search": f"Condition?patient={patient_id}&",
-        "$everything": f"Patient/{patient_id}/$everything?",
-    }
-    reply = await world.http(clinician).get(f"/fhir/{paths[route]}_count=500")
-    if reply.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.GONE):
-        reply.accepted()
-    items = [
-        item for item in world.model.chart(patient) if item.kind == "Condition" or route == "$everything"
-    ]
-    if reply.status == HTTPStatus.FORBIDDEN and any(world.model.owes(clinician, item) for item in items):
-        raise Violation(DRAINED, f"{clinician} was denied {patient}'s chart: {reply.text[:300]}")
-    world.expect(DRAINED, clinician, items, reply.body, f"{route} (status {reply.status})")
+async def read_at_gateway(world: World, reader: str, patient: str, route: str) -> None:
+    """Read a chart through FHIR, and check that the result is complete and current."""
+    patient_id, kind = world.identity(patient).hex(), SEARCHES.get(route)
+    path = f"{kind}?patient={patient_id}&" if kind else f"Patient/{patient_id}/{route}?"
+    items = [item for item in world.model.chart(patient) if kind in (item.kind, None)]
+    is_complete, must_succeed = route != "$summary", _must_succeed(world, reader, items)
+    with world.attempt(must_succeed, "a read"):
+        reply = await world.http(reader).get(f"/fhir/{path}{'_count=500' if is_complete else ''}")
+        if must_succeed and is_complete and reply.status == HTTPStatus.FORBIDDEN:
+            raise Violation(DRAINED, f"{reader} was denied {patient}'s chart: {reply.text[:300]}")
+        entries = [] if reply.status in WITHHELD else reply.accepted().json.get("entry", [])
+        _check_versions(world, items, [entry["resource"] for entry in entries], route)
+        if is_complete:
+            world.expect(DRAINED, reader, items, reply.body, f"{route} (status {reply.status})")
 
 
 class Write(Action, frozen=True):
@@ -88,33 +124,59 @@ class Write(Action, frozen=True):
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
         category = pick(rng, [GENERAL, *DIAGNOSES])
-        return cls(pick(rng, clinicians(world)), pick(rng, world.model.patients), category, new_marker(rng))
+        patient = pick(rng, [*world.model.accounts, *world.model.patients])
+        return cls(pick(rng, clinicians(world)), patient, category, new_marker(rng))
 
     async def run(self, world: World) -> None:
         caller, patient = world.http(self.clinician), world.person(self.patient)
         item = world.add_item(
             Item(self.marker, patient.name, caller.institution.name, "Condition", self.category)
         )
-        with world.changing(item.stored):
-            reply = (await caller.post("/fhir/Condition", diagnosis(world, item))).accepted()
-        world.state(RecordIds)[self.marker] = reply.json["id"]
+        # A gateway accepts writes for an erased patient until its node has applied the erasure.
+        with world.attempt(patient.erased.holds is False or None, "a write"), world.changing(item.stored):
+            reply = await caller.post("/fhir/Condition", diagnosis(world, item))
+            world.state(RecordIds)[self.marker] = record_id_in(reply)
 
 
 class ReadAtGateway(Action, frozen=True):
-    """{clinician} reads {patient}'s chart through {route}."""
+    """{reader} reads {patient}'s chart through {route}."""
 
     weight = 5
-    clinician: str
+    reader: str
     patient: str
     route: str
 
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
-        route = rng.choice(("a search", "$everything"))
-        return cls(pick(rng, clinicians(world)), pick(rng, world.model.patients), route)
+        return cls(pick(rng, chart_readers(world)), pick(rng, world.model.accounts), rng.choice(ROUTES))
 
     async def run(self, world: World) -> None:
-        await read_at_gateway(world, self.clinician, self.patient, self.route)
+        await read_at_gateway(world, self.reader, self.patient, self.route)
+
+
+class ReadById(Action, frozen=True):
+    """{reader} requests {patient}'s diagnosis {marker} by its id, and then its history."""
+
+    weight = 1.5
+    reader: str
+    patient: str
+    marker: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        marker = pick(rng, world.state(RecordIds))
+        return cls(pick(rng, chart_readers(world)), world.model.items[marker].patient, marker)
+
+    async def run(self, world: World) -> None:
+        path = f"/fhir/Condition/{require(world.state(RecordIds).get(self.marker))}"
+        items, caller = [world.model.items[self.marker]], world.http(self.reader)
+        with world.attempt(_must_succeed(world, self.reader, items), "a read"):
+            await caller.get(path)
+            # A read by id covers only the reader's open charts.
+            await caller.get(f"/fhir/Patient/{world.identity(self.patient).hex()}")
+            for route in (path, f"{path}/_history"):
+                reply = await caller.get(route)
+                world.expect(DRAINED, self.reader, items, reply.body, f"{route} (status {reply.status})")
 
 
 class ReadWithKey(Action, frozen=True):
@@ -126,7 +188,8 @@ class ReadWithKey(Action, frozen=True):
 
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
-        return cls(pick(rng, world.model.people), pick(rng, world.model.patients))
+        readers = [*world.model.accounts, *chart_readers(world)]
+        return cls(pick(rng, readers), pick(rng, world.model.accounts))
 
     async def run(self, world: World) -> None:
         await read_with_key(world, self.reader, self.patient)
@@ -134,10 +197,13 @@ class ReadWithKey(Action, frozen=True):
 
 @invariant("end")
 async def everybody_receives_what_is_allowed(world: World) -> None:
-    """Every patient and every clinician reads every chart that has something for them."""
-    for patient in world.model.patients:
-        await read_with_key(world, patient, patient)
-        for clinician in clinicians(world):
-            is_employed = world.person(clinician).institution in world.members
-            if is_employed and any(world.model.owes(clinician, item) for item in world.model.chart(patient)):
-                await read_at_gateway(world, clinician, patient, "$everything")
+    """Every patient reads their chart, and everybody else reads every chart that has something for them."""
+    model = world.model
+    for patient in model.accounts:
+        for reader in (*model.accounts, *chart_readers(world)):
+            if reader != patient and not _must_succeed(world, reader, model.chart(patient)):
+                continue
+            if not world.person(reader).is_staff:
+                await read_with_key(world, reader, patient)
+            elif world.person(reader).institution in world.members:
+                await read_at_gateway(world, reader, patient, "$everything")

@@ -6,18 +6,31 @@ from random import Random
 from typing import Final, Self
 
 from consilium.client.operations.consent import consent
-from consilium.testkit.simulation.actions.charts import DIAGNOSES
-from consilium.testkit.simulation.actions.people import clinicians, hospitals
+from consilium.client.operations.records import records
+from consilium.client.session import Session
+from consilium.contracts.kernel import classes
+from consilium.testkit.simulation.actions.people import DAY_MS, chart_readers, hospitals
 from consilium.testkit.simulation.declarations import Action, pick, require
-from consilium.testkit.simulation.model import GENERAL, Consent
+from consilium.testkit.simulation.model import CATEGORIES, GENERAL, Provision
 from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 1
-DAY_MS: Final = 86_400_000
+ALL: Final = "all"
+CATEGORY_CODES: Final = {GENERAL: classes.GENERAL, "hiv": classes.HIV, "psychiatry": classes.PSYCHIATRY}
 
 
 class ConsentIds(dict[str, bytes]):
-    """The ledger id of each acknowledged consent, by its name in the story."""
+    """The ledger id of each acknowledged consent or block, by its name in the story."""
+
+
+def categories_in(scope: str) -> frozenset[str]:
+    """Return the categories of a scope, which is one category or `all`."""
+    return CATEGORIES if scope == ALL else frozenset([scope])
+
+
+async def compartment_of(session: Session, category: str) -> bytes:
+    """Return the id of one of a patient's compartments."""
+    return (await records.class_map_from(session, session.wallet)).compartment(CATEGORY_CODES[category])
 
 
 class Grant(Action, frozen=True):
@@ -35,23 +48,20 @@ class Grant(Action, frozen=True):
         return cls(
             f"consent {len(world.model.consents) + 1}",
             pick(rng, world.model.patients),
-            pick(rng, [*hospitals(world), *clinicians(world)]),
-            rng.choice((GENERAL, "all")),
+            pick(rng, [*hospitals(world), *chart_readers(world)]),
+            rng.choice((GENERAL, GENERAL, ALL, ALL, "hiv")),
             rng.choice((2, 30, 400)),
         )
 
     async def run(self, world: World) -> None:
-        session, grantee = world.session(self.patient), world.identity(self.grantee)
+        session, grantee = world.patient(self.patient), world.identity(self.grantee)
         until_ms = session.clock_ms + self.days * DAY_MS
-        categories = frozenset(DIAGNOSES if self.scope == "all" else [GENERAL])
-        entry = world.model.consents[self.name] = Consent(self.patient, self.grantee, categories, until_ms)
+        compartments = None if self.scope == ALL else [await compartment_of(session, self.scope)]
+        entry = Provision(self.patient, self.grantee, categories_in(self.scope), until_ms)
+        world.model.consents[self.name] = entry
         with world.changing(entry.granted):
             world.state(ConsentIds)[self.name], _ = await consent.grant(
-                session,
-                grantee,
-                ["TREAT"],
-                not_after_ms=until_ms,
-                compartments="everything" if self.scope == "all" else None,
+                session, grantee, ["TREAT"], not_after_ms=until_ms, compartments=compartments or "everything"
             )
 
 
@@ -65,12 +75,13 @@ class Revoke(Action, frozen=True):
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
         consents = world.model.consents
-        name = pick(rng, [name for name in world.state(ConsentIds) if consents[name].revoked.holds is False])
+        name = pick(rng, [name for name in consents if consents[name].revoked.holds is False])
+        require(name in world.state(ConsentIds) and world.model.is_active(consents[name].patient))
         return cls(consents[name].patient, name)
 
     async def run(self, world: World) -> None:
         consent_id = require(world.state(ConsentIds).get(self.name))
-        entry, session = world.model.consents[self.name], world.session(self.patient)
+        entry, session = world.model.consents[self.name], world.patient(self.patient)
         require(entry.revoked.holds is False)
         with world.changing(entry.revoked):
             await consent.revoke(session, consent_id)

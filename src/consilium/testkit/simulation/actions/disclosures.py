@@ -27,7 +27,8 @@ async def check_log(world: World, patient: str) -> None:
     )
     if any(count > 1 for count in decisions.values()):
         raise Violation(LOGGED_ONCE, f"{patient}'s log repeats a decision")
-    if world.network.faults:
+    # An erasure deletes the institutions' own logs of their staff's reads.
+    if world.network.faults or world.person(patient).erased.holds is not False:
         return
     for disclosure in world.model.disclosures:
         if disclosure.patient != patient or world.person(disclosure.reader).institution not in world.members:
@@ -51,7 +52,7 @@ class ReadLog(Action, frozen=True):
 
     @classmethod
     def choose(cls, world: World, rng: Random) -> Self:
-        return cls(pick(rng, world.model.patients))
+        return cls(pick(rng, world.model.accounts))
 
     async def run(self, world: World) -> None:
         await check_log(world, self.patient)
@@ -60,5 +61,5 @@ class ReadLog(Action, frozen=True):
 @invariant("end")
 async def every_disclosure_is_logged(world: World) -> None:
     """Every patient reads their log."""
-    for patient in world.model.patients:
+    for patient in world.model.accounts:
         await check_log(world, patient)

@@ -6,18 +6,24 @@ import json
 from random import Random
 from typing import Any, Final, Self
 
+from consilium.client.operations.network import credentials
 from consilium.client.operations.records import records
 from consilium.client.wallet import Wallet
 from consilium.ingest.importer import import_bundle
 from consilium.testkit.simulation.declarations import Action, pick, require
 from consilium.testkit.simulation.model import Person
+from consilium.testkit.simulation.network import Institution
 from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 1
 HOSPITALS: Final = ("North", "South")
 PATIENTS: Final = ("Ada", "Ben", "Cleo", "Dev", "Eva", "Finn")
 CLINICIANS: Final = ("Grey", "House", "Ito", "Jones", "Kim")
+TEMPORARY_STAFF: Final = ("Lowe", "Moss", "Nash")
 """The cast is small, so that many actions meet at the same people."""
+ISSUER: Final = "West"
+DAY_MS: Final = 86_400_000
+LICENCE_MS: Final = 30 * 365 * DAY_MS
 
 
 def unused_name(world: World, names: tuple[str, ...]) -> str:
@@ -51,7 +57,7 @@ async def enrol_patient(world: World, name: str, hospital: str, birth_date: str 
     wallets, institution = [Wallet.create(name, "patient")], world.institution(hospital)
     resource = json.dumps(patient_resource(world, name, hospital, birth_date)).encode()
     await import_bundle(institution.session, wallets[0], resource, save=wallets.append)
-    world.add_person(person := Person(name, hospital), wallets[-1])
+    world.add_person(person := Person(name, hospital, birth_date=birth_date), wallets[-1])
     return person
 
 
@@ -68,12 +74,32 @@ async def hire(world: World, name: str, employer: str, *roles: str) -> Person:
         "gateway", "staff", "add", name.lower(), wallet.identity.hex(), "--name", name, "--yes", *options
     )
     world.add_person(person := Person(name, employer, is_staff=True), wallet)
+    person.roles = frozenset(roles) or person.roles
     return person
 
 
+async def license_practitioner(world: World, name: str) -> bytes:
+    """Issue a licence that outlasts the story, and return its id. Call this through `World.once`."""
+    subject, until_ms = world.identity(name), world.model.now_ms() + LICENCE_MS
+    issuer = world.institution(ISSUER).session
+    licence, _ = await credentials.issue(issuer, subject, "licence", until_ms, holder=world.wallets[name])
+    await world.settle()
+    return licence
+
+
+def independent_member(world: World, name: str) -> Institution:
+    """Return a member that did not enrol a person, to countersign for the one that did."""
+    return next(member for member in world.network.members if member.name != world.person(name).institution)
+
+
 def clinicians(world: World) -> list[str]:
-    """Return the staff members who were hired as clinicians."""
+    """Return the clinicians, who keep their jobs throughout the story."""
     return [name for name in world.model.staff if name in CLINICIANS]
+
+
+def chart_readers(world: World) -> list[str]:
+    """Return the staff members who try to read charts, including those who have left."""
+    return [name for name in world.model.staff if name in (*CLINICIANS, *TEMPORARY_STAFF)]
 
 
 class Hire(Action, frozen=True):

@@ -1,0 +1,390 @@
+"""Records arrive through FHIR, HL7 v2 and files, with corrections and duplicates.
+
+Everything that is acknowledged must be in the chart once, or in the review queue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import uuid
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from random import Random
+from typing import Any, Final, Self
+
+from consilium.testkit.simulation.actions.charts import (
+    DIAGNOSES,
+    RecordIds,
+    diagnosis,
+    read_at_gateway,
+)
+from consilium.testkit.simulation.actions.people import clinicians, patient_resource
+from consilium.testkit.simulation.declarations import (
+    NOTHING_LOST,
+    Action,
+    Violation,
+    invariant,
+    pick,
+    require,
+)
+from consilium.testkit.simulation.markers import markers_in, new_marker
+from consilium.testkit.simulation.model import GENERAL, Fact, Item, any_of
+from consilium.testkit.simulation.network import Institution
+from consilium.testkit.simulation.transport import HOST
+from consilium.testkit.simulation.world import World, describe
+
+FREQUENCY: Final = 0.6
+HL7: Final = "HL7 v2"
+FILE: Final = "a file"
+START_OF_FRAME: Final = b"\x0b"
+END_OF_FRAME: Final = b"\x1c\r"
+ACKNOWLEDGEMENT_TIMEOUT_S: Final = 60
+SOURCE_SERVER: Final = "https://ehr.example/fhir"
+ASSIGNING_AUTHORITY: Final = "2.999.1"
+
+
+@dataclass(frozen=True)
+class Delivery:
+    """What a hospital's source system has sent, so that it can send the same bytes again."""
+
+    route: str
+    content: bytes
+
+
+class Deliveries(dict[str, Delivery]):
+    """The delivery of each item, by its marker."""
+
+
+class HeldItems(dict[str, Fact]):
+    """Whether the review queue must have an item, by its marker."""
+
+
+def _now(world: World) -> datetime:
+    return datetime.fromtimestamp(world.model.now_ms() / 1_000, UTC)
+
+
+def _file(world: World, patient: str, hospital: str, *records: tuple[str, dict[str, Any]]) -> bytes:
+    """Return a Bundle with the patient and some named records. A name always gives the same URL."""
+    person = patient_resource(world, patient, hospital, world.person(patient).birth_date)
+    person["identifier"][0]["system"] = f"urn:oid:{ASSIGNING_AUTHORITY}"
+    subject = {"subject": {"reference": _url("Patient", patient)}}
+    entries = [
+        {"fullUrl": _url(resource["resourceType"], name), "resource": resource | {"id": _identifier(name)}}
+        for name, resource in ((patient, person), *((name, record | subject) for name, record in records))
+    ]
+    return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+
+
+def _url(kind: str, name: str) -> str:
+    return f"{SOURCE_SERVER}/{kind}/{_identifier(name)}"
+
+
+def _identifier(name: str) -> str:
+    """Return an id that depends on a name and does not contain it, because the name may be a marker."""
+    return uuid.uuid5(uuid.NAMESPACE_URL, name).hex[:20]
+
+
+def _diagnosis_file(world: World, item: Item) -> bytes:
+    resource = diagnosis(world, item) | {"meta": {"lastUpdated": _now(world).isoformat()}}
+    return _file(world, item.patient, item.author, (item.first_version.marker, resource))
+
+
+def _result_message(world: World, item: Item, *, has_wrong_person: bool = False) -> bytes:
+    """Return an ORU message whose value is the item's marker. All versions of a result have one order number."""
+    order, status = _identifier(item.first_version.marker), "C" if item.corrects else "F"
+    person = f"Simulated^{item.patient}||{world.person(item.patient).birth_date.replace('-', '')}"
+    if has_wrong_person:
+        person = f"{item.marker[2:7]}^{item.marker[5:10]}||19500101"
+    time = f"{_now(world):%Y%m%d%H%M%S}+0000"
+    segments = (
+        f"MSH|^~\\&|LAB|{item.author}|EHR|{item.author}|{time}||ORU^R01^ORU_R01|{_identifier(item.marker)}|P|2.5.1",
+        f"PID|1||{item.patient}^^^&{ASSIGNING_AUTHORITY}&ISO^MR||{person}",
+        f"OBR|1||{order}|5778-6^Color of Urine^LN|||203001010700+0000|||||||||||||||{time}|||{status}",
+        f"OBX|1|ST|5778-6^Color of Urine^LN||{item.marker}||||||{status}",
+    )
+    return "".join(f"{segment}\r" for segment in segments).encode()
+
+
+async def _import_file(world: World, institution: Institution, patient: str, content: bytes) -> None:
+    path = world.network.folder / "export.json"
+    path.write_bytes(content)
+    await institution.command("records", "import", str(path), "--patient", world.identity(patient).hex())
+
+
+async def _register_number(world: World, hospital: str, patient: str) -> None:
+    """Import the Patient resource, from which a hospital learns which account a record number belongs to."""
+    require(not world.network.faults)
+    await _import_file(world, world.institution(hospital), patient, _file(world, patient, hospital))
+    await world.settle()
+
+
+async def _send_message(institution: Institution, message: bytes) -> None:
+    """Send a message over MLLP. Raises ConnectionError unless the listener accepts it."""
+    reader, writer = await asyncio.open_connection(HOST, institution.mllp_port)
+    with closing(writer):
+        writer.write(START_OF_FRAME + message + END_OF_FRAME)
+        try:
+            async with asyncio.timeout(ACKNOWLEDGEMENT_TIMEOUT_S):
+                acknowledgement = await reader.readuntil(END_OF_FRAME)
+        except asyncio.IncompleteReadError as error:
+            raise ConnectionError("the MLLP listener closed the connection") from error
+    if b"\rMSA|AA|" not in acknowledgement:
+        raise ConnectionError(f"the MLLP listener answered {acknowledgement!r}")
+
+
+async def _deliver(world: World, item: Item) -> None:
+    delivery, institution = world.state(Deliveries)[item.marker], world.institution(item.author)
+    if delivery.route == HL7:
+        await _send_message(institution, delivery.content)
+    else:
+        await _import_file(world, institution, item.patient, delivery.content)
+
+
+async def _number_in_queue(institution: Institution, item: Item) -> str:
+    """Return the number of the open review item that shows a marker."""
+    for row in await institution.command("review", "list"):
+        if item.marker in markers_in(await institution.command("review", "show", str(row["id"]))):
+            return str(row["id"])
+    raise Violation(NOTHING_LOST, f"the review queue lacks {describe(item)}")
+
+
+def _is_current(world: World, item: Item) -> bool:
+    """Return whether an item is certainly the current version of a record that its author can still change."""
+    has_ended = any_of((item.replaced.holds, item.erased.holds))
+    return bool(item.stored.holds) and has_ended is False and item.author in world.members
+
+
+def _next_version(world: World, item: Item, marker: str) -> Item:
+    require(_is_current(world, item))
+    return world.add_item(
+        replace(item, marker=marker, stored=Fact(), erased=Fact(), replaced=Fact(), corrects=item)
+    )
+
+
+@contextmanager
+def _replacing(world: World, old_item: Item, *facts: Fact) -> Iterator[None]:
+    """Make facts true, and replace a record.
+
+    A version without a basis for writing does not replace one that had a basis. The old version may therefore stay
+    current if its author's basis can have ended.
+    """
+    patient = world.person(old_item.patient)
+    if old_item.author == patient.institution:
+        has_same_basis = patient.death_ms == 0 and not patient.states & {"came of age", "recovered"}
+    else:
+        has_same_basis = all(entry.patient != patient.name for entry in world.model.emergencies)
+    with world.changing(*facts), world.changing(old_item.replaced, to=has_same_basis or None):
+        yield
+
+
+def _employers(world: World) -> list[str]:
+    """Return the hospitals whose gateways have started."""
+    employers = {world.person(name).institution for name in clinicians(world)}
+    return [name for name in world.members if name in employers]
+
+
+class SendResult(Action, frozen=True):
+    """{hospital}'s laboratory sends a result for {patient} through HL7 v2 ({marker})."""
+
+    weight = 2
+    hospital: str
+    patient: str
+    marker: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        return cls(pick(rng, _employers(world)), pick(rng, world.model.patients), new_marker(rng))
+
+    async def prepare(self, world: World) -> Item:
+        """Add the result to the model."""
+        require(world.model.is_active(self.patient) and self.hospital in _employers(world))
+        await world.once(_register_number, self.hospital, self.patient)
+        return world.add_item(Item(self.marker, self.patient, self.hospital, "Observation"))
+
+    async def run(self, world: World) -> None:
+        item = await self.prepare(world)
+        world.state(Deliveries)[self.marker] = Delivery(HL7, _result_message(world, item))
+        with world.changing(item.stored):
+            await _deliver(world, item)
+
+
+class SendResultWithWrongName(SendResult, frozen=True):
+    """{hospital}'s laboratory sends a result with {patient}'s record number and another person's name ({marker})."""
+
+    weight = 0.7
+
+    async def run(self, world: World) -> None:
+        item, is_held = await self.prepare(world), Fact()
+        world.state(HeldItems)[self.marker] = is_held
+        # Until a reviewer has decided, the result belongs in no chart.
+        item.rule = lambda reader: False
+        with world.changing(is_held):
+            message = _result_message(world, item, has_wrong_person=True)
+            await _send_message(world.institution(self.hospital), message)
+
+
+class AssignHeldResult(Action, frozen=True):
+    """{hospital}'s operator confirms that the held result {marker} is {patient}'s, and replays it."""
+
+    is_interruptible = False
+    hospital: str
+    patient: str
+    marker: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        held_items = world.state(HeldItems)
+        item = world.model.items[pick(rng, [marker for marker in held_items if held_items[marker].holds])]
+        return cls(item.author, item.patient, item.marker)
+
+    async def run(self, world: World) -> None:
+        is_held = require(world.state(HeldItems).get(self.marker))
+        require(is_held.holds and not world.network.faults and world.model.is_active(self.patient))
+        institution, item = world.institution(self.hospital), world.model.items[self.marker]
+        number, account = await _number_in_queue(institution, item), world.identity(self.patient).hex()
+        await institution.command("review", "correct", number, "--patient", account, "--reason", "Checked")
+        item.rule, is_held.holds = None, False
+        with world.changing(item.stored):
+            await institution.command("review", "replay", number)
+
+
+class ImportFile(Action, frozen=True):
+    """{hospital} imports a file with a {category} diagnosis for {patient} ({marker})."""
+
+    weight = 1.5
+    hospital: str
+    patient: str
+    category: str
+    marker: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        patient, category = pick(rng, world.model.patients), pick(rng, [GENERAL, *DIAGNOSES])
+        return cls(pick(rng, _employers(world)), patient, category, new_marker(rng))
+
+    async def run(self, world: World) -> None:
+        require(world.model.is_active(self.patient) and self.hospital in world.members)
+        await world.once(_register_number, self.hospital, self.patient)
+        item = world.add_item(Item(self.marker, self.patient, self.hospital, "Condition", self.category))
+        world.state(Deliveries)[self.marker] = Delivery(FILE, _diagnosis_file(world, item))
+        with world.changing(item.stored):
+            await _deliver(world, item)
+
+
+class SendAgain(Action, frozen=True):
+    """{hospital} delivers {patient}'s record {marker} again through {route}."""
+
+    weight = 1.5
+    hospital: str
+    patient: str
+    marker: str
+    route: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        marker, delivery = pick(rng, world.state(Deliveries).items())
+        item = world.model.items[marker]
+        return cls(item.author, item.patient, marker, delivery.route)
+
+    async def run(self, world: World) -> None:
+        require(self.marker in world.state(Deliveries) and self.hospital in world.members)
+        item = world.model.items[self.marker]
+        # An import refuses a file that it has seen. A duplicate must not bring an erased or replaced version back.
+        is_allowed = (self.route == HL7 and item.erased.holds is False) or None
+        with world.attempt(is_allowed, "a duplicate"), world.changing(item.stored):
+            await _deliver(world, item)
+        await world.settle()
+        for clinician in clinicians(world):
+            if world.person(clinician).institution == self.hospital:
+                await read_at_gateway(world, clinician, self.patient, "$everything")
+
+
+class SendCorrection(Action, frozen=True):
+    """{hospital} corrects {patient}'s record {marker} through {route} ({new_marker})."""
+
+    weight = 1.5
+    hospital: str
+    patient: str
+    marker: str
+    route: str
+    new_marker: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        deliveries, items = world.state(Deliveries), world.model.items
+        item = pick(rng, [items[marker] for marker in deliveries if _is_current(world, items[marker])])
+        return cls(item.author, item.patient, item.marker, deliveries[item.marker].route, new_marker(rng))
+
+    async def run(self, world: World) -> None:
+        old_item = require(world.model.items.get(self.marker))
+        item = _next_version(world, old_item, self.new_marker)
+        await world.network.jump(1)  # The sender's times decide which version is current.
+        content = _result_message(world, item) if self.route == HL7 else _diagnosis_file(world, item)
+        world.state(Deliveries)[self.new_marker] = Delivery(self.route, content)
+        with _replacing(world, old_item, item.stored):
+            await _deliver(world, item)
+
+
+class Delete(Action, frozen=True):
+    """{clinician} deletes {patient}'s diagnosis {marker} through FHIR."""
+
+    weight = 0.5
+    clinician: str
+    patient: str
+    marker: str
+
+    @staticmethod
+    def target(world: World, rng: Random) -> tuple[str, str, str]:
+        """Choose a diagnosis, and a clinician of the hospital that wrote it."""
+        items = [world.model.items[marker] for marker in world.state(RecordIds)]
+        item = pick(rng, [item for item in items if _is_current(world, item)])
+        colleagues = [name for name in clinicians(world) if world.person(name).institution == item.author]
+        return pick(rng, colleagues), item.patient, item.marker
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        return cls(*cls.target(world, rng))
+
+    def record(self, world: World) -> tuple[Item, str]:
+        """Return the diagnosis and its id, or skip the action unless the clinician may certainly change it."""
+        record_id, item = require(world.state(RecordIds).get(self.marker)), world.model.items[self.marker]
+        is_blocked = world.model.is_blocked(self.patient, self.clinician, item.category)
+        require(_is_current(world, item) and is_blocked is False)
+        return item, record_id
+
+    async def run(self, world: World) -> None:
+        caller, (item, record_id) = world.http(self.clinician), self.record(world)
+        with _replacing(world, item):
+            (await caller.delete(f"/fhir/Condition/{record_id}")).accepted()
+
+
+class Update(Delete, frozen=True):
+    """{clinician} corrects {patient}'s diagnosis {marker} through FHIR, and repeats the request ({new_marker})."""
+
+    weight = 1.5
+    new_marker: str = ""
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        return cls(*cls.target(world, rng), new_marker(rng))
+
+    async def run(self, world: World) -> None:
+        caller, (old_item, record_id) = world.http(self.clinician), self.record(world)
+        item = _next_version(world, old_item, self.new_marker)
+        world.state(RecordIds)[self.new_marker] = record_id
+        resource = diagnosis(world, item) | {"id": record_id}
+        with _replacing(world, old_item, item.stored):
+            for _ in range(2):
+                (await caller.put(f"/fhir/Condition/{record_id}", resource)).accepted()
+
+
+@invariant("end")
+async def held_input_is_in_the_review_queue(world: World) -> None:
+    """The operators find every result that they have not decided yet."""
+    for marker, is_held in world.state(HeldItems).items():
+        item = world.model.items[marker]
+        if is_held.holds and item.erased.holds is False and item.author in world.members:
+            await _number_in_queue(world.institution(item.author), item)

@@ -1,0 +1,92 @@
+"""Everything that an institution can still read in its stores and backups, with all the keys that it holds."""
+
+from __future__ import annotations
+
+import sqlite3
+import zlib
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from consilium.database import Database, open_database
+from consilium.database.keys import PATIENT_KEYS, key_id_of
+from consilium.database.layout import DATA_FILE
+from consilium.ledger.errors import Refused
+from consilium.node.backup.key_store import KeyPart, KeyRows
+from consilium.node.backup.keys import load_recovery_key
+from consilium.node.backup.repository import KEYS, open_repository
+from consilium.node.stores import disk
+from consilium.testkit.simulation.declarations import ERASED, Violation
+from consilium.testkit.simulation.network import Institution
+
+LOADED_FOLDERS: Final = {disk.CHAIN_FOLDER, disk.VAULT_FOLDER, disk.SHARES_FOLDER}
+"""A running node has these stores in memory, so their files are out of date."""
+
+
+def in_stores(institution: Institution) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and the content of each store, file and decrypted table."""
+    for name, store in institution.disk.stores.items():
+        yield f"{institution.name}'s {name} store", b"\n".join(value for _, value in store.iterate(b""))
+    with open_database(institution.config(), institution.wallet) as database:
+        for path in _files(institution.folder):
+            if path.name == DATA_FILE:
+                for table, rows in _tables(path):
+                    yield f"{institution.name}'s table {table}", b"\n".join(_expand(rows, database))
+            # Closing any descriptor of an SQLite file would release this process's locks on it.
+            elif ".sqlite" not in path.name and not LOADED_FOLDERS & set(path.parts):
+                yield f"{institution.name}'s file {path.name}", path.read_bytes()
+
+
+def in_backups(institution: Institution, recovery_key: Path) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and the decrypted content of each object at the backup target.
+
+    Raises Violation if the target has a key that the institution has destroyed.
+    """
+    config, keys = institution.config(), load_recovery_key(recovery_key)
+    target = Path(config.backup.target)
+    with open_database(config, institution.wallet) as database, open_repository(config, keys) as repository:
+        for name in repository.target.names(KEYS):
+            rows = repository.unseal(repository.read(name, KeyPart).sealed, KeyRows)
+            if any(database.keys.by_id(row["id"]) is None for row in rows.get(PATIENT_KEYS.name, ())):
+                raise Violation(ERASED, f"{institution.name}'s backup {name} has a destroyed key")
+        for path in _files(target):
+            name = path.relative_to(target).as_posix()
+            value = repository.read(name, msgspec.Raw)
+            yield (
+                f"{institution.name}'s backup {name}",
+                b"\n".join(_expand(bytes(value), database, keys.decrypt)),
+            )
+
+
+def _files(folder: Path) -> list[Path]:
+    return sorted(path for path in folder.rglob("*") if path.is_file())
+
+
+def _tables(path: Path) -> Iterator[tuple[str, list[Any]]]:
+    with closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as connection:
+        for (name,) in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall():
+            yield name, connection.execute(f'SELECT * FROM "{name}"').fetchall()
+
+
+def _expand(value: object, database: Database, *decoders: Callable[[bytes], object]) -> Iterator[bytes]:
+    """Yield the bytes in a value, and everything that can be decoded, decompressed or decrypted from them."""
+
+    def decrypt(ciphertext: bytes) -> bytes | None:
+        key = database.keys.by_id(key_id_of(ciphertext))
+        return None if key is None else key.decrypt(ciphertext)
+
+    if isinstance(value, dict):
+        value = list(value.items())
+    if isinstance(value, list | tuple):
+        for element in value:
+            yield from _expand(element, database, *decoders)
+    elif isinstance(value, str):
+        yield value.encode()
+    elif isinstance(value, bytes):
+        yield value
+        for decode in (msgspec.msgpack.decode, zlib.decompress, decrypt, *decoders):
+            with suppress(ValueError, TypeError, zlib.error, Refused):
+                yield from _expand(decode(value), database, *decoders)
