@@ -18,7 +18,7 @@ CATEGORIES: Final = frozenset({GENERAL, "hiv", "psychiatry"})
 """The categories that the stories use. A provision that has all of them covers every category."""
 FULL_ROLES: Final = frozenset({"clinician", "unassigned"})
 LIMITED_ROLES: Final[dict[str, tuple[str, ...]]] = {
-    "prescription.pharmacist": ("AllergyIntolerance", "Observation"),
+    "prescription.pharmacist": ("AllergyIntolerance", "Immunization", "Observation"),
     "claims.billing-clerk": ("Condition",),
     "recovery.receptionist": (),
 }
@@ -144,8 +144,6 @@ class Model:
         self.people: dict[str, Person] = {}
         self.items: dict[str, Item] = {}
         self.consents: dict[str, Provision] = {}
-        self.other_consents: list[Provision] = []
-        """The consents of applications, which open no chart for treatment."""
         self.blocks: dict[str, Provision] = {}
         self.guardians: list[Provision] = []
         self.delegates: list[Provision] = []

@@ -20,7 +20,6 @@ def grants_of(world, patient):
     """Return what a lost key may have granted, each with the kind and the id under which the ledger suspends it."""
     model = world.model
     grants = [("consent", world.state(ConsentIds).get(name), entry) for name, entry in model.consents.items()]
-    grants += [("consent", None, entry) for entry in model.other_consents]
     for kind, entries in (
         ("representative", model.guardians + model.delegates),
         ("executor", model.executors),
@@ -114,7 +113,7 @@ class ReviewGrants(Action, frozen=True):
         session, is_confirmed = world.patient(self.patient), self.decision == "confirms"
         require(world.person(self.patient).death_attested.holds is False)
         for grant in await sdk.lost_keys.suspended(session):
-            # The model does not know every consent's id. The patient decides the same for all of them.
+            # A consent whose acknowledgement was lost has no id in the model, so it may be this one.
             entries = [
                 entry
                 for kind, grant_id, entry in grants_of(world, self.patient)
