@@ -11,10 +11,12 @@ from consilium.testkit.simulation.declarations import Action, Catalogue, Skip
 from consilium.testkit.simulation.world import World
 
 CHOICES_MAX: Final = 200
+BASIC_GROUPS: Final = ("charts", "clock", "consents", "disclosures", "people")
+"""The groups that join the named ones. The list is fixed, so that a new group changes no test's story."""
 
 
 def select_actions(catalogue: Catalogue, seed: int, groups: Collection[str]) -> list[type[Action]]:
-    """Return the actions of the basic groups, and of the named groups or else those that the seed selects.
+    """Return the actions of the named and the basic groups, or else of the groups that the seed selects.
 
     A story that has only some groups repeats their actions often enough to reach deep states.
     """
@@ -25,7 +27,7 @@ def select_actions(catalogue: Catalogue, seed: int, groups: Collection[str]) -> 
 
     def is_selected(group: str) -> bool:
         if groups:
-            return group in groups or catalogue.frequencies[group] == 1
+            return group in groups or group in BASIC_GROUPS
         return Random(f"group {seed} {group}").random() < catalogue.frequencies[group]
 
     return [action for name, action in catalogue.actions.items() if is_selected(name.partition(".")[0])]

@@ -31,7 +31,7 @@ class Failure:
 
 
 def investigate(outcome: Outcome, runs_max: int = SHRINK_RUNS_MAX, replay: Replay | None = None) -> Failure:
-    """Replay a failed run three times, each with other keys, and shrink it if the failure repeats."""
+    """Replay a failed run three times, twice with other keys, and shrink it if the failure repeats."""
     run = replay or (lambda steps, attempt: run_story(outcome.seed, steps, attempt=attempt))
     replays = [run(outcome.steps, attempt) for attempt in range(REPLAYS)]
     failing_attempts = [attempt for attempt in range(REPLAYS) if _fails_alike(replays[attempt], outcome)]
