@@ -51,6 +51,6 @@ def _delete_batch(database: Database, table: sa.Table, now_ms: int) -> int:
 
 
 def clear_log(database: Database) -> None:
-    """Remove all deleted rows from SQLite's write-ahead log. Raises Refused `database.locked` if a reader prevents it."""
+    """Remove all deleted rows from the write-ahead log. Raises Refused `database.locked` if a reader prevents it."""
     if not database.backend.scrub(SCRUB_TIMEOUT_S):
         raise Refused("database.locked", f"{database.backend.name}: a reader keeps deleted rows in the log")
