@@ -23,6 +23,7 @@ class QueuedRun:
         keep_same: Stores `FileImportResult.same` before any record is sent.
         erase: Requests the erasure of records that were entered in error.
         move: Queues deletions for the patient from whose chart a resource has moved.
+        find_lost: Returns those of the given records that no node has. Their duplicates are recorded again.
         recorded: The ids of entries that the ledger already has. They are classified with the others, but not sent.
         resumed: The bundle that an earlier attempt left incomplete.
         seed: Makes the ids of further records the same in every attempt.
@@ -33,6 +34,7 @@ class QueuedRun:
     keep_same: Callable[[Mapping[bytes, bytes]], Awaitable[None]]
     erase: Eraser
     move: Callable[[bytes, Sequence[Deletion]], Awaitable[None]]
+    find_lost: Callable[[Collection[bytes]], Awaitable[Collection[bytes]]]
     recorded: Collection[bytes] = ()
     resumed: bytes | None = None
     seed: bytes = b""

@@ -78,13 +78,15 @@ class ImportDriver:
         """
         journal, patient, run = self._journal, job.patient, job.run
         linked_late = await journal.catch_up(patient, job.wallet) if journal else 0
-        # A queued run must decide alike in every attempt, so only the import of a file restores records.
         lost_ids = await journal.lost(patient) if journal and not run else ()
         in_thread = (
             journal.database.compute_grouped if journal and run and run.is_small else asyncio.to_thread
         )
         contents: dict[bytes, bytes | None] = {}
         prepared, changes = await in_thread(self._compare, job, lost_ids, contents, None)
+        # A queued run is small and frequent, so it checks only the records that it duplicates.
+        if run and changes.same and (lost_ids := await run.find_lost(changes.same.values())):
+            prepared, changes = await in_thread(self._compare, job, lost_ids, contents, prepared)
         while changes.wanted:
             contents |= await self._read(list(changes.wanted))
             prepared, changes = await in_thread(self._compare, job, lost_ids, contents, prepared)

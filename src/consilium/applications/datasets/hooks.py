@@ -18,7 +18,8 @@ losses = hooks.LOSSES.implement(
         {
             "datasets.deliver": (
                 "dataset delivery",
-                "The list of its patients may be lost, so check their payout before you run `consilium datasets pay`.",
+                "The delivery stays valid. If the list of its patients is lost, collect the order with `consilium "
+                "datasets earn --vouchers FILE`, and hand out the codes to the patients in the delivered file.",
             ),
         }
     )

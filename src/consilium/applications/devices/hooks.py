@@ -12,8 +12,8 @@ losses = hooks.LOSSES.implement(
             ),
             "devices.flag": (
                 "device alert",
-                "The alert stays open on the ledger, but its readings may be lost. Find it with `consilium devices "
-                "looks`.",
+                "The alert stays open on the ledger, but its patient and readings may be lost. `consilium devices "
+                "looks` shows it to its responder, perhaps without a name. Check the monitored patients.",
             ),
             "devices.plan": (
                 "monitoring plan",

@@ -16,8 +16,9 @@ NOTHING_MISSING: Final = (
     "reported lost work."
 )
 RECORD_ADVICE: Final = (
-    "The node fetches a record that has other holders. Export the others from their source systems, and run "
-    "`consilium records import --again` on only those. A resent HL7 message or FHIR request counts as a repeat."
+    "The node fetches a record that has other holders. For the others, run `consilium records import` on their files, "
+    "or ask their senders to repeat the HL7 messages and FHIR requests since the backup, with a new Idempotency-Key "
+    "if they use one. Only the lost records are recorded again."
 )
 
 

@@ -58,7 +58,8 @@ class OpenChart:
 
     The chart expires at block time `until_ms`. `older` holds earlier versions by type and id, newest first. `index`
     caches search indexes for the chart's lifetime. `is_incomplete` is true if a record that the requester may read
-    could not be retrieved, and `has_lost_records` if the reason is that its custodians lack it.
+    could not be retrieved, and `has_lost_records` if the reason is that its custodians lack it. `lost_resource_ids`
+    has the ids under which the chart would serve such records.
     """
 
     patient: bytes
@@ -68,6 +69,7 @@ class OpenChart:
     index: dict[Any, Any] = field(default_factory=dict)
     is_incomplete: bool = False
     has_lost_records: bool = False
+    lost_resource_ids: frozenset[str] = frozenset()
     _places: dict[tuple[str, str], Entry] = field(init=False, repr=False)
 
     def __post_init__(self) -> None:

@@ -264,6 +264,11 @@ class ChartReader:
             assembled_chart.older,
             is_incomplete=is_incomplete,
             has_lost_records=bool(lost_ids) and lost_ids == failed_ids and not is_behind,
+            lost_resource_ids=_resource_ids(
+                lost_ids,
+                record_lines,
+                {*own_ids, *external_read.lost, *(record.record for record, _ in reads)},
+            ),
         )
         readable_ids = large_ids.union(record.record for record, _ in reads)
         return ReadChart(
@@ -419,7 +424,9 @@ async def read_own_records(
         for record_line in shown_lines
         if record_line.record in record_ids and record_line.author == institution
     ]
-    reads = [(record, None) for record in await _read_own(requester, patient, own_ids)]
+    own_opened = await _read_own(requester, patient, own_ids)
+    lost_ids = _lost_ids(own_opened.withheld if isinstance(own_opened, Fetched) else ())
+    reads = [(record, None) for record in own_opened]
 
     def assemble() -> OpenChart:
         current_ids = {record_line.record for record_line in newest_lines(record_lines, shown_lines)}
@@ -433,6 +440,7 @@ async def read_own_records(
             session.clock_ms,
             assembled_chart.older,
             is_incomplete=bool(unread_ids),
+            has_lost_records=bool(unread_ids) and unread_ids <= lost_ids,
         )
 
     return await asyncio.to_thread(assemble)
@@ -485,6 +493,23 @@ def _lost_ids(withheld: Iterable[reading.Withheld]) -> set[bytes]:
         for withheld_record in withheld
         if withheld_record.record is not None and withheld_record.refusal.code in reading.LOST
     }
+
+
+def _resource_ids(
+    record_ids: Collection[bytes], record_lines: Sequence[RecordLine], allowed_ids: Collection[bytes]
+) -> frozenset[str]:
+    """Return the ids that these records may have as resources: their own, and those of their allowed older versions."""
+    if not record_ids:
+        return frozenset()
+    predecessor_by_record = {
+        record_line.later: record_line.record for record_line in record_lines if record_line.later is not None
+    }
+    return frozenset(
+        version_id.hex()
+        for record_id in record_ids
+        for version_id in _version_chain(record_id, predecessor_by_record)
+        if version_id == record_id or version_id in allowed_ids
+    )
 
 
 async def _request_compartments(

@@ -119,8 +119,9 @@ class _Lookup:
                 criteria = PatientCriteria((frozenset([term]),))
                 candidate_patients = await self._directory.candidates(requester, criteria, open_charts)
                 charts = await self._directory.demographics(requester, candidate_patients)
-                if any(chart.is_incomplete and not chart.entries for chart in charts):
-                    raise Refused("gateway.unreachable", "a Patient resource could not be retrieved")
+                for chart in charts:
+                    if chart.is_incomplete and not chart.entries:
+                        raise chart.incompleteness_error()
                 charts += [await self._pending_writes.with_writes(requester, chart) for chart in open_charts]
             charts = [chart for chart in charts if term in self._identifiers(chart)]
         charts_by_patient = {chart.patient: chart for chart in charts if not _is_replaced(chart)}

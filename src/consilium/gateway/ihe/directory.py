@@ -154,6 +154,7 @@ class PatientDirectory:
                 patient_entries,
                 chart.until_ms,
                 is_incomplete=chart.patient in incomplete_patients,
+                has_lost_records=chart.has_lost_records and chart.patient in incomplete_patients,
             )
             for chart in charts
             if (patient_entries := [entry for entry in chart.of_types(["Patient"]) if entry.record])

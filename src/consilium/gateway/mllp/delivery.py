@@ -169,6 +169,10 @@ class MessageDelivery:
         if earlier_batch is not None and earlier_batch.status is not QueuedBatchStatus.REFUSED:
             # The earlier attempt may have crashed before this step.
             await self._active_records.database.write_grouped(self._active_records.finish, idempotency_key)
+            if earlier_batch.status is QueuedBatchStatus.ANCHORED and effects.conflict is None:
+                # The queue ignores this repetition, unless a restore has lost the message's records.
+                had_patient = len(earlier_batch.records) > len(effects.changes)
+                await self._submit(idempotency_key, replace(effects, submits_patient=had_patient), choice)
             return [earlier_batch]
         if effects.conflict is not None:
             raise effects.conflict

@@ -176,7 +176,7 @@ class _Reader:
                         "data": base64_content,
                     }
                     return await fhir_response(request, binary)
-        raise _not_found_error("Binary", binary_id)
+        raise self._absence_error(requester, "Binary", binary_id)
 
     async def receipt(self, request: web.Request) -> web.StreamResponse:
         """Serve a state receipt. A transaction receipt could reveal other records, which the requester may not read."""
@@ -227,7 +227,13 @@ class _Reader:
             if versions := chart.versions(resource_type, resource_id):
                 request_facts.report(patients=[chart.patient])
                 return versions
-        raise _not_found_error(resource_type, resource_id)
+        raise self._absence_error(requester, resource_type, resource_id)
+
+    def _absence_error(self, requester: FhirRequester, resource_type: str, resource_id: str) -> Refused:
+        """Return the error for a resource that no open chart has. A lost record must not seem never to have existed."""
+        if any(resource_id in chart.lost_resource_ids for chart in self._charts.opened(requester)):
+            return Refused("gateway.records_missing", f"no custodian has {resource_type}/{resource_id}")
+        return _not_found_error(resource_type, resource_id)
 
     async def _candidate_charts(
         self, requester: FhirRequester, resource_type: str, resource_id: str

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import secrets
 from collections import OrderedDict, deque
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
@@ -55,6 +56,10 @@ TRY_AGAIN_MS: Final = 2_000
 STALLED_FOR_S: Final = 5.0
 """How long the pipeline counts as stalled after a failure of the database. It retries sooner than that."""
 SWEEP_EVERY_S: Final = 600.0
+LOST_CHECK_TIMEOUT_S: Final = 2.0
+"""How long the acknowledgement of a repeated batch waits for the node to say whether its records still exist."""
+REQUEUES_MAX: Final = 8
+"""How often one batch is queued again because its records were lost."""
 HELD_WAIT_S: Final = 60.0
 BATCH_BYTES: Final = 16
 RECORDERS_MAX: Final = 1_000
@@ -204,6 +209,7 @@ class IngestionPipeline:
         else:
             known_state, row = await asyncio.to_thread(self._find_or_split, batch)
         if known_state is not None and not known_state.code:
+            await self._requeue_if_lost(batch, known_state)
             return _accepted_batch(known_state)
         row = row or await self._splitter.split(
             replace(batch, is_retry=batch.is_retry or known_state is not None)
@@ -211,6 +217,33 @@ class IngestionPipeline:
         if (state := await self._store_batcher.call(row)) is None:
             raise Refused("erasure.erased", "the patient has been erased")
         return replace(_accepted_batch(state), patients=tuple(patient.identity for patient in row.patients))
+
+    async def _requeue_if_lost(self, batch: IngestionBatch, state: State) -> None:
+        """Queue a repeated batch under a derived key if no node has one of its records any more.
+
+        The journal brings back a batch's status after a restore, but not an envelope that was never replicated.
+        """
+        for _ in range(REQUEUES_MAX):
+            if state.pending_parts:
+                return
+            batch = replace(batch, key=hashlib.sha256(b"requeued" + batch.key).digest())
+            later_state = await self._database.query_grouped(self._inbox.state, batch.key)
+            if later_state is None or later_state.code:
+                if await self._has_lost_records(state):
+                    await self._take(batch)
+                return
+            state = later_state
+
+    async def _has_lost_records(self, state: State) -> bool:
+        """Return whether a recorded batch is known to have lost a record. The queue also works without the node."""
+        ledger_ids = await asyncio.to_thread(
+            lambda: [self._inbox.ledger_id(record_id) for record_id in state.records if record_id]
+        )
+        try:
+            async with asyncio.timeout(LOST_CHECK_TIMEOUT_S):
+                return bool(await self._queue_recorder.lost_records.among(ledger_ids))
+        except (Refused, TimeoutError):
+            return False
 
     def _find_or_split(self, batch: IngestionBatch) -> tuple[State | None, Row | None]:
         """Return the status of a batch that is already known. For a new batch, return its queue row if local data

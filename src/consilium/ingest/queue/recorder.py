@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import hashlib
 import itertools
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -24,13 +24,14 @@ from consilium.client.operations.network.history import in_parts
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
-from consilium.contracts.records import records, tombstones
+from consilium.contracts.records import records
 from consilium.ingest.chart_import import QueuedRun
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake import Intake
 from consilium.ingest.matching.deduplication import Deletion
 from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.lost_records import LostRecordFinder, is_intact
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.contents import Item, Person, Share, encode
@@ -109,6 +110,7 @@ class QueueRecorder:
         systems: Sequence[str] = (),
         table: Table | None = None,
     ) -> None:
+        self.lost_records = LostRecordFinder(session)
         self._session = session
         self._accounts = accounts
         self._journal = journal
@@ -204,11 +206,20 @@ class QueueRecorder:
                     self._inbox.save_run, identity, digest, Run(id_mapping, is_done=False)
                 )
 
+        async def find_lost(record_ids: Collection[bytes]) -> Collection[bytes]:
+            lost_ids = await self.lost_records.among(record_ids)
+            if not lost_ids.isdisjoint(sent_ids.values()):
+                raise Refused(
+                    "records.id_taken", "a lost record has this id"
+                )  # The next attempt uses new ids.
+            return lost_ids
+
         run = QueuedRun(
             [_deletion(change) for change in changes if change.raw is None],
             save_progress,
             self._withdrawer.erase,
             partial(self._queue_deletions, part.source, digest),
+            find_lost,
             earlier_attempt.recorded,
             earlier_attempt.bundle,
             b"" if attempt == _AFRESH else digest,
@@ -255,8 +266,9 @@ class QueueRecorder:
         finished_ids = [
             record_id for record_id, record in records_by_id.items() if record.bundle in complete_bundle_ids
         ]
+        # If an envelope is lost, the queue has the only copy.
         intact_flags = await in_parts(
-            finished_ids, lambda record_id: self._is_intact(records_by_id[record_id])
+            finished_ids, lambda record_id: is_intact(self._session, records_by_id[record_id])
         )
         attempt.recorded = set(itertools.compress(finished_ids, intact_flags))
         attempt.unusable = {
@@ -265,18 +277,6 @@ class QueueRecorder:
             if records_by_id[record_id].bundle != attempt.bundle
         }
         return attempt
-
-    async def _is_intact(self, record: records.Record) -> bool:
-        """Return whether a record is readable or erased. If its envelope is lost, the queue has the only copy."""
-        if record.envelope == tombstones.BLANK:
-            return True
-        try:
-            await self._session.rpc.get_envelope(record.envelope)
-        except Refused as refusal:
-            if refusal.code not in ("vault.unknown", "vault.oversized", "vault.deleted"):
-                raise
-            return refusal.code != "vault.unknown"
-        return True
 
     async def _queue_deletions(
         self, source: str, digest: bytes, identity: bytes, deletions: Sequence[Deletion]

@@ -5,8 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from consilium.appkit import plugins
 from consilium.cli.doctor import continuity
 from consilium.config import backup_status
+from consilium.database.journal import journaled_versions
 from consilium.node.backup.service import BackupService
 from consilium.node.consensus.block_time import AHEAD_MS_MAX, block_time_status
 from consilium.runtime.clock import wall_ms
@@ -33,6 +35,11 @@ def test_a_backup_is_overdue_after_26_hours_or_a_change_of_keys(sick, tmp_path):
     sick.type(f"consilium keys protect {sick.folder} -- cat {tmp_path / 'secret'}")
     assert reports() == (["backup.overdue"], True), "the backup has the wallet as it was before"
     sick.type(sick.findings()[0].command)
+    assert reports() == ([], False)
+    backup_status.update_status(sick.config.data_dir, journaled={})
+    assert reports() == (["backup.overdue"], True), "an earlier release took the backup"
+    assert "before the upgrade" in str(sick.findings()[0])
+    backup_status.update_status(sick.config.data_dir, journaled=journaled_versions(plugins.schemas()))
     assert reports() == ([], False)
     backup_status.update_status(sick.config.data_dir, verified_ms=long_ago_ms)
     assert reports() == (["backup.overdue"], True)

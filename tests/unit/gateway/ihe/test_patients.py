@@ -6,6 +6,7 @@ from unittest import mock
 
 import pytest
 
+from consilium.client.operations.charts.access import Fetched, Withheld
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
@@ -370,3 +371,14 @@ async def test_a_patient_resource_that_does_not_open_is_not_reported_as_absent(d
         bundle = await desk.endpoint.get("Patient?given=Nora")
         assert bundle["entry"][0]["resource"]["issue"][0]["code"] == "incomplete"
         await desk.endpoint.get(f"{PIX}{RED}|R-94", 503)
+
+
+async def test_a_lost_patient_resource_is_not_reported_as_an_outage(desk, people):
+    async def withhold_all(requester, patient, record_ids):
+        return Fetched(
+            (), tuple(Withheld(0, record_id, Refused("vault.unknown")) for record_id in record_ids)
+        )
+
+    with mock.patch.object(chart_records, "_read_own", withhold_all):
+        outcome = await desk.endpoint.get(f"{PIX}{RED}|R-94", 409)
+    assert outcome["issue"][0]["code"] == "incomplete"

@@ -461,6 +461,7 @@ async def deliver(
         from consilium.applications.datasets.database.store import add_members
 
         await store.run(partial(add_members, order_id=identifier, patients=delivered_patients), write=True)
+        await store.wait_until_backed_up()  # Only this list says which patients must be paid.
     keep(ciphertext)
     await _send_operation(session, "datasets.deliver", body)
     return Parcel(ciphertext, body.content, body.people, excluded_patients)
