@@ -89,6 +89,7 @@ class Item:
         outlives_erasure: Whether the manual lets it stay after its patient's erasure, as under a retention rule.
         replaced: Whether a correction or a deletion has followed it, so that it is only in the history.
         corrects: The item's previous version.
+        writer: The person who sent it to a gateway, and can read it there until it is on the ledger.
     """
 
     marker: str
@@ -103,6 +104,7 @@ class Item:
     outlives_erasure: bool = False
     replaced: Fact = field(default_factory=Fact)
     corrects: Item | None = None
+    writer: str = ""
 
     @property
     def first_version(self) -> Item:
@@ -227,6 +229,8 @@ class Model:
         return all_of(item.stored.holds, negate(item.replaced.holds), self.allows(reader_name, item)) is True
 
     def _staff_may_read(self, reader: Person, item: Item) -> Answer:
+        if reader.name == item.writer and item.stored.holds is None:
+            return None
         patient, category, parties = item.patient, item.category, (reader.name, reader.institution)
         has_consent = all_of(
             any_of(self.covers(self.consents.values(), patient, party, category) for party in parties),

@@ -130,7 +130,14 @@ class Write(Action, frozen=True):
     async def run(self, world: World) -> None:
         caller, patient = world.http(self.clinician), world.person(self.patient)
         item = world.add_item(
-            Item(self.marker, patient.name, caller.institution.name, "Condition", self.category)
+            Item(
+                self.marker,
+                patient.name,
+                caller.institution.name,
+                "Condition",
+                self.category,
+                writer=self.clinician,
+            )
         )
         # A gateway accepts writes for an erased patient until its node has applied the erasure.
         with world.attempt(patient.erased.holds is False or None, "a write"), world.changing(item.stored):

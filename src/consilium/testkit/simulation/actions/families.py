@@ -9,13 +9,13 @@ from typing import Final, Literal, Self
 from consilium.client.operations.charts import disclosures
 from consilium.client.operations.consent import consent, representation
 from consilium.client.operations.records import records
-from consilium.client.wallet import Wallet
 from consilium.contracts.access import consent as contract
 from consilium.testkit.simulation.actions.charts import read_with_key
 from consilium.testkit.simulation.actions.consents import ConsentIds
 from consilium.testkit.simulation.actions.people import (
     DAY_MS,
     PATIENTS,
+    claim_account,
     enrol_patient,
     hospitals,
     independent_member,
@@ -118,13 +118,11 @@ class ComeOfAge(Action, frozen=True):
         return cls(patient)
 
     async def run(self, world: World) -> None:
-        session = world.patient(self.patient)
-        require(not world.network.faults and world.state(Birthdays).pop(self.patient, None))
+        require(not world.network.faults and world.model.is_active(self.patient))
+        require(world.state(Birthdays).pop(self.patient, None))
         endings = [entry.revoked for entry in _appointments(world) if entry.patient == self.patient]
         with world.changing(*endings):
-            new_wallet = Wallet.create(self.patient, "patient")
-            takeover = await representation.take_over(session, new_wallet, lambda wallet: None)
-        world.wallets[self.patient] = takeover.wallet
+            await claim_account(world, self.patient)
         world.person(self.patient).states ^= {MINOR, "came of age"}
 
 

@@ -15,13 +15,24 @@ from datetime import UTC, datetime
 from random import Random
 from typing import Any, Final, Self
 
+from consilium.client.wallet import Wallet
+from consilium.database import open_database
+from consilium.database.managed_wallets import ManagedWallets
 from consilium.testkit.simulation.actions.charts import (
     DIAGNOSES,
     RecordIds,
+    Write,
     diagnosis,
     read_at_gateway,
 )
-from consilium.testkit.simulation.actions.people import clinicians, patient_resource
+from consilium.testkit.simulation.actions.people import (
+    CLAIMED,
+    PATIENTS,
+    claim_account,
+    clinicians,
+    patient_resource,
+    unused_name,
+)
 from consilium.testkit.simulation.declarations import (
     NOTHING_LOST,
     Action,
@@ -31,7 +42,7 @@ from consilium.testkit.simulation.declarations import (
     require,
 )
 from consilium.testkit.simulation.markers import markers_in, new_marker
-from consilium.testkit.simulation.model import GENERAL, Fact, Item, any_of
+from consilium.testkit.simulation.model import GENERAL, Fact, Item, Person, any_of
 from consilium.testkit.simulation.network import Institution
 from consilium.testkit.simulation.transport import HOST
 from consilium.testkit.simulation.world import World, describe
@@ -41,6 +52,8 @@ HL7: Final = "HL7 v2"
 FILE: Final = "a file"
 START_OF_FRAME: Final = b"\x0b"
 END_OF_FRAME: Final = b"\x1c\r"
+URINE_COLOUR: Final = "5778-6^Color of Urine^LN"
+HL7_TIME: Final = "%Y%m%d%H%M%S+0000"
 ACKNOWLEDGEMENT_TIMEOUT_S: Final = 60
 SOURCE_SERVER: Final = "https://ehr.example/fhir"
 ASSIGNING_AUTHORITY: Final = "2.999.1"
@@ -92,20 +105,27 @@ def _diagnosis_file(world: World, item: Item) -> bytes:
     return _file(world, item.patient, item.author, (item.first_version.marker, resource))
 
 
+def _message(
+    world: World, patient: Person, kind: str, name: str, segments: list[str], *, demographics: str = ""
+) -> bytes:
+    """Return a message from `patient.institution`. Its control id depends only on `name`."""
+    demographics = demographics or f"Simulated^{patient.name}||{patient.birth_date.replace('-', '')}"
+    parties = f"LAB|{patient.institution}|EHR|{patient.institution}"
+    header = f"MSH|^~\\&|{parties}|{_now(world):{HL7_TIME}}||{kind}|{_identifier(name)}|P|2.5.1"
+    identification = f"PID|1||{patient.name}^^^&{ASSIGNING_AUTHORITY}&ISO^MR||{demographics}"
+    return "".join(f"{segment}\r" for segment in (header, identification, *segments)).encode()
+
+
 def _result_message(world: World, item: Item, *, has_wrong_person: bool = False) -> bytes:
     """Return an ORU message whose value is the item's marker. All versions of a result have one order number."""
     order, status = _identifier(item.first_version.marker), "C" if item.corrects else "F"
-    person = f"Simulated^{item.patient}||{world.person(item.patient).birth_date.replace('-', '')}"
-    if has_wrong_person:
-        person = f"{item.marker[2:7]}^{item.marker[5:10]}||19500101"
-    time = f"{_now(world):%Y%m%d%H%M%S}+0000"
-    segments = (
-        f"MSH|^~\\&|LAB|{item.author}|EHR|{item.author}|{time}||ORU^R01^ORU_R01|{_identifier(item.marker)}|P|2.5.1",
-        f"PID|1||{item.patient}^^^&{ASSIGNING_AUTHORITY}&ISO^MR||{person}",
-        f"OBR|1||{order}|5778-6^Color of Urine^LN|||203001010700+0000|||||||||||||||{time}|||{status}",
-        f"OBX|1|ST|5778-6^Color of Urine^LN||{item.marker}||||||{status}",
-    )
-    return "".join(f"{segment}\r" for segment in segments).encode()
+    segments = [
+        f"OBR|1||{order}|{URINE_COLOUR}|||203001010700+0000|||||||||||||||{_now(world):{HL7_TIME}}|||{status}",
+        f"OBX|1|ST|{URINE_COLOUR}||{item.marker}||||||{status}",
+    ]
+    demographics = f"{item.marker[2:7]}^{item.marker[5:10]}||19500101" if has_wrong_person else ""
+    patient = replace(world.person(item.patient), institution=item.author)
+    return _message(world, patient, "ORU^R01^ORU_R01", item.marker, segments, demographics=demographics)
 
 
 async def _import_file(world: World, institution: Institution, patient: str, content: bytes) -> None:
@@ -143,6 +163,11 @@ async def _deliver(world: World, item: Item) -> None:
         await _import_file(world, institution, item.patient, delivery.content)
 
 
+def _managed_wallets(institution: Institution) -> dict[bytes, Wallet]:
+    with open_database(institution.config(), institution.wallet) as database:
+        return {stored.identity: stored.open(lambda: "")[0] for stored in ManagedWallets(database).all()}
+
+
 async def _number_in_queue(institution: Institution, item: Item) -> str:
     """Return the number of the open review item that shows a marker."""
     for row in await institution.command("review", "list"):
@@ -173,7 +198,7 @@ def _replacing(world: World, old_item: Item, *facts: Fact) -> Iterator[None]:
     """
     patient = world.person(old_item.patient)
     if old_item.author == patient.institution:
-        has_same_basis = patient.death_ms == 0 and not patient.states & {"came of age", "recovered"}
+        has_same_basis = patient.death_ms == 0 and not patient.states & {CLAIMED, "recovered"}
     else:
         has_same_basis = all(entry.patient != patient.name for entry in world.model.emergencies)
     with world.changing(*facts), world.changing(old_item.replaced, to=has_same_basis or None):
@@ -184,6 +209,37 @@ def _employers(world: World) -> list[str]:
     """Return the hospitals whose gateways have started."""
     employers = {world.person(name).institution for name in clinicians(world)}
     return [name for name in world.members if name in employers]
+
+
+class Admit(Action, frozen=True):
+    """{clinician} treats the new patient {name}, who arrives through HL7 v2 and then claims the account ({marker})."""
+
+    weight = 0.4
+    is_interruptible = False
+    clinician: str
+    name: str
+    marker: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        require(not world.network.faults)
+        return cls(pick(rng, clinicians(world)), unused_name(world, PATIENTS), new_marker(rng))
+
+    async def run(self, world: World) -> None:
+        require(not world.network.faults and self.name not in world.model.people)
+        institution = world.institution(self.clinician)
+        person = Person(self.name, institution.name, birth_date="1975-03-09")
+        known_accounts = _managed_wallets(institution).keys()
+        await _send_message(institution, _message(world, person, "ADT^A04^ADT_A01", self.name, ["PV1|1|O"]))
+        await world.settle()
+        wallets = _managed_wallets(institution)
+        if len(new_accounts := wallets.keys() - known_accounts) != 1:
+            raise Violation(NOTHING_LOST, f"{self.name}'s admission created {len(new_accounts)} accounts")
+        world.add_person(person, wallets[new_accounts.pop()])
+        # The hospital has the wallet, so it files this record under its own category only.
+        await Write(self.clinician, self.name, "hiv", self.marker).run(world)
+        await world.settle()
+        await claim_account(world, self.name)
 
 
 class SendResult(Action, frozen=True):
@@ -374,7 +430,7 @@ class Update(Delete, frozen=True):
     async def run(self, world: World) -> None:
         caller, (old_item, record_id) = world.http(self.clinician), self.record(world)
         item = _next_version(world, old_item, self.new_marker)
-        world.state(RecordIds)[self.new_marker] = record_id
+        item.writer, world.state(RecordIds)[self.new_marker] = self.clinician, record_id
         resource = diagnosis(world, item) | {"id": record_id}
         with _replacing(world, old_item, item.stored):
             for _ in range(2):

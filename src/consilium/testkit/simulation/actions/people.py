@@ -6,6 +6,7 @@ import json
 from random import Random
 from typing import Any, Final, Self
 
+from consilium.client.operations.consent import representation
 from consilium.client.operations.network import credentials
 from consilium.client.operations.records import records
 from consilium.client.wallet import Wallet
@@ -21,6 +22,7 @@ PATIENTS: Final = ("Ada", "Ben", "Cleo", "Dev", "Eva", "Finn")
 CLINICIANS: Final = ("Grey", "House", "Ito", "Jones", "Kim")
 TEMPORARY_STAFF: Final = ("Lowe", "Moss", "Nash")
 """The cast is small, so that many actions meet at the same people."""
+CLAIMED: Final = "claimed account"
 ISSUER: Final = "West"
 DAY_MS: Final = 86_400_000
 LICENCE_MS: Final = 30 * 365 * DAY_MS
@@ -59,6 +61,15 @@ async def enrol_patient(world: World, name: str, hospital: str, birth_date: str 
     await import_bundle(institution.session, wallets[0], resource, save=wallets.append)
     world.add_person(person := Person(name, hospital, birth_date=birth_date), wallets[-1])
     return person
+
+
+async def claim_account(world: World, name: str) -> None:
+    """Replace the wallet that a hospital or a parent has held with one that only the patient has."""
+    takeover = await representation.take_over(
+        world.session(name), Wallet.create(name, "patient"), lambda wallet: None
+    )
+    world.wallets[name] = takeover.wallet
+    world.person(name).states.add(CLAIMED)
 
 
 async def hire(world: World, name: str, employer: str, *roles: str) -> Person:
