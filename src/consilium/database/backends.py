@@ -309,6 +309,7 @@ class PostgresqlBackend(Backend):
         self.schema = schema
         self._begin_write = (
             "BEGIN ISOLATION LEVEL READ COMMITTED;"
+            "SET LOCAL client_min_messages = warning;"  # Only a warning reveals that a commit was not replicated.
             f"SET LOCAL lock_timeout = {int(LOCK_TIMEOUT_S * 1_000)};"
             f"SET LOCAL idle_in_transaction_session_timeout = {IDLE_WRITER_TIMEOUT_S * 1_000};"
             f"SELECT pg_advisory_xact_lock({_ADVISORY_LOCKS[schema]})",

@@ -1,7 +1,8 @@
 """A real PostgreSQL server is cut off, frozen, demoted, pooled and misconfigured."""
 
 import asyncio
-import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from functools import partial
 
@@ -38,19 +39,40 @@ def count(database):
         return transaction.next_number("test")
 
 
+@pytest.fixture(autouse=True)
+def _wait_patiently(monkeypatch):
+    """A slow machine must not exceed the limits that these tests do not examine."""
+    monkeypatch.setattr(commits, "OUTCOME_TIMEOUT_S", 120)
+    monkeypatch.setattr(connections, "BRIEF_TIMEOUT_S", 120)
+    monkeypatch.setenv("PGCONNECT_TIMEOUT", "120")
+
+
 @pytest.fixture
 def proxied(postgresql, database_url):
-    """Provide a proxy, and a backend behind it whose database has the table `numbers`."""
-    query(database_url, "CREATE TABLE numbers (number int)")
-    with FaultyProxy(postgresql.port) as proxy:
-        url = database_url.replace(f":{postgresql.port}/", f":{proxy.port}/")
-        with closing(PostgresqlBackend(url)) as backend:
-            yield proxy, backend
+    """Provide a proxy, and a backend behind it whose database has the table `numbers`.
+
+    The server is hardened: the user acts as a group role, and may not read the views of activity and settings.
+    """
+    query(
+        database_url,
+        "CREATE TABLE numbers (number int); CREATE ROLE owners; CREATE ROLE member LOGIN IN ROLE owners;"
+        "ALTER ROLE member SET role = owners; GRANT ALL ON SCHEMA public TO owners;"
+        "GRANT ALL ON numbers TO owners; REVOKE SELECT ON pg_stat_activity, pg_settings FROM PUBLIC",
+    )
+    try:
+        with FaultyProxy(postgresql.port) as proxy:
+            url = database_url.replace(f":{postgresql.port}/", f":{proxy.port}/")
+            with closing(PostgresqlBackend(url.replace("consilium@", "member@"))) as backend:
+                yield proxy, backend
+    finally:
+        query(
+            database_url,
+            "GRANT SELECT ON pg_stat_activity, pg_settings TO PUBLIC; DROP OWNED BY owners; DROP ROLE member, owners",
+        )
 
 
 @on_postgresql
 def test_a_write_whose_commit_is_cut_succeeds_exactly_if_it_is_stored(proxied, database_url, monkeypatch):
-    monkeypatch.setattr(commits, "OUTCOME_TIMEOUT_S", 120)
     proxy, backend = proxied
     for number, fault in enumerate(
         ("lose request", "lose answer", "lose request", "hold request", "lose answer")
@@ -74,39 +96,98 @@ def test_a_write_whose_commit_is_cut_succeeds_exactly_if_it_is_stored(proxied, d
         write(backend, "INSERT INTO numbers VALUES (5)")
 
 
-def refuse():
+def refuse(*_):
     raise psycopg.OperationalError("connection refused")
+
+
+@on_postgresql
+def test_a_user_without_the_table_of_commits_can_write(proxied, database_url):
+    proxy, backend = proxied
+    query(database_url, "REVOKE CREATE ON SCHEMA public FROM owners, PUBLIC")
+    write(backend, "INSERT INTO numbers VALUES (1)")
+    with closing(PostgresqlBackend(database_url)) as administrator:  # This user creates and owns the table.
+        write(administrator, "INSERT INTO numbers VALUES (2)")
+    proxy.at_commit = "lose answer"
+    with pytest.raises(Refused, match=r"may have been stored.*privileges.*database_commits"):
+        write(backend, "INSERT INTO numbers VALUES (3)")
+
+    query(
+        database_url, "GRANT ALL ON database_commits TO owners; UPDATE database_commits SET written = 'epoch'"
+    )
+    proxy.at_commit = "lose answer"
+    write(backend, "INSERT INTO numbers VALUES (4)")
+    assert query(database_url, "SELECT number FROM numbers ORDER BY number") == [1, 2, 3, 4]
+    assert query(database_url, "SELECT count(*) FROM database_commits") == [1]
+
+
+def test_a_commit_that_no_standby_has_confirmed_is_not_acknowledged(monkeypatch):
+    with running_postgresql(REPLICATION_SETTINGS) as primary, ThreadPoolExecutor(1) as thread:
+        url = primary.url("postgres")
+        query(url, "SET synchronous_commit = local; CREATE TABLE numbers (number int)")
+        cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+        with closing(PostgresqlBackend(f"{url}?options=-cclient_min_messages=error")) as backend:
+            writing = thread.submit(write, backend, "INSERT INTO numbers VALUES (1)")
+            while not writing.done() and not query(url, cancel):
+                time.sleep(0.02)
+            with pytest.raises(Refused, match=r"may have been stored.*synchronous standby"):
+                writing.result()
+
+            monkeypatch.setattr(connections, "SILENCE_TIMEOUT_S", 0.1)
+            monkeypatch.setattr(commits, "OUTCOME_TIMEOUT_S", 0)
+            monkeypatch.setattr(commits, "INQUIRY_LOCK_TIMEOUT_MS", 10)
+            with pytest.raises(Refused, match=r"may have been stored.*synchronous standby"):
+                write(backend, "INSERT INTO numbers VALUES (2)")
+        assert query(url, "SELECT number FROM numbers") == [
+            1
+        ]  # The second commit still waits, and is invisible.
 
 
 @on_postgresql
 def test_a_silent_connection_is_given_up_and_a_long_statement_is_not(proxied, database_url, monkeypatch):
     proxy, backend = proxied
-    examine, was_examined = backend._connector.examine, threading.Event()
+    examine = backend._connector.examine
 
-    def examine_patiently(session):
-        with monkeypatch.context() as patch:
-            patch.setattr(connections, "SILENCE_TIMEOUT_S", 60)
-            cause = examine(session)
-        was_examined.set()
-        return cause
+    def refuse_password(_):
+        raise psycopg.OperationalError("FATAL:  password authentication failed")
 
-    monkeypatch.setattr(backend._connector, "examine", examine_patiently)
     with (
         psycopg.connect(database_url, autocommit=True) as rival,
         backend.transaction(write=True) as connection,
+        monkeypatch.context() as patch,
     ):
+
+        def examine_as_the_statement_ends(session):
+            """The inquiry takes so long that the session is idle, and its answer is waiting in the socket."""
+            rival.close()
+            while not (cause := examine(session)):
+                time.sleep(0.1)
+            return cause
+
+        def examine_while_the_statement_waits(session):
+            while not query(database_url, "SELECT 1 FROM pg_locks WHERE NOT granted"):
+                time.sleep(0.02)
+            return examine(session)
+
+        inquiries = [
+            refuse,
+            examine_while_the_statement_waits,
+            refuse,
+            refuse_password,
+            refuse_password,
+            examine_as_the_statement_ends,
+        ]
         rival.execute("SELECT pg_advisory_lock(1)")
-        unlocking = threading.Thread(target=lambda: (was_examined.wait(60), rival.close()))
-        unlocking.start()
-        with monkeypatch.context() as patch:
-            patch.setattr(connections, "SILENCE_TIMEOUT_S", 1.5)
-            connection.exec_driver_sql("INSERT INTO numbers SELECT 1 FROM pg_advisory_xact_lock(1)")
-        unlocking.join()
-    assert was_examined.is_set()
+        connection.exec_driver_sql(
+            "SET LOCAL lock_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0"
+        )
+        patch.setattr(connections, "SILENCE_TIMEOUT_S", 0.1)
+        patch.setattr(backend._connector, "examine", lambda session: inquiries.pop(0)(session))
+        connection.exec_driver_sql("INSERT INTO numbers SELECT 1 FROM pg_advisory_xact_lock(1)")
+    assert not inquiries
 
     def freeze_during_a_write():
         with backend.transaction(write=True) as connection, monkeypatch.context() as patch:
-            patch.setattr(connections, "SILENCE_TIMEOUT_S", 1.5)
+            patch.setattr(connections, "SILENCE_TIMEOUT_S", 0.1)
             proxy.freeze()
             connection.exec_driver_sql("INSERT INTO numbers VALUES (2)")
 

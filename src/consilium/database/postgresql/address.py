@@ -8,12 +8,14 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 from itertools import zip_longest
-from typing import Final
-from urllib.parse import quote, unquote
+from typing import Any, Final
+from urllib.parse import quote
 
 import psycopg
+import sqlalchemy as sa
 from psycopg import pq
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
+from sqlalchemy.dialects.postgresql.psycopg import PGDialect_psycopg
 
 from consilium.ledger.errors import Refused
 
@@ -32,17 +34,14 @@ SECRET_PARAMETERS: Final = frozenset(
 
 _DRIVER_PARAMETERS: Final = ("host", "hostaddr", "port", "connect_timeout", "load_balance_hosts")
 """The parameters that the driver interprets itself. It does not look for them in a service file."""
-_URL_PASSWORD: Final = re.compile(r"^(postgres(?:ql)?://[^:/@]*:)([^@]*)(?=@)")
 
 
 def parse(connection_string: str) -> dict[str, str]:
     """Return the parameters of a URL or of `keyword=value` pairs. Raises Refused `config.invalid_value`."""
-    # Earlier releases accepted `/` and `%` in a URL's password without percent-encoding.
-    escaped = _URL_PASSWORD.sub(lambda match: match[1] + quote(unquote(match[2]), safe=""), connection_string)
-    for candidate in (connection_string, escaped):
-        with suppress(psycopg.Error, UnicodeError):  # The message may quote the password.
-            parameters = {key: str(value) for key, value in conninfo_to_dict(candidate).items()}
-            if "\0" not in candidate and _has_valid_servers(parameters):
+    for read in (conninfo_to_dict, _read_sqlalchemy_url):
+        with suppress(psycopg.Error, sa.exc.ArgumentError, ValueError):  # The message may quote the password.
+            parameters = {key: str(value) for key, value in read(connection_string).items()}
+            if "\0" not in connection_string and not _is_misread(parameters):
                 return parameters
     raise Refused(
         "config.invalid_value",
@@ -51,11 +50,23 @@ def parse(connection_string: str) -> dict[str, str]:
     )
 
 
-def _has_valid_servers(parameters: dict[str, str]) -> bool:
-    """Return False if libpq has taken a part of a password for a host or a port, which messages would then show."""
-    hosts = parameters.get("host", "").split(",")
-    return re.fullmatch(r"[\d,\s+]*", parameters.get("port", "")) is not None and not any(
-        "@" in host and not host.startswith(("/", "@")) for host in hosts
+def _read_sqlalchemy_url(connection_string: str) -> dict[str, Any]:
+    """Read a URL as earlier releases did. For example, SQLAlchemy accepts `?options=-csearch_path=ward`."""
+    url = sa.make_url(connection_string)
+    if url.drivername not in ("postgresql", "postgres"):
+        raise ValueError("the URL is not PostgreSQL's")
+    _, options = PGDialect_psycopg().create_connect_args(url)  # type: ignore[no-untyped-call]
+    return conninfo_to_dict(make_conninfo("", **options))
+
+
+def _is_misread(parameters: dict[str, str]) -> bool:
+    """Return whether a value has landed in the wrong parameter. Messages could then show a part of a password."""
+    host_names = [host for host in parameters.get("host", "").split(",") if not host.startswith(("/", "@"))]
+    return (
+        re.fullmatch(r"[\d,\s+]*", parameters.get("port", "")) is None
+        or any("@" in host or host.count(":") == 1 for host in host_names)
+        or "/" in parameters.get("dbname", "").partition("@")[2]
+        or parameters.get("options", "").startswith("-c+")
     )
 
 
@@ -86,5 +97,5 @@ def with_defaults(parameters: dict[str, str]) -> dict[str, str]:
     finally:
         attempt.finish()
     inherited = {key: value for key, value in chosen.items() if key in DEFAULTS or key in _DRIVER_PARAMETERS}
-    # Without an encoding, the driver returns bytes for the text of an SQL_ASCII database.
-    return {**DEFAULTS, "client_encoding": "utf8", **inherited, **parameters}
+    # With another encoding, the driver may return bytes for text, or fail to send a name.
+    return {**DEFAULTS, **inherited, **parameters, "client_encoding": "utf8"}

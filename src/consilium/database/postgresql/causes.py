@@ -14,6 +14,7 @@ READ_ONLY: Final = "25006"
 LOCK_TIMEOUT: Final = "55P03"
 STANDBY: Final = "the server is a standby or is read-only"
 NO_STANDBY: Final = "a commit is waiting for a synchronous standby, and none confirms it"
+NOT_RELAYED: Final = "the network or a proxy no longer relays the connection"
 POOLING: Final = (
     "the connection pooler shares server sessions between clients; set PgBouncer's pool_mode to `session`"
 )
@@ -63,7 +64,7 @@ def describe(error: BaseException | None) -> str:
     """Return one line that names the cause of a driver's error. Further lines could quote a row."""
     message = str(error).partition("\n")[0]
     if "session is read-only" in message or "server is in hot standby mode" in message:
-        return f"{message} ({STANDBY})"
+        return message if STANDBY in message else f"{message} ({STANDBY})"
     explanation = _EXPLANATIONS.get(sqlstate_of(error))
     return f"{explanation} ({message})" if explanation else message
 

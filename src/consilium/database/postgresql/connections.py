@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Generator
-from contextlib import closing, suppress
+from collections.abc import Generator, Iterator
+from contextlib import closing, contextmanager, suppress
 from typing import Any, Final, NamedTuple
 
 import psycopg
@@ -21,24 +21,36 @@ from consilium.runtime.clock import stopwatch_s
 
 SILENCE_TIMEOUT_S: Final = 10.0
 """How long a connection may hear nothing before it asks what its session is doing."""
+BRIEF_TIMEOUT_S: Final = 10.0
+"""How long a connection that only runs short statements waits for an answer."""
+FAILED_INQUIRIES_MAX: Final = 2
+"""After this many consecutive inquiries reach no primary, a connection gives up. A busy server may miss one."""
 STATEMENT_TIMEOUT_S: Final = 3_600.0
 """How long a statement may run without an answer, even if the server confirms that it runs."""
 POOLING_PROBES: Final = 4
 
 _IDENTIFY: Final = "SELECT pg_backend_pid(), extract(epoch FROM pg_postmaster_start_time())::text"
 _SERVER_KEEPALIVES: Final = """
-SELECT set_config(name, wanted, false) FROM pg_settings
+SELECT set_config(name, wanted, false) FROM pg_show_all_settings()
 JOIN (VALUES ('tcp_keepalives_idle', '10'), ('tcp_keepalives_interval', '5'), ('tcp_keepalives_count', '3'),
     ('tcp_user_timeout', '25000')) AS defaults (name, wanted) USING (name)
 WHERE source = 'default'
 """
 """Makes the server end the session of a client whose machine has gone, and so release its locks."""
-_ACTIVITY: Final = """
-SELECT wait_event, state LIKE 'idle%%' OR wait_event_type = 'Client',
-    xact_start IS NOT NULL AND state_change < clock_timestamp() - interval '1 second'
-FROM pg_stat_activity WHERE pid = %s AND extract(epoch FROM pg_postmaster_start_time())::text = %s
-"""
-_SERVER_IS_BUSY: Final = ("too many", "connection slots are reserved", "no more connections allowed")
+# A hardened server denies access to the views `pg_settings` and `pg_stat_activity`, but not to their functions.
+_SESSION: Final = (
+    "FROM pg_stat_get_activity(%s) WHERE extract(epoch FROM pg_postmaster_start_time())::text = %s"
+)
+_WAITS_FOR_CLIENT: Final = (
+    "(state LIKE 'idle%%' OR wait_event_type = 'Client') "
+    "AND state_change < clock_timestamp() - interval '1 second'"
+)
+_ACTIVITY: Final = f"SELECT wait_event, {_WAITS_FOR_CLIENT} {_SESSION}"
+_END_IF_STALLED: Final = (
+    f"SELECT pg_terminate_backend(pid) {_SESSION} AND xact_start IS NOT NULL AND {_WAITS_FOR_CLIENT}"
+)
+_SERVER_REFUSES_LOGIN: Final = ("FATAL:", "no password supplied", "no more connections allowed")
+"""A server that has too many connections, or whose password has changed, still serves its existing sessions."""
 
 
 class ServerSession(NamedTuple):
@@ -54,7 +66,15 @@ class WatchedConnection(psycopg.Connection[Any]):
     connector: Connector
     session: ServerSession | None = None
     """None for a connection that only runs short statements, and therefore gives up without asking."""
+    has_unreplicated_commit = False
+    """Whether the server has reported a commit as successful without waiting for its synchronous standby."""
     _silence_cause = ""
+    _failed_inquiries = 0
+
+    def handle_notice(self, notice: psycopg.errors.Diagnostic) -> None:
+        """Detect a cancelled wait for the standby. The server only warns of it, in the operator's language."""
+        if notice.source_function == "SyncRepWaitForLSN":
+            self.has_unreplicated_commit = True
 
     def wait(self, gen: Any, *args: Any, **kwargs: Any) -> Any:
         """Run one exchange with the server. The driver sends every statement through this method."""
@@ -69,15 +89,16 @@ class WatchedConnection(psycopg.Connection[Any]):
         """Relay the driver's exchange. The driver resumes it with a false value if a short wait has brought nothing."""
         heard_s = asked_s = stopwatch_s()
         cause = ""
+        timeout_s = BRIEF_TIMEOUT_S if self.session is None else SILENCE_TIMEOUT_S
         try:
             awaited_events = next(exchange)
             while True:
                 ready_events = yield awaited_events
                 if ready_events:
-                    heard_s, cause = stopwatch_s(), ""
+                    heard_s, cause, self._failed_inquiries = stopwatch_s(), "", 0
                 elif cause:  # The answer has not arrived during the inquiry either.
                     self._cut(cause)
-                elif stopwatch_s() - max(heard_s, asked_s) > SILENCE_TIMEOUT_S:
+                elif stopwatch_s() - max(heard_s, asked_s) > timeout_s:
                     cause, asked_s = self._diagnose(stopwatch_s() - heard_s), stopwatch_s()
                 awaited_events = exchange.send(ready_events)
         except StopIteration as finished:
@@ -89,10 +110,13 @@ class WatchedConnection(psycopg.Connection[Any]):
         if self.session is None or silent_s > STATEMENT_TIMEOUT_S:
             return silence
         try:
-            cause = self.connector.examine(self.session)
+            cause, self._failed_inquiries = self.connector.examine(self.session), 0
         except psycopg.Error as error:
-            is_busy = any(words in str(error) for words in _SERVER_IS_BUSY)
-            cause = "" if is_busy else f"a new connection fails too: {causes.describe(error)}"
+            is_alive = any(words in str(error) for words in _SERVER_REFUSES_LOGIN)
+            self._failed_inquiries = 0 if is_alive else self._failed_inquiries + 1
+            if self._failed_inquiries < FAILED_INQUIRIES_MAX:
+                return ""
+            cause = f"a new connection fails too: {causes.describe(error)}"
         return cause and f"{silence}, and {cause}"
 
     def _cut(self, cause: str) -> None:
@@ -100,6 +124,8 @@ class WatchedConnection(psycopg.Connection[Any]):
         self._silence_cause = cause
         with suppress(OSError), socket.socket(fileno=os.dup(self.fileno())) as duplicate:
             duplicate.shutdown(socket.SHUT_RDWR)
+        if self.session is not None and cause.endswith(causes.NOT_RELAYED):
+            self.connector.end_if_stalled(self.session)
 
 
 class Connector:
@@ -130,11 +156,14 @@ class Connector:
     def connect_briefly(self, **driver_options: Any) -> WatchedConnection:
         """Open a connection for short statements.
 
-        The server that answered last is tried first, so that a silent host does not delay every connection.
+        The primary that answered last is tried first, so that a silent host does not delay every connection.
         """
         parameters = address.with_defaults(self._parameters)
-        attempts = conninfo_attempts(parameters)
-        if parameters.get("load_balance_hosts") != "random":
+        try:
+            attempts = conninfo_attempts(parameters)
+        except UnicodeError:
+            raise psycopg.OperationalError("the host name is not valid") from None
+        if parameters["target_session_attrs"] in ("read-write", "primary"):
             attempts.sort(key=lambda attempt: _server_of(attempt) != self._last_server)
         failures = []
         for attempt in attempts:
@@ -145,24 +174,37 @@ class Connector:
                 failures.append(causes.describe(error))
             else:
                 self._last_server = _server_of(attempt)
+                connection.add_notice_handler(connection.handle_notice)
                 return connection
         raise psycopg.OperationalError("; ".join(dict.fromkeys(failures)))
 
     def examine(self, session: ServerSession) -> str:
-        """Return why a session will not answer, or an empty string if it is working.
-
-        If the session waits for its client inside a transaction, end it, because it may hold the write lock. A commit
-        that waits for a standby is left alone, because ending it would show its changes before they are replicated.
-        """
-        with closing(self.connect_briefly()) as connection:
-            if (row := connection.execute(_ACTIVITY, session).fetchone()) is None:
-                return "the session does not exist on the current primary"
-            wait_event, waits_for_client, is_stalled_transaction = row
-            if waits_for_client and is_stalled_transaction:
-                connection.execute("SELECT pg_terminate_backend(%s)", [session.process_id])
+        """Return why a session will not answer, or an empty string if it is working."""
+        with self._as_login_role() as connection:
+            row = connection.execute(_ACTIVITY, session).fetchone()
+        if row is None:
+            return "the session does not exist on the current primary"
+        wait_event, waits_for_client = row
         if wait_event == "SyncRep":
             return causes.NO_STANDBY
-        return "the network or a proxy no longer relays the connection" if waits_for_client else ""
+        return causes.NOT_RELAYED if waits_for_client else ""
+
+    def end_if_stalled(self, session: ServerSession) -> None:
+        """End the session of a lost connection if it waits inside a transaction, because it may hold the write lock.
+
+        A commit that waits for a standby is left alone, because ending it would show its changes before they are
+        replicated. If this call fails, the server's own timeout ends the session later.
+        """
+        with suppress(psycopg.Error), self._as_login_role() as connection:
+            connection.execute(_END_IF_STALLED, session)
+
+    @contextmanager
+    def _as_login_role(self) -> Iterator[WatchedConnection]:
+        """Yield a connection that can see the user's other sessions, which a default `role` would hide."""
+        with closing(self.connect_briefly()) as connection:
+            connection.execute("BEGIN; SET LOCAL ROLE NONE")
+            yield connection
+            connection.execute("COMMIT")
 
     def _require_session_pooling(self, connection: WatchedConnection) -> None:
         """Check that two connections each keep a session of their own. This leaves no state in a shared session."""

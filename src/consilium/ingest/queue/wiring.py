@@ -58,7 +58,7 @@ async def open_pipeline(
     await asyncio.to_thread(wallet_folder.create_folder, config)
     hasher, table, recorders = QueueHasher(session.wallet), table_of(config), Recorders(stored_sessions)
     systems, folder = intake_config.record_number_systems, wallet_folder.folder_of(config)
-    journal = IntakeJournal(database)
+    journal = await asyncio.to_thread(IntakeJournal, database)
     accounts = Accounts(folder, ManagedWallets(database), journal)
     # The recorder's writes succeed only while this process has the patient's lease.
     fenced_journal = IntakeJournal(database, inbox.leases.require)
