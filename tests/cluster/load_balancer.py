@@ -3,24 +3,48 @@
 from __future__ import annotations
 
 import itertools
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
 
 import aiohttp
+import pytest
 from aiohttp import web
 from yarl import URL
 
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
 from consilium.runtime.net.ports import reserve_port
+from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster import application_gateway
 from tests.cluster.endpoint import endpoint_of
 
 HOP_HEADERS = ("connection", "content-length", "expect", "keep-alive", "transfer-encoding")
 
 
-def use_postgresql(server, cluster) -> None:
-    """Give each node a new database. Call it from a cluster's `prepare`."""
-    for node in cluster.nodes:
-        change_config(node.path / CONFIG_FILE, {"database.url": server.new_database()}, {})
+@contextmanager
+def two_gateways_on(server):
+    """Put every new cluster on a PostgreSQL server, and make `gateway_of` start two gateways."""
+    create_cluster = LocalCluster.__init__
+
+    def create_on_postgresql(self, *arguments, prepare=lambda cluster: None, **options):
+        def prepare_with_databases(cluster):
+            for node in cluster.nodes:
+                stack.callback(server.drop_database, url := server.new_database())
+                change_config(node.path / CONFIG_FILE, {"database.url": url}, {})
+            prepare(cluster)
+
+        create_cluster(self, *arguments, prepare=prepare_with_databases, **options)
+
+    with ExitStack() as stack, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(LocalCluster, "__init__", create_on_postgresql)
+        patch.setattr(application_gateway, "endpoint_of", balanced_endpoint_of)
+        yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def two_gateways(postgresql):
+    """Run the tests of a module that imports this fixture behind two gateways. It must start its own clusters."""
+    with two_gateways_on(postgresql):
+        yield
 
 
 @asynccontextmanager

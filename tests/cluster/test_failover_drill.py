@@ -6,7 +6,7 @@ Run it with `-rP` to see the longest pause.
 import asyncio
 import itertools
 import time
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from datetime import UTC, datetime
 from functools import partial
 
@@ -68,7 +68,8 @@ class Writers:
         """Return the reply, or None if the client must try again."""
         reply = await self._service.request(method, path, body)
         if reply.status == 401:
-            self._service.token = await self._service.new_token()
+            with suppress(AssertionError):  # The token endpoint needs the database too.
+                self._service.token = await self._service.new_token()
         assert reply.status in (200, 201, 401, 503), reply.text
         return reply if reply.status < 300 else None
 
@@ -79,11 +80,17 @@ class Writers:
             page = (await PATIENTLY.poll(partial(self.request, "GET", path))).json
             values += [
                 entry["resource"]["valueQuantity"]["value"]
-                for entry in page["entry"]
+                for entry in page.get("entry", ())
                 if entry["search"]["mode"] == "match"
             ]
             path = next((link["url"] for link in page["link"] if link["relation"] == "next"), None)
         return sorted(values)
+
+    async def require_values(self, patient, criterion, count):
+        """Wait until a chart has each number up to `count` exactly once."""
+        expected = list(range(1, count + 1))
+        read = partial(self.values_in_chart, patient, criterion)
+        assert await PATIENTLY.poll(read, lambda values: len(values) >= count) == expected
 
     async def fhir(self, number, _):
         observation = {
@@ -121,7 +128,7 @@ def switch_over(primary, standby, *, is_crash):
 
 
 def query(url, statement):
-    with psycopg.connect(url, autocommit=True) as connection:
+    with psycopg.connect(url, autocommit=True, target_session_attrs="primary") as connection:
         cursor = connection.execute(statement)
         return cursor.fetchone()[0] if cursor.description else None
 
@@ -130,7 +137,7 @@ async def a_missing_privilege_is_reported(gateway, url):
     """The gateways can read but not write, and recover without a restart."""
     query(url, "REVOKE INSERT ON ALL TABLES IN SCHEMA public FROM ward")
     health = partial(gateway.anonymous.get, "/health")
-    reply = await PATIENTLY.poll(health, lambda reply: "database.denied" in reply.text)
+    reply = await PATIENTLY.poll(health, lambda reply: "database.denied" in reply.json["reason"])
     assert (reply.status, "database.denied" in reply.json["reason"]) == (503, True)
     diagnose = partial(
         asyncio.to_thread, lambda: list(gateway_checks.gateway(ExaminedNode(gateway.cluster.nodes[0].path)))
@@ -180,8 +187,8 @@ async def test_ten_switchovers_lose_and_duplicate_nothing():
         fhir_count, hl7_count, device_count = map(len, writers.times.values())
         imports = await cluster.clients[0].events(kinds=[COMPLETED.name])
         (hl7_patient,) = {entry.event.subjects[0] for entry in imports} - {patient}
-        assert await writers.values_in_chart(patient, "code:text=drill") == list(range(1, fhir_count + 1))
-        assert await writers.values_in_chart(hl7_patient, "code=718-7") == list(range(1, hl7_count + 1))
+        await writers.require_values(patient, "code:text=drill", fhir_count)
+        await writers.require_values(hl7_patient, "code=718-7", hl7_count)
         records = await sdk.history.records_of(cluster.clients[0], patient)
         assert len(records) >= 1 + fhir_count  # At midnight, the readings add a daily record.
         assert query(url, f"SELECT count(*) FROM {READINGS.name}") == device_count

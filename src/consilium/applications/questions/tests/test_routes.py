@@ -14,6 +14,7 @@ from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Payload
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import gateway_of
+from tests.cluster.load_balancer import two_gateways as two_gateways
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]
 

@@ -16,6 +16,7 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.testkit.cases import admit
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import gateway_of
+from tests.cluster.load_balancer import two_gateways as two_gateways
 from tests.conftest import test_data as test_data
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]

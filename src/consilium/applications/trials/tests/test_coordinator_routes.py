@@ -15,6 +15,7 @@ from consilium.client.wallet import Wallet
 from consilium.testkit.cases import admit
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import gateway_of
+from tests.cluster.load_balancer import two_gateways as two_gateways
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
