@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from consilium.contracts.records import records, tombstones
+from consilium.contracts.writing import corrections
 from consilium.ledger.state import StateReader
 from consilium.node.stores.disk import Stores
 from consilium.storage import schema
@@ -57,7 +58,7 @@ def _find_missing(
         ):
             missing_parts.append("key share")
         bundle = records.BUNDLES.get(state, record.author, record.bundle) if missing_parts else None
-        if bundle is not None and bundle.complete:
+        if bundle is not None and bundle.complete and (len(holders) > 1 or _is_current(state, record_id)):
             yield {
                 "patient": patient.hex(),
                 "record": record_id.hex(),
@@ -65,3 +66,9 @@ def _find_missing(
                 "lacks": missing_parts,
                 "other_holders": len(holders) - 1,
             }
+
+
+def _is_current(state: StateReader, record_id: bytes) -> bool:
+    """Return whether a record has no later version. Receiving a lost record again gives it one."""
+    version = corrections.VERSIONS.get(state, record_id)
+    return version is None or version.later is None

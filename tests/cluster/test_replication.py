@@ -200,6 +200,8 @@ async def test_importing_a_file_again_restores_the_records_that_no_node_has(tmp_
         assert "restored as new versions: 2" in " ".join(second["notes"])
         await section(cluster, 0, missing=0)
         assert [one["lost"] for one in await desk.run(*status)] == [True, True, False, False]
+        code, listed = await consilium("backup", "missing", desk.node(0))
+        assert (code, listed["missing"]) == (0, [])
         reading = (
             "records",
             "read",

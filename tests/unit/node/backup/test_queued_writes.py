@@ -19,7 +19,7 @@ from consilium.gateway.mllp.handler import MessageHandler
 from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.ingest.matching import lost_records
-from consilium.ingest.queue import wiring
+from consilium.ingest.queue import pipeline, wiring
 from consilium.ingest.queue.inbox import QueuedPatient
 from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.queue.tables import PARTS, PEOPLE
@@ -56,6 +56,7 @@ class Hospital:
             return bool(self.lost_envelopes)
 
         monkeypatch.setattr(network.rpc, "get_envelope", get_remaining_envelope)
+        monkeypatch.setattr(pipeline, "LOST_CHECK_TIMEOUT_S", RECORDED_WITHIN_S)
         monkeypatch.setattr(lost_records, "durability_of", durability_of)
         monkeypatch.setattr(lost_records, "_may_have_lost_records", may_have_lost_records)
 
@@ -68,6 +69,7 @@ class Hospital:
     async def restore(self):
         assert self.institution.lose_and_restore()["journal"]["changes"]
         self.institution.ship()  # The node starts a new journal.
+        await self.network.pass_time(1_000)  # A sender's id names the resource that it was given to last.
         await self.start()
 
     async def send(self, *messages):
@@ -113,6 +115,12 @@ class Hospital:
     async def lose_envelopes(self, record_ids):
         for record_id in record_ids:
             self.lost_envelopes[record_id] = (await self.network.north.state(RECORDS, record_id)).envelope
+
+
+@pytest.fixture
+def database_url():
+    """Select SQLite. `test_every_store.py` covers the journal on both engines."""
+    return ""
 
 
 @pytest.fixture
