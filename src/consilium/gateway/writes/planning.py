@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from consilium.client.session import new_id
+from consilium.contracts.records import records, tombstones
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.token_limits import covers_patient, may_read_all
 from consilium.gateway.rest.outcomes import HttpError
@@ -31,6 +32,7 @@ from consilium.gateway.writes.store import OWN_ID, Name
 from consilium.gateway.writes.targets import TargetFinder, parse_condition
 from consilium.gateway.writes.validation import require_valid
 from consilium.ingest.matching.fingerprints import Stage, stage_of, time_ms
+from consilium.ingest.queue.api import QueuedBatchStatus
 from consilium.ingest.readers import reference_names
 from consilium.ingest.validation.demographics import SALT_BYTES, read_traits, something_agrees
 from consilium.ingest.validation.sender_addresses import FIRST_VERSION, sender_base
@@ -198,7 +200,26 @@ class WritePlanner:
         if request.method == "POST" and request.condition is None:
             await self._plan_create(step)
         elif step.same_as is None and (step.before is None or request.method != "POST"):
-            step.record = new_id()
+            step.record = await self._id_of_change(step)
+
+    async def _id_of_change(self, step: Step) -> bytes:
+        """Return the record id for a PUT, a PATCH or a conditional create.
+
+        A request can fail after the queue has stored its record, for example during a failover of the database. The
+        retry of a single change therefore derives the same id, and finds that record instead of adding a version.
+        """
+        is_new_name = step.before is None and bool(step.own_id) and not step.is_named
+        stays_in_chart = step.before is not None and step.before.patient == step.patient
+        if len(self._steps) > 1 or not (stays_in_chart or is_new_name):
+            return new_id()
+        previous_id = b"" if step.before is None else step.before.entry.record or b""
+        database = self._pending_writes.store.database
+        record_id = database.lookup("writes.change", self._digest, previous_id, step.number)
+        queued_record = await self._pending_writes.queue.find(record_id)
+        if queued_record is None or queued_record.batch.status is QueuedBatchStatus.PENDING:
+            return record_id
+        record = await self._requester.session.state(records.RECORDS, record_id)
+        return new_id() if record is None or record.envelope == tombstones.BLANK else record_id
 
     def _refuse_edit_into_scope(self, step: Step, previous_version: CurrentVersion) -> None:
         """Refuse an update that would show a hidden resource to this token, or to the application's other tokens."""

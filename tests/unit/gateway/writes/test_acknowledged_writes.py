@@ -59,6 +59,26 @@ async def test_patient_updates_and_deletions_still_work_at_the_version_limit(des
     assert (found["meta"]["versionId"], found["valueInteger"]) == (str(VERSIONS_MAX + 1), 99)
 
 
+async def test_a_retry_adds_no_version_if_the_database_failed_after_queueing_the_record(desk, monkeypatch):
+    async def fail(_):
+        raise Refused("database.unreachable")
+
+    for method, body, status in (
+        ("PUT", desk.pulse(1, id="o1"), 201),
+        ("PUT", desk.pulse(2, id="o1"), 200),
+        ("PUT", desk.pulse(1, id="o1"), 200),
+        ("DELETE", None, 204),
+    ):
+        with monkeypatch.context() as patch:
+            patch.setattr(desk.writes, "save", fail)
+            await desk.send(method, "Observation/o1", body, 503)
+        await desk.send(method, "Observation/o1", body, status)
+    await desk.record()
+    history = (await desk.endpoint.get("Observation/o1/_history"))["entry"]
+    assert [entry.get("resource", {}).get("valueInteger") for entry in history] == [None, 1, 2, 1]
+    assert ReviewQueue(desk.writes.store.database).totals().open == 0
+
+
 async def hold(desk, monkeypatch):
     """Post a result that cannot be recorded because the patient's wallet does not open, and return its URL."""
 
