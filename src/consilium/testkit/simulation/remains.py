@@ -24,6 +24,7 @@ from consilium.testkit.simulation.network import Institution
 
 LOADED_FOLDERS: Final = {disk.CHAIN_FOLDER, disk.VAULT_FOLDER, disk.SHARES_FOLDER}
 """A running node has these stores in memory, so their files are out of date."""
+PLAIN_DECODERS: Final[tuple[Callable[[bytes], object], ...]] = (msgspec.msgpack.decode, zlib.decompress)
 
 
 def in_stores(institution: Institution) -> Iterator[tuple[str, bytes]]:
@@ -87,6 +88,6 @@ def _expand(value: object, database: Database, *decoders: Callable[[bytes], obje
         yield value.encode()
     elif isinstance(value, bytes):
         yield value
-        for decode in (msgspec.msgpack.decode, zlib.decompress, decrypt, *decoders):
+        for decode in (*PLAIN_DECODERS, decrypt, *decoders):
             with suppress(ValueError, TypeError, zlib.error, Refused):
                 yield from _expand(decode(value), database, *decoders)

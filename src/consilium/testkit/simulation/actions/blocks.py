@@ -49,7 +49,7 @@ async def _update_linked_account(world: World, patient: str, copied_fact: Fact) 
 class Block(Action, frozen=True):
     """{patient} denies {reader} {scope} records for {days} days ({name})."""
 
-    weight = 2
+    weight = 2.0
     name: str
     patient: str
     reader: str

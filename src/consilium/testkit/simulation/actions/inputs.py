@@ -245,7 +245,7 @@ class Admit(Action, frozen=True):
 class SendResult(Action, frozen=True):
     """{hospital}'s laboratory sends a result for {patient} through HL7 v2 ({marker})."""
 
-    weight = 2
+    weight = 2.0
     hospital: str
     patient: str
     marker: str
