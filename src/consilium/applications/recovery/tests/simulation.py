@@ -19,9 +19,10 @@ class LostWallets(list):
 def grants_of(world, patient):
     """Return what a lost key may have granted, each with the kind and the id under which the ledger suspends it."""
     model = world.model
-    grants = [("consent", world.state(ConsentIds).get(name), entry) for name, entry in model.consents.items()]
+    grants = [("permit", world.state(ConsentIds).get(name), entry) for name, entry in model.consents.items()]
     for kind, entries in (
-        ("representative", model.guardians + model.delegates),
+        ("guardian", model.guardians),
+        ("delegate", model.delegates),
         ("executor", model.executors),
     ):
         grants += [(kind, world.identity(entry.grantee), entry) for entry in entries]
