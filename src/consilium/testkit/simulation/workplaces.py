@@ -27,6 +27,8 @@ from consilium.testkit.simulation.world import REFUSALS, World
 
 PERMIT_MS: Final = 5 * 365 * DAY_MS
 """The period of an accreditation or a permit, which outlasts a story."""
+FIRST_ITEM_CHANCE: Final = 0.3
+"""The chance at each step that an application without data gets its first item, on which its other actions depend."""
 WITHHELD: Final = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.GONE)
 
 
@@ -142,8 +144,8 @@ async def read_items(world: World, reader: str, path: str, items: Iterable[Item]
 
 
 @contextmanager
-def presented_by_patient(world: World, items: Collection[Item]) -> Iterator[None]:
-    """Do not check these items in responses, because the patient has handed them to the reader, as on a card."""
+def supplied_by_caller(world: World, items: Collection[Item]) -> Iterator[None]:
+    """Do not check these items in responses, because the request itself has them, as a presented card does."""
     for item in items:
         del world.model.items[item.marker]
     try:

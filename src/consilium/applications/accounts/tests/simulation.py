@@ -24,6 +24,7 @@ from consilium.testkit.simulation.declarations import (
 from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.model import Fact, Item, all_of, negate
 from consilium.testkit.simulation.workplaces import (
+    FIRST_ITEM_CHANCE,
     SetUp,
     Total,
     attempt_use,
@@ -160,6 +161,10 @@ class Reserve(Action, frozen=True):
     payee: str
     amount: int
     days: int
+
+    @classmethod
+    def is_due(cls, world, rng):
+        return not world.state(Books).holds and rng.random() < FIRST_ITEM_CHANCE
 
     @classmethod
     def choose(cls, world, rng):

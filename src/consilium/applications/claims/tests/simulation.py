@@ -27,6 +27,7 @@ from consilium.testkit.simulation.declarations import (
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import Fact, Item, all_of, any_of, negate
 from consilium.testkit.simulation.workplaces import (
+    FIRST_ITEM_CHANCE,
     BlockEmployee,
     SetUp,
     Total,
@@ -36,6 +37,7 @@ from consilium.testkit.simulation.workplaces import (
     may_work_on,
     read_items,
     staff_rule,
+    supplied_by_caller,
     today,
 )
 from consilium.testkit.simulation.world import DRAIN_POLL
@@ -125,7 +127,8 @@ async def send_837(world, claim, coverage):
     )
     message = x12_messages.claims(billed, control=len(world.state(Claims))).decode()
     message = message.replace(f"{x12_messages.TODAY:%Y%m%d}", f"{today(world):%Y%m%d}")
-    reply = await world.http(CLERK).post(f"{APP}/x12", message, {"Content-Type": "application/edi-x12"})
+    with supplied_by_caller(world, [claim.item]):
+        reply = await world.http(CLERK).post(f"{APP}/x12", message, {"Content-Type": "application/edi-x12"})
     status = reply.accepted().text.rpartition("STC*")[2][:2]
     claim.item.stored.holds = status in ("A1", "A2")
     if status == "A1":  # The ledger decides later, when the claim may no longer be a duplicate.
@@ -241,6 +244,10 @@ class Submit(Action, frozen=True):
     payer: str
     code: str
     route: str
+
+    @classmethod
+    def is_due(cls, world, rng):
+        return not world.state(Claims) and rng.random() < FIRST_ITEM_CHANCE
 
     @classmethod
     def choose(cls, world, rng):

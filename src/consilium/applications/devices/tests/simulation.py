@@ -23,6 +23,7 @@ from consilium.testkit.simulation.declarations import (
 )
 from consilium.testkit.simulation.model import Disclosure, Fact, all_of, negate
 from consilium.testkit.simulation.workplaces import (
+    FIRST_ITEM_CHANCE,
     BlockEmployee,
     SetUp,
     Total,
@@ -154,7 +155,7 @@ class Assign(Action, frozen=True):
 
     @classmethod
     def is_due(cls, world, rng):
-        return not any(world.state(Ward).patients.values()) and rng.random() < 0.3
+        return not any(world.state(Ward).patients.values()) and rng.random() < FIRST_ITEM_CHANCE
 
     @classmethod
     def choose(cls, world, rng):

@@ -22,6 +22,7 @@ from consilium.testkit.simulation.declarations import (
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import Fact, Item, all_of, any_of, negate
 from consilium.testkit.simulation.workplaces import (
+    FIRST_ITEM_CHANCE,
     BlockEmployee,
     SetUp,
     employ,
@@ -154,6 +155,10 @@ class Start(Action, frozen=True):
     writer: str
     patient: str
     privacy: str
+
+    @classmethod
+    def is_due(cls, world, rng):
+        return not world.state(Threads) and rng.random() < FIRST_ITEM_CHANCE
 
     @classmethod
     def choose(cls, world, rng):

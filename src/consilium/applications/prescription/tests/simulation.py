@@ -25,6 +25,7 @@ from consilium.testkit.simulation.declarations import (
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import Fact, Item, all_of, any_of, negate
 from consilium.testkit.simulation.workplaces import (
+    FIRST_ITEM_CHANCE,
     PERMIT_MS,
     BlockEmployee,
     SetUp,
@@ -33,9 +34,9 @@ from consilium.testkit.simulation.workplaces import (
     employ,
     employee,
     may_work_on,
-    presented_by_patient,
     read_items,
     staff_rule,
+    supplied_by_caller,
 )
 
 QUANTITY = 20
@@ -82,7 +83,7 @@ def can_be_claimed(world, prescription, pharmacy, amount):
 async def present(world, prescription, pharmacy, operation, **arguments):
     """Send a slip's token to a pharmacy's operation. The manual lets a presented slip be shown after an erasure."""
     caller, item = world.http(employee(pharmacy, "pharmacist")), prescription.item
-    with presented_by_patient(world, [item] if item.erased.holds else []):
+    with supplied_by_caller(world, [item] if item.erased.holds else []):
         return (
             await caller.post(f"/fhir/{operation}", parameters(token=prescription.token, **arguments))
         ).accepted()
@@ -163,6 +164,10 @@ class Prescribe(Action, frozen=True):
     weight = 2
     patient: str
     marker: str
+
+    @classmethod
+    def is_due(cls, world, rng):
+        return not world.state(Prescriptions) and rng.random() < FIRST_ITEM_CHANCE
 
     @classmethod
     def choose(cls, world, rng):

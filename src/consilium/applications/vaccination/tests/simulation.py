@@ -20,6 +20,7 @@ from consilium.testkit.simulation.declarations import (
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import Fact, Item, all_of, any_of
 from consilium.testkit.simulation.workplaces import (
+    FIRST_ITEM_CHANCE,
     PERMIT_MS,
     BlockEmployee,
     SetUp,
@@ -28,9 +29,9 @@ from consilium.testkit.simulation.workplaces import (
     employee,
     may_read_copy,
     may_work_on,
-    presented_by_patient,
     read_items,
     staff_rule,
+    supplied_by_caller,
     today,
 )
 
@@ -70,7 +71,7 @@ async def check_cards(world, dose):
     for card in sorted(dose.cards):
         card_doses = [other for other in world.state(Doses).values() if card in other.cards]
         caller, revocations = world.http(dose.vaccinator), [other.revoked.holds for other in card_doses]
-        with presented_by_patient(world, [other.item for other in card_doses]):
+        with supplied_by_caller(world, [other.item for other in card_doses]):
             reply = await caller.post(f"{APP}/verifications", card, {"Content-Type": "text/plain"})
         status = reply.accepted().json["cards"][0]["status"]
         if world.network.faults:
@@ -111,6 +112,10 @@ class Record(Action, frozen=True):
     patient: str
     vaccine: str
     marker: str
+
+    @classmethod
+    def is_due(cls, world, rng):
+        return not world.state(Doses) and rng.random() < FIRST_ITEM_CHANCE
 
     @classmethod
     def choose(cls, world, rng):

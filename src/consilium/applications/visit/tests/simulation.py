@@ -25,6 +25,7 @@ from consilium.testkit.simulation.declarations import (
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import Fact, Item
 from consilium.testkit.simulation.workplaces import (
+    FIRST_ITEM_CHANCE,
     PERMIT_MS,
     BlockEmployee,
     SetUp,
@@ -117,6 +118,10 @@ class Book(Action, frozen=True):
     weight = 1.5
     patient: str
     marker: str
+
+    @classmethod
+    def is_due(cls, world, rng):
+        return not world.state(Clinic).visits and rng.random() < FIRST_ITEM_CHANCE
 
     @classmethod
     def choose(cls, world, rng):
