@@ -160,8 +160,7 @@ class Assign(Action, frozen=True):
     @classmethod
     def choose(cls, world, rng):
         require(Open.has_run(world))
-        patients = [name for name in world.model.patients if world.person(name).institution == CLINIC]
-        return cls(rng.choice(SERIALS), pick(rng, patients))
+        return cls(rng.choice(SERIALS), pick(rng, world.model.patients))
 
     async def run(self, world):
         require(Open.has_run(world) and world.model.is_active(self.patient) and may_see(world, self.patient))

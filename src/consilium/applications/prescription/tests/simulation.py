@@ -278,6 +278,12 @@ class Reserve(_AtPharmacy, frozen=True):
 class Release(_AtPharmacy, frozen=True):
     """{pharmacy} releases {marker}."""
 
+    @classmethod
+    def choose(cls, world, rng):
+        marker = pick(rng, world.state(Prescriptions))
+        held_by = world.state(Prescriptions)[marker].held_by
+        return cls(marker, pick(rng, [pharmacy for pharmacy in held_by if held_by[pharmacy].holds]))
+
     async def run(self, world):
         prescription = find(world, self.marker)
         reservation = prescription.held_by[self.pharmacy]

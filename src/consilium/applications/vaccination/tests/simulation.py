@@ -182,6 +182,10 @@ class Revoke(_OnDose, frozen=True):
 
     weight = 0.7
 
+    @classmethod
+    def choose(cls, world, rng):
+        return cls(pick(rng, [marker for marker, dose in world.state(Doses).items() if dose.certified.holds]))
+
     async def run(self, world):
         dose = find(world, self.marker)
         require(dose.certified.holds and dose.revoked.holds is False)

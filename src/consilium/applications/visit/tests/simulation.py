@@ -160,7 +160,11 @@ class _OnVisit(Action, frozen=True):
 
     @classmethod
     def choose(cls, world, rng):
-        return cls(pick(rng, upcoming_visits(world)).item.marker)
+        return cls(
+            pick(
+                rng, [visit.item.marker for visit in upcoming_visits(world) if visit.cancelled.holds is False]
+            )
+        )
 
     async def run(self, world):
         visit = find(world, self.marker)
