@@ -69,6 +69,7 @@ class Claim:
     route: str
     dollars: int
     created_ms: int
+    provider_key: bytes
     submitted: Fact = field(default_factory=Fact)
     granted: Fact = field(default_factory=Fact)
     denied: Fact = field(default_factory=Fact)
@@ -100,6 +101,8 @@ def is_new_service(world, new_claim):
             claim.submitted.holds,
             negate(claim.voided.holds),
             claim.route == new_claim.route or None,
+            # The manual promises to detect a duplicate only if the provider has used the same keys for both claims.
+            claim.provider_key == new_claim.provider_key or None,
             claim.denied.holds is False or None,
         )
         for claim in world.state(Claims).values()
@@ -137,9 +140,15 @@ async def send_837(world, claim, coverage):
         raise HttpRefusal(reply)
 
 
+async def wait_for_keys(world, *keys):
+    """Let the gateways notice replaced keys, because they cache identities for ten seconds."""
+    await world.network.jump(15)
+
+
 async def submit(world, marker, patient, payer, code, day, route):
     coverage = require(world.state(Coverages).get((patient, payer)))
-    require(payer in world.members)
+    provider_key = world.institution(PROVIDER).wallet.point
+    await world.once(wait_for_keys, provider_key, world.institution(payer).wallet.point)
     staff_may_read = staff_rule(world, patient, (CLERK, employee(payer, "reviewer")))
     item = Item(
         marker,
@@ -149,7 +158,9 @@ async def submit(world, marker, patient, payer, code, day, route):
         rule=lambda reader: reader.name == patient or staff_may_read(reader),
     )
     world.add_item(item)
-    claim = Claim(item, payer, code, day, route, 100 + len(world.state(Claims)), world.model.now_ms())
+    claim = Claim(
+        item, payer, code, day, route, 100 + len(world.state(Claims)), world.model.now_ms(), provider_key
+    )
     is_erased = world.person(patient).erased.holds
     is_allowed = all_of(is_new_service(world, claim), negate(is_erased), may_work_on(world, CLERK, item))
     world.state(Claims)[marker] = claim
