@@ -17,7 +17,7 @@ import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema
 from consilium.database.keys import Key
-from consilium.database.schema import PATIENT, STORES
+from consilium.database.schema import COMMITS_TABLE, PATIENT, STORES
 from consilium.database.store_keys import store_of
 from consilium.ledger.errors import Refused
 from consilium.node.backup.packs import PackReader, PackWriter
@@ -91,12 +91,13 @@ def create_tables(
     tables: dict[str, sa.Table] = {}
     for store in stores:
         schema = declared_schemas.get((store.name, store.version))
-        metadata = sa.MetaData() if schema is None else schema.metadata
+        declared, undeclared = sa.MetaData() if schema is None else schema.metadata, sa.MetaData()
         for definition in store.tables:
-            if definition.name not in metadata.tables:
-                _declare(metadata, definition)
-        metadata.create_all(connection)
-        tables |= metadata.tables
+            if definition.name not in declared.tables:
+                _declare(undeclared, definition)
+        for metadata in (declared, undeclared):
+            metadata.create_all(connection)
+            tables |= metadata.tables
     versions = [
         {"name": store.name, "version": store.version, "written_by": store.written_by} for store in stores
     ]
@@ -178,7 +179,7 @@ def _stored_tables(
     tables = {schema.name: schema.tables for schema in schemas}
     for name in sa.inspect(snapshot.connection).get_table_names():
         matching_stores = [store for store in stores if name.startswith(f"{store}_")]
-        if matching_stores and name not in declared_tables:
+        if matching_stores and name not in declared_tables and name != COMMITS_TABLE:
             reflected_table = sa.Table(name, sa.MetaData(), autoload_with=snapshot.connection)
             tables.setdefault(max(matching_stores, key=len), []).append(reflected_table)
     return [(row, tables.get(name, [])) for name, row in stores.items()]

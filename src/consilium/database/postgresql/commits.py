@@ -20,6 +20,7 @@ import structlog
 
 from consilium.database.postgresql import causes
 from consilium.database.postgresql.connections import Connector, ServerSession, driver_of
+from consilium.database.schema import COMMITS_TABLE
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import stopwatch_s
 
@@ -48,7 +49,7 @@ class Committer:
     def __init__(self, connector: Connector, schema: str | None, write_lock_id: int) -> None:
         self._connector = connector
         self._schema = schema
-        self._table = f"{schema}.database_commits" if schema else "database_commits"
+        self._table = f"{schema}.{COMMITS_TABLE}" if schema else COMMITS_TABLE
         self._write_lock_id = write_lock_id
         self._writer = secrets.randbits(63)
         self._number = 0

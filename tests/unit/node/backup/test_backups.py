@@ -468,6 +468,19 @@ def test_retention_keeps_recent_backups_and_the_verified_one(institution):
     assert institution.verify()["problems"] == []
 
 
+def test_a_restore_adds_no_table_to_a_declared_store(institution):
+    """PostgreSQL's table of commits has the prefix of the layer's own store, and a table may outlive its declaration."""
+    institution.admit(ADA, "Ada")
+    with institution.database.write() as transaction:
+        transaction.connection.exec_driver_sql("CREATE TABLE ward_retired (number INTEGER PRIMARY KEY)")
+    declared_tables = [schema.tables for schema in institution.schemas]
+    institution.back_up()
+    institution.lose_and_restore()
+    assert [schema.tables for schema in institution.schemas] == declared_tables
+    with institution.database.read() as transaction:
+        assert "ward_retired" in sa.inspect(transaction.connection).get_table_names()
+
+
 def test_the_tables_of_a_removed_application_are_kept_and_migrated_later(institution):
     institution.admit(ADA, "Ada")
     institution.insert("clients", name="ehr", edition=1, alias="lab", since=datetime.date(2026, 1, 2))
