@@ -12,7 +12,7 @@ from consilium.database import Database
 from consilium.database.schema import StoreSchema, Unowned
 from consilium.ledger.errors import Refused
 
-UNREADABLE_CODES: Final = ("database.damaged", "database.erased", "database.wallet_outdated")
+UNREADABLE_CODES: Final = frozenset({"database.damaged", "database.erased", "database.wallet_outdated"})
 
 SCHEMA: Final = StoreSchema("erasure_receipts")
 RECEIPTS: Final = SCHEMA.table(

@@ -43,6 +43,7 @@ TOOLS = [
     "mvn",
     "promtool",
     "nginx",
+    "pgbouncer",
     "helm",
     "cargo",
     "openssl",
