@@ -8,6 +8,7 @@ from consilium.contracts.kernel import keys
 from consilium.contracts.records import records
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
 from consilium.database import Database
+from consilium.gateway.writes.store import WriteStore
 from consilium.ingest import identity_erasure
 from consilium.node.app.retention_expiry import retention_ends
 from consilium.storage.chain import ChainStore
@@ -31,7 +32,7 @@ def apply_erasure(database: Database, chain: ChainStore, institution: bytes, pat
 
 
 def erase_copies(database: Database, chain: ChainStore, patient: bytes) -> None:
-    """Erase the applications' copies of a patient's erased records. It is idempotent, and blocks.
+    """Erase the gateway's and the applications' copies of a patient's erased records. It is idempotent, and blocks.
 
     The erasure of a whole patient is left to `apply_erasure`, because retention rules apply to it.
 
@@ -45,6 +46,7 @@ def erase_copies(database: Database, chain: ChainStore, patient: bytes) -> None:
         record = records.RECORDS.get(chain.state, record_id)
         return record is not None and records.is_erased(chain.state, record)
 
+    WriteStore(database).erase_versions(patient, is_erased)
     for application, hooks in plugins.privacy_hooks().items():
         if hooks.erase_copies is not None:
             for schema in plugins.schemas_of(application):

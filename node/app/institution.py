@@ -294,7 +294,7 @@ class Institution:
         return database.keys.of_patient(database.patient_ref(patient)) is not None
 
     def _erase_copies(self, patient: bytes) -> None:
-        """Erase the applications' copies of a patient's erased records."""
+        """Erase the gateway's and the applications' copies of a patient's erased records."""
         if self.database is not None and self.database.was_created:
             from consilium.node.app.erasures import erase_copies
 

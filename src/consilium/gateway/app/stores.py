@@ -56,7 +56,7 @@ class EndpointStores:
             self.shared_accountings = SharedCharts(database, "accountings", accountings, clock_ms)
         self.charts: Charts = charts if self.shared_charts is None else self.shared_charts
         pending_writes = PendingWrites(
-            WriteStore(database), queue, self.charts, session.chain_id, session.identity, clock_ms
+            WriteStore(database), queue, self.charts, session.chain_id, session.identity, clock_ms, gate
         )
         self.senders = SenderIds(pending_writes)
         finder = TargetFinder(self.senders, hospital.known_patients, hospital.systems, gate)

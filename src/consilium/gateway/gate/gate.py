@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Final
 
 from consilium.appkit.policy.access import UNLIMITED, access_of
@@ -182,6 +182,16 @@ class Gate:
         if record_id is None or limit.hides_patient:
             return True
         return bool(await self._ledger.denied_records(limit, [record_id]))
+
+    async def forbidden_records(
+        self, requester: FhirRequester, patient: bytes, record_ids: Sequence[bytes]
+    ) -> set[bytes]:
+        """Return the records that were erased, or are in a category that the patient has denied the requester."""
+        if self._ledger is None:
+            return set()
+        limit = (await self._limits(requester, [patient], may_be_unknown=True)).get(patient)
+        denied_ids = set() if limit is None else await self._ledger.denied_records(limit, record_ids)
+        return denied_ids | await self._ledger.erased_records(record_ids)
 
     async def fingerprint(self, requester: FhirRequester, patients: Collection[bytes]) -> bytes:
         """Return a hash of the erasures and denials that restrict the requester's access to these patients. A stored

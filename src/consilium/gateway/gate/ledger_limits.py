@@ -12,11 +12,12 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import compress
 from typing import Final, NamedTuple
 
 from consilium.appkit.policy.access import DENIED
 from consilium.appkit.policy.licences import Licence, licence_of
-from consilium.client.certified_state import CertifiedState
+from consilium.client.certified_state import CertifiedState, judge_all
 from consilium.client.events import wait_until_visible
 from consilium.client.linking.document import VerifiedLink
 from consilium.client.session import Session
@@ -157,6 +158,17 @@ class LedgerLimits:
             and not limit.denied.isdisjoint((record_state.compartment, *record_state.also))
         }
 
+    async def erased_records(self, record_ids: Sequence[bytes]) -> set[bytes]:
+        """Return the records that the ledger has erased, or none if the node does not answer promptly."""
+        rules = [partial(_is_erased, record_id) for record_id in record_ids]
+        try:
+            async with asyncio.timeout(CERTIFIED_WAIT_S):
+                return set(compress(record_ids, await judge_all(self._rpc.states, rules)))
+        except (Refused, TimeoutError) as error:
+            if isinstance(error, Refused) and not is_transient_error(error):
+                raise
+            return set()
+
     async def _look_up_patients(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[Limit]:
         reader = requester.session.identity
         keys = [
@@ -249,6 +261,11 @@ class LedgerLimits:
 
     def close_others(self) -> None:
         """Do nothing if the event stream is lost, because a cached lookup expires after FRESH_MS anyway."""
+
+
+def _is_erased(record_id: bytes, state: StateReader) -> bool:
+    record = records.RECORDS.get(state, record_id)
+    return record is not None and records.is_erased(state, record)
 
 
 def _requester_limit(requester: FhirRequester, time_ms: int, state: StateReader) -> Limit:

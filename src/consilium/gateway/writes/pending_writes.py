@@ -17,6 +17,7 @@ from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes, is_foreign
+from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import covered_patients, covers_patient, require_patient
 from consilium.gateway.writes.store import (
     OWN_ID,
@@ -62,6 +63,7 @@ class PendingWrites:
         chain_id: bytes,
         institution: bytes,
         clock_ms: Callable[[], int],
+        gate: Gate | None = None,
     ) -> None:
         self.store: Final = store
         self.queue: Final = queue
@@ -70,6 +72,7 @@ class PendingWrites:
         self.clock_ms: Final = clock_ms
         self._database = store.database
         self._chain_id = chain_id
+        self._gate = gate
         self._saving = Batcher(self._save_all, SAVED_AT_ONCE_MAX, "database.locked")
 
     # --- charts -------------------------------------------------------------------------------------------------------
@@ -118,6 +121,13 @@ class PendingWrites:
         missing_versions = await self._missing_versions(
             chart, [version for version in accepted_versions if version.writer == requester.session.identity]
         )
+        if missing_versions and self._gate is not None:
+            # A chart also lacks the recorded versions that the patient has erased, or has denied their writer.
+            record_ids = [version.record for version in missing_versions]
+            forbidden_ids = await self._gate.forbidden_records(requester, chart.patient, record_ids)
+            missing_versions = [
+                version for version in missing_versions if version.record not in forbidden_ids
+            ]
         if not missing_versions:
             return chart
         key = ("accepted", requester.session.identity)

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import threading
 from collections import OrderedDict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -269,6 +269,12 @@ class WriteStore:
         with self._cache_lock:
             for version in settled_versions:
                 self._uncache(self._version(version))
+
+    def erase_versions(self, patient: bytes, is_erased: Callable[[bytes], bool]) -> None:
+        """Delete the copies of a patient's erased records. `is_erased` takes a record's id."""
+        erased_versions = [version for version in self.versions_in(patient) if is_erased(version.record)]
+        for start in range(0, len(erased_versions), SWEPT_AT_ONCE):
+            self.sweep(erased_versions[start : start + SWEPT_AT_ONCE], (), 0)
 
     def _versions(self, query: sa.Executable, query_parameter: bytes | int) -> list[AcceptedVersion]:
         with self.database.read() as transaction:
