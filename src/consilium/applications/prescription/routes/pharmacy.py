@@ -25,6 +25,7 @@ from consilium.applications.prescription.routes.shared import (
     exclusive,
     file_in_chart,
     find_account,
+    require_may_cancel,
     require_readable,
 )
 from consilium.applications.prescription.workflows import chart_entries
@@ -94,15 +95,9 @@ async def cancel(context: Context, request: Request) -> Response:
     async with _locked_status(
         context, dispensing_point, messages.Parameters(request, _TOKEN).slip()
     ) as status:
-        needed_permission = "prescribe" if status.state.pharmacy is None else "dispense"
         new_status = status
         if status.state.state != "cancelled":
-            if needed_permission not in context.caller.permissions:
-                raise (
-                    contract.NOT_THE_PRESCRIBER()
-                    if needed_permission == "prescribe"
-                    else contract.WITH_A_PHARMACY()
-                )
+            require_may_cancel(context, status)
             new_status = await dispensing_point.with_text(
                 await client.cancel(dispensing_point.session, status)
             )

@@ -38,6 +38,7 @@ from consilium.applications.prescription.routes.shared import (
     exclusive,
     file_in_chart,
     find_account,
+    require_may_cancel,
 )
 from consilium.applications.prescription.workflows import chart_entries, prescribing
 from consilium.applications.prescription.workflows.dispensing_point import (
@@ -217,6 +218,7 @@ async def cancel(context: Context, request: Request) -> Response:
             draft = replace(draft, state="cancelled")
         else:
             if slip_status.state.state != "cancelled":
+                require_may_cancel(context, slip_status)
                 slip_status = await client.cancel(context.session, slip_status)
             draft = await _record_issued(context, dispensing_point, draft, slip_status)
     return Response(messages.with_notes(await _task(context, draft, slip_status)), patients=_patients(draft))

@@ -8,6 +8,7 @@ from functools import wraps
 from typing import Any, Final
 
 from consilium.appkit import Context, Desk, Request, RouteError, sensitivity
+from consilium.applications.prescription import contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import RESTRICTED
 from consilium.applications.prescription.model.document import Prescription, account_of
@@ -63,6 +64,17 @@ async def require_readable(desk: Desk, status: SlipStatus) -> SlipStatus:
     if not await is_readable(desk, status):
         raise RouteError(RESTRICTED(), 403)
     return status
+
+
+def require_may_cancel(context: Context, status: SlipStatus) -> None:
+    """Raise Refused unless the caller may cancel a prescription.
+
+    The ledger knows only institutions, so it lets a hospital cancel what its own pharmacy holds.
+    """
+    if status.state.pharmacy is None and "prescribe" not in context.caller.permissions:
+        raise contract.NOT_THE_PRESCRIBER()
+    if status.state.pharmacy is not None and "dispense" not in context.caller.permissions:
+        raise contract.WITH_A_PHARMACY()
 
 
 async def find_account(context: Context, identifiers: Sequence[str], *, are_own_ids: bool) -> bytes | None:

@@ -347,6 +347,17 @@ async def test_a_cancelled_draft_or_prescription_cannot_be_used(town: Any) -> No
     assert (await town.counter.post(DISPENSE, parameters(token=token))).code == "prescription.cancelled"
 
 
+async def test_a_prescriber_cannot_cancel_what_the_institutions_own_pharmacy_holds(town: Any) -> None:
+    pharmacist = await town.practice.service("prescription.dispense")
+    for subject in (town.session.identity, pharmacist.wallet.identity):
+        await client.accredit(town.cluster.session(2), subject, "dispense", town.session.clock_ms + DAY_MS)
+    task = await drafted(town)
+    body = parameters(token=await signed(town, task))
+    assert (await pharmacist.post("/fhir/Task/$accept", body)).status == 200
+    assert (await town.ehr.post(f"/fhir/Task/{task['id']}/$cancel")).code == "prescription.with_a_pharmacy"
+    assert (await pharmacist.post("/fhir/MedicationRequest/$cancel", body)).status == 200
+
+
 async def test_bad_input_names_its_element_and_stores_nothing(town: Any) -> None:
     before, now_ms = (await town.ehr.get("/apps/prescription/drafts")).json, town.session.clock_ms
     stranger = order(town.ada, now_ms, subject={"display": "A Stranger"})
