@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from consilium.appkit import plugins
 from consilium.appkit.patient_calls import PatientRequest
+from consilium.client.rpc.disclosure_log import StaffRead
 from consilium.client.rpc.patient_call_format import Call
 from consilium.contracts.network import rules
 from consilium.contracts.people import identity, representation, vital_status
@@ -19,6 +20,9 @@ from consilium.ledger.state import StateReader
 
 if TYPE_CHECKING:
     from consilium.database import Database
+
+PURPOSE: Final = "PATRQT"
+"""The purpose under which a representative also reads the chart, so that both appear as one opening."""
 
 
 def run(
@@ -60,7 +64,18 @@ def run(
             death_ms=vital_status.status_of(current_state, call.patient).effective_ms,
         )
         handler_result = declared_call.handler(transaction, request)
+    is_representative_read = call.signer != call.patient and not declared_call.is_write
+    if is_representative_read and declared_call.has_patient_data(handler_result):
+        _log_read(database, call, time_ms)
     return handler_result if isinstance(handler_result, bytes) else msgspec.json.encode(handler_result)
+
+
+def _log_read(database: Database, call: Call, time_ms: int) -> None:
+    from consilium.database import staff_reads
+
+    database.prepare(staff_reads.SCHEMA)
+    read = StaffRead(time_ms, call.signer.hex(), "", "", PURPOSE, call.application)
+    staff_reads.add(database, [(call.patient, read)])
 
 
 def _capacity(state: StateReader, call: Call, time_ms: int) -> str:

@@ -47,8 +47,11 @@ class PatientCall:
             error, the transaction is rolled back.
         arguments: The msgspec type of the JSON arguments.
         is_write: Whether the handler changes anything. The node refuses such a call from a deceased patient's key.
+        has_patient_data: Whether a result shows anything about the patient. If a representative receives such a result
+            from a call that is not a write, the node adds that read to the patient's log.
     """
 
     handler: Callable[[DatabaseTransaction, PatientRequest], object]
     arguments: Any = None
     is_write: bool = False
+    has_patient_data: Callable[[Any], bool] = bool

@@ -32,5 +32,7 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
         )
 
 
-CALLS: Final = {"earnings": PatientCall(earnings)}
+CALLS: Final = {
+    "earnings": PatientCall(earnings, has_patient_data=lambda result: bool(result.pending or result.payments))
+}
 PRIVACY: Final = PrivacyHooks(erase=None, export=export, account=None)

@@ -104,6 +104,12 @@ async def test_thread_access_tracks_account_recovery_and_changes_of_representati
     represented = await connect(cluster, carer.wallet, patient.identity)
     theirs = await client.send(represented, Opening(team, "Theirs"), "She has a fever.", name="Cal Carer")
     assert [one.id for one in (await client.overview(represented)).threads] == [theirs]
+    elsewhere = await client.connect(represented.session, cluster.institution(2).identity, patient.identity)
+    await client.overview(elsewhere)
+    reads = (await sdk.patient_data.staff_reads_of(patient)).items
+    assert {
+        (institution, read.reader, read.source) for institution in reads for read in reads[institution]
+    } == {(first.institution, carer.identity.hex(), "messages")}
     await sdk.representation.dismiss(patient, carer.identity)
 
     phone = Wallet.create("phone", "patient")

@@ -179,13 +179,13 @@ def _summary(thread: Thread, teams_by_id: dict[str, Team], request: PatientReque
 
 
 CALLS: Final = {
-    "overview": PatientCall(overview),
+    "overview": PatientCall(overview, has_patient_data=lambda result: bool(result.threads or result.tips)),
     "read": PatientCall(read, Id),
     "mark_read": PatientCall(mark_read, Position, is_write=True),
     "hide": PatientCall(hide, Id, is_write=True),
     "send": PatientCall(send, Draft, is_write=True),
     "upload": PatientCall(upload, Part, is_write=True),
-    "received": PatientCall(received, Sha256),
+    "received": PatientCall(received, Sha256, has_patient_data=lambda _: False),
     "download": PatientCall(download, Piece),
     "subscribe": PatientCall(subscribe, Subscription, is_write=True),
 }
