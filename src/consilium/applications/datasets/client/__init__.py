@@ -75,6 +75,10 @@ VOUCHERS_MAX: Final = 200
 POOLED_MAX: Final = 16
 """The maximum number of orders that are collected together. Their operations share a transaction with the vouchers."""
 VOUCHER_MS: Final = 366 * DAY_MS
+PAYOUT_MS: Final = 2 * contract.DELIVER_MS_MAX
+"""How long the patients' programme outlasts an offer, so that the last orders can be delivered and paid out."""
+SHARED_OFFER_MS_MAX: Final = contract.OFFER_MS_MAX - PAYOUT_MS
+"""The longest offer with a patients' share. A programme can last no longer than an offer without one."""
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 
@@ -167,7 +171,11 @@ async def offer(
         currency, price = currency_info.id, money.minor_units(amount_text, currency_info.digits)
     share = price * described.share // 100
     if share:
-        await hooks.START_PROGRAMME.provider()(session, PROGRAMME, until_ms + 2 * contract.DELIVER_MS_MAX)
+        if until_ms > await session.tip_ms() + SHARED_OFFER_MS_MAX:
+            raise BAD_OFFER(
+                f"an offer with a patients' share can last at most {SHARED_OFFER_MS_MAX // DAY_MS} days"
+            )
+        await hooks.START_PROGRAMME.provider()(session, PROGRAMME, until_ms + PAYOUT_MS)
     body = contract.Offer(
         offer=offer_id,
         terms=described.terms,

@@ -189,3 +189,11 @@ async def test_a_delivery_must_have_exactly_the_offered_fields(change: dict[str,
         rows = [delivery.Row(one.patient, {"diagnosis": "C43", **change}) for one in there.rows()]
         with pytest.raises(Refused, match=told):
             await client.deliver(there.hospital, placed.id, rows)
+
+
+async def test_an_offer_that_would_outlast_the_patients_programme_names_the_limit() -> None:
+    async with market() as parties:
+        description = documents.offer_of(OFFERED)
+        with pytest.raises(Refused, match=r"datasets\.bad_offer.*at most 2928 days"):
+            await client.offer(parties.hospital, description, await parties.in_days(2_929))
+        await client.offer(parties.hospital, description, await parties.in_days(2_928))
