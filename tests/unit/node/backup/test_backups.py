@@ -469,7 +469,7 @@ def test_retention_keeps_recent_backups_and_the_verified_one(institution):
 
 
 def test_a_restore_adds_no_table_to_a_declared_store(institution):
-    """PostgreSQL's table of commits has the prefix of the layer's own store, and a table may outlive its declaration."""
+    """The table of commits has the prefix of the store `database`, and a table may outlive its declaration."""
     institution.admit(ADA, "Ada")
     with institution.database.write() as transaction:
         transaction.connection.exec_driver_sql("CREATE TABLE ward_retired (number INTEGER PRIMARY KEY)")
