@@ -45,9 +45,8 @@ def value_problem(value: object) -> str:
     if isinstance(value, int):
         return "" if int(value) in INTEGERS else "contains an integer that does not fit in 64 bits"
     if isinstance(value, float | Decimal):
-        is_finite = Decimal(value).is_finite() and math.isfinite(
-            value
-        )  # A signalling NaN cannot become a float.
+        # A signalling NaN cannot become a float, so it is tested as a Decimal first.
+        is_finite = Decimal(value).is_finite() and math.isfinite(value)
         return "" if is_finite else "contains a number that is too large, or NaN"
     if isinstance(value, msgspec.Struct):
         value = msgspec.structs.astuple(value)
