@@ -26,7 +26,7 @@ from consilium.database.backends import Backend, SqliteBackend
 from consilium.database.journal import journaled_tables
 from consilium.database.keys import KeyStore, owner_secret_of
 from consilium.database.opening import backends_of
-from consilium.database.schema import IDENTITY
+from consilium.database.schema import COMMITS_TABLE, IDENTITY
 from consilium.ledger.errors import Refused
 from consilium.node.backup import folders, journal, key_store, stores, tables
 from consilium.node.backup.packs import PackReader, Progress
@@ -285,13 +285,18 @@ def _claim_empty(folder: Path, on_failure: ExitStack) -> None:
                 (folder / name).unlink()
 
 
+def _data_tables(connection: sa.Connection, backend: Backend) -> list[str]:
+    """Return the names of the tables, apart from the one that every commit on PostgreSQL needs."""
+    return [name for name in sa.inspect(connection).get_table_names(backend.schema) if name != COMMITS_TABLE]
+
+
 def _require_empty(backend: Backend) -> None:
     if isinstance(backend, SqliteBackend):
         if existing_files := sorted(backend.path.parent.glob(f"{backend.path.name}*")):
             raise Refused("backup.not_empty", f"{existing_files[0]} exists")
         return
     with backend.connection() as connection:
-        if table_names := sa.inspect(connection).get_table_names(backend.schema):
+        if table_names := _data_tables(connection, backend):
             raise Refused("backup.not_empty", f"{backend.name} has the table {table_names[0]}")
 
 
@@ -303,6 +308,6 @@ def _clear_database(backend: Backend) -> None:
             path.unlink()
         return
     with suppress(Refused), backend.transaction(write=True) as connection:  # The server may be the cause.
-        for name in sa.inspect(connection).get_table_names(backend.schema):
+        for name in _data_tables(connection, backend):
             sa.Table(name, sa.MetaData()).drop(connection)
     backend.engine.dispose()
