@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
 def encode_entry(entry: RetainedData) -> bytes:
     """Return an entry as JSON whose length does not depend on `has_data`, because a relaying node sees the length."""
-    return msgspec.json.encode(entry) + (b" " if entry.has_data else b"")
+    # The padding is inside the object, because readers expect an item to end with its brace.
+    return msgspec.json.encode(entry).replace(b'"has_data":true', b'"has_data": true')
 
 
 def retained_data(
