@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import Final
 
 import sqlalchemy as sa
-import structlog
 from sqlalchemy.dialects import sqlite
 
 from consilium.database import direct
@@ -390,6 +389,8 @@ class PostgresqlBackend(Backend):
                 cause = causes.describe_lock_holder(connection, _ADVISORY_LOCKS[self.schema]) or cause
         # Callers throttle their logs by error code, which several causes share. A command has no log.
         with self._log_lock:
+            import structlog  # Commands start faster without it.
+
             if structlog.is_configured() and self._log_throttle.due(cause) is not None:
                 structlog.get_logger("database").warning("database.failed", code=code, detail=cause)
         return Refused(code, f"{self.name}: {cause}")
