@@ -322,4 +322,6 @@ async def test_a_chart_says_that_a_lost_record_is_missing(two_nodes, visitor, mo
         await open_chart(visitor, cluster)
         for page in (patient.page, visitor.page):
             await page.get_by_text("Penicillin").first.wait_for()
-            await page.get_by_text("Some records are missing at the hospitals that should keep them").wait_for()
+            await page.get_by_text(
+                "Some records are missing at the hospitals that should keep them"
+            ).wait_for()
