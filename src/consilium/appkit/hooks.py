@@ -137,6 +137,92 @@ class FindSlots(Protocol):
         """
 
 
+class Coding(NamedTuple):
+    """A code with its system and title, as in FHIR."""
+
+    system: str
+    code: str
+    display: str
+
+
+class ListedService(NamedTuple):
+    """A service that one clinician provides at one place, as an institution's directory listing describes it.
+
+    Attributes:
+        id: The id of the HealthcareService in the listing.
+        region: The place's ISO 3166 region, or an empty string.
+        billing_code: The code of the listed price. It is None, like `price`, if the listing has no price.
+        price: The price in minor units of `currency`.
+    """
+
+    id: str
+    name: str
+    clinician: bytes
+    clinician_name: str
+    place: str
+    address: str
+    region: str
+    is_in_person: bool
+    is_by_video: bool
+    billing_code: Coding | None
+    price: int | None
+    currency: str
+
+
+class FindServices(Protocol):
+    """Hook `listed_services`: return the services with a clinician in the session's own directory listing."""
+
+    async def __call__(self, session: Session) -> list[ListedService]: ...
+
+
+class FindOpenEncounter(Protocol):
+    """Hook `open_encounter`: find the Encounter to which a clinician's new note or order belongs."""
+
+    async def __call__(
+        self, database: Database, patient: bytes, clinician: bytes
+    ) -> Mapping[str, object] | None:
+        """Return a FHIR Reference to the Encounter, or None if the patient is not checked in."""
+
+
+class FinishedEncounter(NamedTuple):
+    """An Encounter that its clinician has finished. It does not change afterwards.
+
+    Attributes:
+        reference: The FHIR Reference to the Encounter in the patient's chart.
+        birth_date: The patient's FHIR birth date, or an empty string.
+        day: The date of service in the institution's time zone.
+        diagnoses: At least one diagnosis. The principal diagnosis is first.
+        price: The service's listed price in minor units of `currency`, or None if it has none.
+    """
+
+    id: bytes
+    reference: Mapping[str, object]
+    patient: bytes
+    patient_name: str
+    birth_date: str
+    clinician: bytes
+    clinician_name: str
+    start_ms: int
+    end_ms: int
+    day: date
+    is_video: bool
+    diagnoses: tuple[Coding, ...]
+    service: Coding
+    price: int | None
+    currency: str
+    is_self_paid: bool
+
+
+class MakeEncounterReceiver(Protocol):
+    """Hook `encounter_receiver`: learn of each finished Encounter exactly once."""
+
+    def __call__(self, database: Database) -> Callable[[DatabaseTransaction, FinishedEncounter], None]:
+        """Prepare the provider's store, and return the function that receives an Encounter.
+
+        That function runs in the transaction that finishes the Encounter, so both writes commit or neither does.
+        """
+
+
 class Estimate(NamedTuple):
     """A patient's share of a price in minor units: `low` if they have met their deductible, and `high` if they have
     paid none of it.
@@ -611,6 +697,7 @@ DEMO_VISIT: Final = Hook[DemoVisit]("demo_visit")
 EARNED: Final = Hook[MakeEarned]("earned")
 EARNED_BY: Final = Hook[EarnedBy]("earned_by")
 EARNING_KEY: Final = Hook[EarningKey]("earning_key")
+ENCOUNTER_RECEIVER: Final = Hook[MakeEncounterReceiver]("encounter_receiver")
 ESTIMATE: Final = Hook[EstimateShare]("estimate")
 FIND_ESCROW: Final = Hook[FindEscrow]("find_escrow")
 FOREIGN_NAMES: Final = Hook[ForeignNames]("foreign_names")
@@ -621,7 +708,9 @@ GIFT: Final = Hook[GiveMoney]("gift")
 GIVE_BACK: Final = Hook[GiveBack]("give_back")
 ISSUE: Final = Hook[Issue]("issue")
 ISSUER_OF: Final = Hook[FindIssuer]("issuer_of")
+LISTED_SERVICES: Final = Hook[FindServices]("listed_services")
 LOSSES: Final = Hook[FindLosses]("losses")
+OPEN_ENCOUNTER: Final = Hook[FindOpenEncounter]("open_encounter")
 PACKS: Final = Hook[Packs]("packs")
 PAYMENTS: Final = Hook[Payments]("payments")
 PLEDGE: Final = Hook[Pledge]("pledge")

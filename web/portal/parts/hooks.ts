@@ -6,6 +6,7 @@ import applications from "consilium:applications";
 import type { Session } from "../../client/session.js";
 import { running } from "../areas.js";
 import type { Home } from "../home.js";
+import type { Shift } from "../shift/shift.js";
 
 /** An ISO 3166 country, and the code of its state or province. Either may be empty. */
 export interface Region {
@@ -22,6 +23,8 @@ export interface BookingRequest {
   reason: string;
   /** If true, the patient will be in the slot's region. Otherwise the form asks where they will be. */
   isInPerson: boolean;
+  /** The listed service that the patient chose. `place` has the name and address of its location. */
+  service: { id: string; name: string; clinician: string; place: string };
   back(): void;
 }
 
@@ -57,6 +60,10 @@ export interface Hooks {
   scheduling: {
     /** Returns an institution's bookable slots for each of the regions, in time order. */
     freeSlots(session: Session, institution: string, days: number, regions: Region[]): Promise<FreeSlot[][]>;
+  };
+  encounters: {
+    /** Returns the FHIR Reference of the Encounter to which a new note or order belongs, or null if the patient is not checked in. */
+    openEncounter(shift: Shift, patient: string): Promise<Record<string, unknown> | null>;
   };
   benefits: {
     /** Loads a plan by the digest of any version. Returns null if the document is not a readable plan. */
