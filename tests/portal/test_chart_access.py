@@ -74,7 +74,7 @@ async def guardian_at(visitor: Visitor, cluster: Any) -> tuple[Visitor, Wallet]:
 
 
 async def write_note(page: Page, text: str) -> None:
-    await page.get_by_role("link", name="Write a note").click()
+    await page.get_by_role("button", name="Write a note").click()
     await page.get_by_text("Notes are restricted").wait_for()
     await page.get_by_label("Note about").fill(text)
     await page.get_by_role("button", name="Record in the chart").click()
@@ -257,11 +257,11 @@ async def test_an_author_releases_a_note_for_the_guardian(one_node, visitor) -> 
         await page.locator("cs-release :focus", has_text="Released.").wait_for()
         await label.wait_for(state="detached")
         await visitor.look("note-released")
-        await page.get_by_role("link", name="To the chart").click()
+        await page.get_by_role("button", name="Close", exact=True).click()
         await write_note(page, "Started lithium for bipolar disorder.")
         await page.get_by_text("This document stays restricted").wait_for()
         assert "Sensitive" not in await label.inner_text()
-        await page.get_by_role("link", name="To the chart").click()
+        await page.get_by_role("button", name="Close", exact=True).click()
         await page.locator("#tab-documents").click()
         await section(page, "documents").get_by_text("Progress note").nth(1).wait_for()
         await (await open_document(guardian.page, "Progress note")).get_by_text("Cast removed.").wait_for()

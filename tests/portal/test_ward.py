@@ -47,8 +47,9 @@ async def test_two_clinicians_use_break_glass_access_and_no_note_is_lost(
         await phone.page.get_by_text("Signed.").wait_for()
         await page.wait_for_url(re.compile("#/chart/"))
         await page.get_by_text("Penicillin").first.wait_for()
+        await page.get_by_role("region", name="Patient details").get_by_text("It ends on").wait_for()
 
-        await page.get_by_role("link", name="Write a note").click()
+        await page.get_by_role("button", name="Write a note").click()
         await page.get_by_role("textbox").fill("Slept well.")
         await page.get_by_text("Draft saved.").wait_for()
         await visitor.look("note")
@@ -61,5 +62,5 @@ async def test_two_clinicians_use_break_glass_access_and_no_note_is_lost(
         await expect(page.get_by_role("textbox")).to_have_value("Slept well. No fever.")
         await page.get_by_role("button", name="Record in the chart").click()
         await page.get_by_text("Recorded in the chart of Ada Byron").wait_for()
-        await page.get_by_role("link", name="To the chart").click()
+        await page.get_by_role("button", name="Close", exact=True).click()
         await page.get_by_text("Progress note").first.wait_for()

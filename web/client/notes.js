@@ -29,8 +29,9 @@ export async function record(fhir, note, purpose) {
 /**
  * A clinician's note as FHIR has it: the same bytes when it is sent again.
  * @param {string} patient @param {{practitioner: string, name: string}} author @param {import("./staffroom.js").Kept} kept
+ * @param {object | null} [encounter] the FHIR Reference to the visit during which the note is written
  */
-export function documentOf(patient, { practitioner, name }, { id, text, kept_ms: keptMs }) {
+export function documentOf(patient, { practitioner, name }, { id, text, kept_ms: keptMs }, encounter = null) {
   const uuid = id.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, "$1-$2-$3-$4-$5");
   return {
     resourceType: "DocumentReference",
@@ -42,5 +43,6 @@ export function documentOf(patient, { practitioner, name }, { id, text, kept_ms:
     date: new Date(keptMs).toISOString(),
     author: [{ reference: `Practitioner/${practitioner}`, ...(name && { display: name }) }],
     content: [{ attachment: { contentType: "text/plain; charset=utf-8", data: toBase64(new TextEncoder().encode(text)) } }],
+    ...(encounter && { context: { encounter: [encounter] } }),
   };
 }

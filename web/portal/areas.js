@@ -24,7 +24,8 @@ import { addTexts } from "./parts/language.js";
 /**
  * What an application's `index.js` has: its areas, and what it has to do with rewards (`parts/earning.js`).
  * @typedef {Areas & import("./parts/hooks.ts").HookLoaders & {rewards?: string, earning?: () => Promise<{earningKey: (given: string | Uint8Array) => any}>,
- *   medications?: () => Promise<import("./chart/prescriptions.ts").MedicationsModule>}} Brought
+ *   medications?: () => Promise<import("./chart/prescriptions.ts").MedicationsModule>,
+ *   chart?: () => Promise<import("./chart/extensions.ts").ChartModule>}} Brought
  */
 
 /** @type {Areas} */

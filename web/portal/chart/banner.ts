@@ -16,14 +16,14 @@ const STICKY_NAME_CHARS_MAX = 80;
 export type Identity = Pick<Banner, "name" | "otherNames" | "age" | "sex" | "identifiers" | "deceased" | "warnings"> & { born: string };
 
 /** Renders the name and demographics. This part stays on the screen while a clinician scrolls. */
-export function identityBar(identity: Identity, actions: unknown = nothing): TemplateResult {
+export function identityBar(identity: Identity, actions: unknown = nothing, warning: unknown = nothing): TemplateResult {
   const { name, born, age, sex, identifiers, deceased } = identity;
   const facts = [age, sex, born && t("chart.born", { date: born })].filter(Boolean);
   return html`<div class="person ${name.length > STICKY_NAME_CHARS_MAX ? "long" : ""}" role="region" aria-label=${t("chart.whose")}>
     <h2><bdi>${name || t("chart.nameless")}</bdi></h2>
     <p>${deceased ? html`<span class="badge critical">${deceased}</span>` : nothing}${facts.map((fact) => html`<span>${fact}</span>`)}
       ${identifiers.slice(0, IDENTIFIERS_SHOWN).map(({ label, value }) => html`<span><bdi>${label}</bdi> <bdi>${value}</bdi></span>`)}</p>
-    ${actions === nothing ? nothing : html`<div class="acts">${actions}</div>`}</div>`;
+    ${actions === nothing ? nothing : html`<div class="acts">${actions}</div>`}${warning}</div>`;
 }
 
 function chip(context: ChartContext, item: PortalItem, style: string, text = item.title): TemplateResult {

@@ -1,6 +1,7 @@
 // A clinician's chart at `#/chart/ID`. `#/chart/ID/HPAYMT` opens it for another purpose, and `#/chart/ID/BTG` in an emergency.
 
 import { html, nothing, type TemplateResult } from "lit";
+import { repeat } from "lit/directives/repeat.js";
 import { Staffroom } from "../../client/staffroom.js";
 import "../family/chart-notice.ts";
 import { recordedDay, t } from "../parts/language.js";
@@ -11,12 +12,16 @@ import { clinicianSource, SourceController, type ClinicianSource } from "../reco
 import type { Shift } from "../shift/shift.js";
 import { PURPOSES } from "../work/asking.js";
 import { idIn, remembered } from "../work/chart-source.js";
+import "../work/note.js";
 import { entitle } from "../work/patient.js";
 import type { Identity } from "./banner.ts";
-import type { PortalChart } from "./context.ts";
+import type { PortalChart, PortalItem } from "./context.ts";
+import "./emergency-banner.ts";
+import { type ChartAction, type ChartExtension, type ChartPage, loadExtensions, type PanelValues } from "./extensions.ts";
+import { takePanel } from "./open-chart.ts";
 import "./view.ts";
 
-class ClinicianPage extends Part {
+class ClinicianPage extends Part implements ChartPage {
   // The shell sets these before it attaches the page.
   declare shift: Shift;
   declare path: string[];
@@ -26,12 +31,66 @@ class ClinicianPage extends Part {
   /** The name under which the patient was last added to the handover list. */
   #attendedName: string | null = null;
   #chartName = "";
+  #extensions: ChartExtension[] = [];
+  #extensionError: unknown;
+  /** The values of the open panels by their action's id, in the order in which they were opened. */
+  readonly #panels = new Map<string, PanelValues>();
+  #confirmation = "";
+  #itemActions: ((item: PortalItem) => unknown) | undefined;
+
+  get source(): ClinicianSource {
+    return this.#source!;
+  }
+
+  get patient(): string {
+    return this.source.patient;
+  }
+
+  /** The shell assigns its own `patient` to every page. Only the address decides whose chart this is. */
+  set patient(_ignored: string) {}
+
+  get patientName(): string {
+    return this.#chartName || (remembered(this.shift, this.patient)?.name ?? "");
+  }
+
+  get encounter(): object | null {
+    return this.#extensions.map((extension) => extension.encounter?.()).find(Boolean) ?? null;
+  }
 
   override connectedCallback(): void {
     super.connectedCallback();
     const [id = "", purpose = PURPOSES[0]] = this.path;
-    if (idIn(id)) this.#source = clinicianSource(this.shift, idIn(id), purpose.toUpperCase());
-    else location.replace("#/patients");
+    if (!idIn(id)) return location.replace("#/patients");
+    this.#source = clinicianSource(this.shift, idIn(id), purpose.toUpperCase());
+    const panel = takePanel(this.shift, this.patient);
+    if (panel) this.#panels.set(panel.id, panel.values);
+    void this.#extend();
+  }
+
+  async #extend(): Promise<void> {
+    const { extensions, error } = await loadExtensions(this).catch((failure: unknown) => ({ extensions: [], error: failure }));
+    [this.#extensions, this.#extensionError] = [extensions, error];
+    this.#itemActions = (item) => this.#extensions.map((extension) => extension.itemActions?.(item));
+    this.requestUpdate();
+  }
+
+  openPanel(id: string, values?: PanelValues): void {
+    this.#panels.set(id, values ?? this.#panels.get(id) ?? {});
+    this.#confirmation = "";
+    void this.#focus(`#panel-${id}`);
+  }
+
+  closePanel(id: string, confirmation = ""): void {
+    this.#panels.delete(id);
+    this.#confirmation = confirmation;
+    void this.#focus(confirmation ? ".chart-confirmation" : `#action-${id}`);
+  }
+
+  async #focus(selector: string): Promise<void> {
+    this.requestUpdate();
+    await this.updateComplete;
+    await this.querySelector<Part>("cs-chart-view")?.updateComplete;
+    this.querySelector<HTMLElement>(selector)?.focus();
   }
 
   /** Returns what the institution's own patient lists say, which is available without consent. */
@@ -45,7 +104,7 @@ class ClinicianPage extends Part {
   #identify(): void {
     const source = this.#source;
     if (!source || !this.isConnected) return;
-    const person = { id: source.patient, name: this.#chartName || (remembered(this.shift, source.patient)?.name ?? "") };
+    const person = { id: source.patient, name: this.patientName };
     entitle(person);
     if (source.loading || !source.scope || source.access !== "open" || person.name === this.#attendedName) return;
     this.#attendedName = person.name;
@@ -62,16 +121,51 @@ class ClinicianPage extends Part {
     void this.querySelector<Part>("cs-chart-view")?.updateComplete.then(() => this.#identify());
   }
 
+  #actions(): ChartAction[] {
+    const { rolePurpose, scope, access, records } = this.source;
+    const note: ChartAction = {
+      id: "note", label: t("chart.note"), isHidden: !(scope && access === "open") && records.length === 0,
+      panel: () => html`<cs-note .session=${this.shift.session} .shift=${this.shift} .path=${[this.patient, this.source.purpose]} .chart=${this}></cs-note>`,
+    };
+    // A role that shows only part of the chart cannot write a note, declare an emergency or use a wider consent.
+    return [...(rolePurpose ? [] : [note]), ...this.#extensions.flatMap((extension) => extension.actions?.() ?? [])];
+  }
+
+  #buttons(actions: ChartAction[]): TemplateResult {
+    return html`${repeat(actions.filter((action) => !action.isHidden), ({ id }) => id, ({ id, label }) => html`
+      <button class="quiet" id="action-${id}" aria-expanded=${this.#panels.has(id)} @click=${() => this.openPanel(id)}>${label}</button>`)}
+      ${this.source.rolePurpose ? nothing : html`<a class="button quiet" href="#/glass/${this.patient}">${t("chart.glass")}</a>`}`;
+  }
+
+  #notices(): TemplateResult {
+    const { source } = this;
+    return html`<cs-chart-death-notice .session=${this.shift.session} .patient=${source.patient}></cs-chart-death-notice>
+      ${source.rolePurpose ? nothing : html`<cs-chart-asking class=${source.access} .source=${source}></cs-chart-asking>`}
+      ${this.#extensions.map((extension) => extension.notice?.())}
+      ${this.#extensionError ? html`<p class="chart-notice">${t("chart.actionsFailed")}
+        <button class="link" @click=${() => this.#extend()}>${t("chart.actionsRetry")}</button></p>` : nothing}
+      <div role="status">${this.#confirmation ? html`<p class="success-banner chart-confirmation" tabindex="-1">${this.#confirmation}</p>` : nothing}</div>`;
+  }
+
+  /** Renders the open panels. They are keyed and keep their order, so a video call continues while another panel opens. */
+  #sidePanels(actions: ChartAction[]): TemplateResult | undefined {
+    const openActions = [...this.#panels.keys()].flatMap((id) => actions.find((action) => action.id === id) ?? []);
+    if (!openActions.length) return undefined;
+    return html`${repeat(openActions, ({ id }) => id, ({ id, label, panel }) => html`<section class="side-panel" aria-labelledby="panel-${id}">
+      <header><h2 id="panel-${id}" tabindex="-1">${label}</h2>
+        <button class="quiet" aria-describedby="panel-${id}" @click=${() => this.closePanel(id)}>${t("chart.closePanel")}</button></header>
+      ${panel(this.#panels.get(id) ?? {})}</section>`)}`;
+  }
+
   override render(): TemplateResult | typeof nothing {
     const source = this.#source;
     if (!source) return nothing;
-    const notePath = [source.patient, ...this.path.slice(1)].join("/");
-    // A role that shows only part of the chart cannot write a note, declare an emergency or use a wider consent.
-    const actions = source.rolePurpose ? nothing : html`${(source.scope && source.access === "open") || source.records.length > 0 ? html`<a class="button quiet" href="#/note/${notePath}">${t("chart.note")}</a>` : nothing}
-      <a class="button quiet" href="#/glass/${source.patient}">${t("chart.glass")}</a>`;
-    const request = html`<cs-chart-death-notice .session=${this.shift.session} .patient=${source.patient}></cs-chart-death-notice>
-      ${source.rolePurpose ? nothing : html`<cs-chart-asking class=${source.access} .source=${source}></cs-chart-asking>`}`;
-    return html`<cs-chart-view .source=${source} .known=${this.#listed(source.patient)} .additions=${{ actions, notice: request }}
+    const actions = this.#actions();
+    const additions = {
+      actions: this.#buttons(actions), warning: html`<cs-emergency-banner .source=${source}></cs-emergency-banner>`,
+      notice: this.#notices(), side: this.#sidePanels(actions), itemActions: this.#itemActions,
+    };
+    return html`<cs-chart-view .source=${source} .known=${this.#listed(source.patient)} .additions=${additions}
       @described=${this.#described}></cs-chart-view>`;
   }
 }

@@ -30,6 +30,8 @@ export interface ChartContext {
   /** True if the reader has hidden sensitive records, so that no list can claim to be complete. */
   hidesSensitive: boolean;
   sourceName(id: string): string;
+  /** Renders the buttons that applications add to a line of a reconciled list. */
+  itemActions?: (item: PortalItem) => unknown;
 }
 
 const audienceOf = ({ reader }: ChartSource): Audience => (["patient", "representative", "relative"].includes(reader) ? "patient" : "clinician");

@@ -7,7 +7,7 @@ import "../records/chart-status.ts";
 import { SourceElement } from "../records/source-element.ts";
 import type { ChartSource } from "../records/source.ts";
 import { alertBar, identityBar, identityOf, type Identity } from "./banner.ts";
-import { contextOf, isSensitive, type ChartContext, type PortalRecord } from "./context.ts";
+import { contextOf, isSensitive, type ChartContext, type PortalItem, type PortalRecord } from "./context.ts";
 import { label, searchResults, section, summary, timeline, type Tab } from "./sections.ts";
 import { loadNames } from "./source-names.ts";
 
@@ -24,6 +24,12 @@ const hidingSensitive = new WeakSet<ChartSource>();
 export interface Additions {
   /** Links next to the patient's name. */
   actions?: unknown;
+  /** A message that stays on the screen with the patient's name. */
+  warning?: unknown;
+  /** Panels beside the records. */
+  side?: unknown;
+  /** Buttons on a line of a reconciled list. The lines render again if this is another function. */
+  itemActions?: (item: PortalItem) => unknown;
   /** Messages below the banner. */
   notice?: unknown;
   /** Content above the summary. */
@@ -61,11 +67,11 @@ export class ChartView extends SourceElement {
   override willUpdate(): void {
     const { source, extraRecords } = this;
     const hidesSensitive = hidingSensitive.has(source);
-    const inputs = [source, source.records, extraRecords, hidesSensitive, language()];
+    const inputs = [source, source.records, extraRecords, hidesSensitive, language(), this.additions.itemActions];
     if (inputs.every((input, index) => input === this.#inputs[index])) return;
     this.#inputs = inputs;
     const records = [...source.records, ...extraRecords];
-    this.#context = contextOf(source, records, hidesSensitive);
+    this.#context = { ...contextOf(source, records, hidesSensitive), itemActions: this.additions.itemActions };
     void this.#showNames(records);
     this.dispatchEvent(new CustomEvent("described", { detail: this.#context.chart }));
   }
@@ -80,16 +86,19 @@ export class ChartView extends SourceElement {
     const context = this.#context;
     const identity = identityOf(context.chart.banner, this.known);
     const isPatient = context.audience === "patient";
+    const { actions, warning, notice, side } = this.additions;
     const isSelected = this.hasTabs && !this.query.trim();
     return html`<div class="chart ${context.audience}">
-      ${isPatient && !identity.name && !identity.born ? nothing : identityBar(isPatient ? { ...identity, identifiers: [] } : identity, this.additions.actions)}
+      ${isPatient && !identity.name && !identity.born ? nothing : identityBar(isPatient ? { ...identity, identifiers: [] } : identity, actions, warning)}
       ${isPatient && this.tab !== "summary" ? nothing : alertBar(context)}
-      <cs-chart-status .source=${this.source}></cs-chart-status>${this.additions.notice}
+      <cs-chart-status .source=${this.source}></cs-chart-status>${notice}
+      <div class="chart-body ${side ? "has-panels" : ""}">${side ? html`<div class="side-panels">${side}</div>` : nothing}<div class="chart-records">
       <div class="toolbar">${this.hasTabs ? this.#tabs(context) : nothing}
         <input type="search" autocomplete="off" dir="auto" aria-label=${label(context, "search")} placeholder=${label(context, "search")}
           .value=${this.query} @input=${(event: Event) => (this.query = (event.target as HTMLInputElement).value)}>
         ${isPatient ? this.#sensitiveSwitch() : nothing}</div>
       <div id="chart-panel" role=${this.hasTabs ? "tabpanel" : nothing} aria-labelledby=${isSelected ? `tab-${this.tab}` : nothing}>${this.#panel(context)}</div>
+      </div></div>
     </div>`;
   }
 

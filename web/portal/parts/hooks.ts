@@ -6,7 +6,6 @@ import applications from "consilium:applications";
 import type { Session } from "../../client/session.js";
 import { running } from "../areas.js";
 import type { Home } from "../home.js";
-import type { Shift } from "../shift/shift.js";
 
 /** An ISO 3166 country, and the code of its state or province. Either may be empty. */
 export interface Region {
@@ -60,10 +59,6 @@ export interface Hooks {
   scheduling: {
     /** Returns an institution's bookable slots for each of the regions, in time order. */
     freeSlots(session: Session, institution: string, days: number, regions: Region[]): Promise<FreeSlot[][]>;
-  };
-  encounters: {
-    /** Returns the FHIR Reference of the Encounter to which a new note or order belongs, or null if the patient is not checked in. */
-    openEncounter(shift: Shift, patient: string): Promise<Record<string, unknown> | null>;
   };
   benefits: {
     /** Loads a plan by the digest of any version. Returns null if the document is not a readable plan. */

@@ -6,6 +6,7 @@
 
 import { html, nothing } from "lit";
 import { Staffroom } from "../../client/staffroom.js";
+import { requestPanel } from "../chart/open-chart.ts";
 import { t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import { short } from "../parts/names.js";
@@ -21,7 +22,7 @@ class Waiting extends Part {
     this.shift = null;
     /** Patients who are handed over. */
     this.count = 0;
-    /** Patients with a note that is not finished. @type {{id: string, name: string}[]} */
+    /** Patients with a note that is not finished. @type {{id: string, name: string, purpose: string}[]} */
     this.notes = [];
   }
 
@@ -32,14 +33,16 @@ class Waiting extends Part {
     const fresh = handovers.filter((one) => one.taker === this.shift.practitioner && !one.confirmed_ms);
     this.count = fresh.reduce((sum, one) => sum + one.lines.length, 0);
     const names = new Map(attended.map((one) => /** @type {[string, string]} */ ([one.id, one.name])));
-    this.notes = unfinished.filter((one) => PATIENT.test(one)).map((id) => ({ id, name: names.get(id) || short(id) }));
+    this.notes = unfinished.filter((one) => PATIENT.test(one)).map((id) => ({ id, name: names.get(id) || short(id),
+      purpose: attended.find((patient) => patient.id === id)?.purpose ?? "" }));
     await this.updateComplete;
     this.dispatchEvent(new Event("settled"));
   }
 
   render() {
     return html`${this.count ? html`<p class="told"><a href="#/handover">${t("handover.waits", { count: this.count })}</a></p>` : nothing}
-      ${this.notes.map(({ id, name }) => html`<p class="told"><a href="#/note/${id}">${t("note.waits", { name })}</a></p>`)}`;
+      ${this.notes.map(({ id, name, purpose }) => html`<p class="told"><a href="#/chart/${[id, purpose].filter(Boolean).join("/")}"
+        @click=${() => requestPanel(this.shift, id, "note")}>${t("note.waits", { name })}</a></p>`)}`;
   }
 }
 customElements.define("cs-handover-waiting", Waiting);

@@ -1,5 +1,5 @@
 // A note (`#/note/PATIENT`): into the chart of the patient whose name stands above it, and into no other, whatever other
-// windows do. The patient is the address's, and a page is made anew for another address.
+// windows do. The patient is the address's, and a page is made anew for another address. The chart shows the same element in a panel.
 
 import { html, nothing } from "lit";
 import { documentOf, record } from "../../client/notes.js";
@@ -19,10 +19,12 @@ import { banner, entitle, patientOf } from "./patient.js";
 const OVER = new Set([...LOGGED_OUT, "identity.session_over"]);
 
 class Note extends Page {
-  static properties = { text: { state: true }, keeping: { state: true }, busy: { state: true }, problem: { state: true }, recordedMs: { state: true } };
+  static properties = { chart: { attribute: false }, text: { state: true }, keeping: { state: true }, busy: { state: true }, problem: { state: true }, recordedMs: { state: true } };
 
   constructor() {
     super();
+    /** The chart in whose panel the note is written, or null on the note's own page. @type {import("../chart/extensions.ts").ChartPage | null} */
+    this.chart = null;
     this.text = "";
     this.keeping = "";
     this.busy = false;
@@ -93,7 +95,7 @@ class Note extends Page {
       if (this.keeper.refusal || (await this.keeper.isBehind())) return; // the page says why
       require(this.keeper.kept?.text === this.text, "rpc.unreachable", this.shift.fhir.base); // what is recorded is what stands here
       // Who heard no answer records again: the same note is there once.
-      const note = documentOf(this.whose.id, this.shift, this.keeper.kept);
+      const note = documentOf(this.whose.id, this.shift, this.keeper.kept, this.chart?.encounter);
       this.isShown = await record(this.shift.fhir, note, this.whose.purpose);
       this.identifier = note.identifier[0].value;
       await this.source.refresh();
@@ -108,16 +110,17 @@ class Note extends Page {
 
   view() {
     const { id, name, purpose } = this.whose;
+    const heading = this.chart ? nothing : banner(this.whose);
     if (this.recordedMs) {
-      return html`${banner(this.whose)}<p class="told" role="status">${t("note.recorded", { name: name || short(id), when: moment(this.recordedMs) })}
+      return html`${heading}<p class="told" role="status">${t("note.recorded", { name: name || short(id), when: moment(this.recordedMs) })}
           ${this.isShown ? nothing : t("note.later")}</p>
         ${this.#release()}
-        <div class="buttons"><a class="button" href="#/chart/${[id, purpose].filter(Boolean).join("/")}">${t("note.chart")}</a>
+        <div class="buttons">${this.chart ? nothing : html`<a class="button" href="#/chart/${[id, purpose].filter(Boolean).join("/")}">${t("note.chart")}</a>`}
           <a class="button second" href="#/handover/${id}">${t("note.handover")}</a></div>`;
     }
     const { refusal } = this.keeper;
     const isElsewhere = this.#isElsewhere;
-    return html`${banner(this.whose)}
+    return html`${heading}
       <form class="note" @submit=${(event) => this.#record(event)}>
         <p class="chart-notice">${t("note.restricted")} ${this.source.hasWriteBasis ? nothing : t("note.unconfirmed")}</p>
         <label>${t("note.label", { name: name || short(id) })}
@@ -140,7 +143,7 @@ class Note extends Page {
   }
 
   updated() {
-    if (this.whose && this.isConnected) entitle(this.whose);
+    if (this.whose && this.isConnected && !this.chart) entitle(this.whose);
   }
 
   async #discard() {

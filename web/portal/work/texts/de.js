@@ -27,6 +27,13 @@ export default {
   "person.sex.other": "anderes Geschlecht",
   "chart.note": "Notiz schreiben",
   "chart.glass": "Notfall",
+  "chart.emergency": "Notfallzugriff. Er endet am {when}. Die Person wird benachrichtigt, und Ihr Zugriff wird geprüft.",
+  "chart.emergency.unknown": "Diese Akte ist für einen Notfall geöffnet.",
+  "chart.emergency.over": "Sie haben keinen Notfallzugriff auf diese Akte, oder er ist beendet.",
+  "chart.emergency.use": "Notfallzugriff nutzen",
+  "chart.closePanel": "Schließen",
+  "chart.actionsFailed": "Einige Aktionen dieser Akte konnten nicht geladen werden.",
+  "chart.actionsRetry": "Aktionen erneut laden",
 
   "note.nav": "Notiz schreiben",
   "note.title": "Eine Notiz schreiben",

@@ -27,6 +27,13 @@ export default {
   "person.sex.other": "other sex",
   "chart.note": "Write a note",
   "chart.glass": "Emergency",
+  "chart.emergency": "Emergency access. It ends on {when}. The patient is notified, and your access will be reviewed.",
+  "chart.emergency.unknown": "This chart is open for an emergency.",
+  "chart.emergency.over": "You have no emergency access to this chart, or it has ended.",
+  "chart.emergency.use": "Use the emergency access",
+  "chart.closePanel": "Close",
+  "chart.actionsFailed": "Some actions of this chart could not be loaded.",
+  "chart.actionsRetry": "Load the actions again",
 
   "note.nav": "Write a note",
   "note.title": "Write a note",

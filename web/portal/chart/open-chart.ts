@@ -1,0 +1,23 @@
+// Opens a patient's chart from another page. The panel's values stay in memory, so they never reach the browser's history.
+
+import type { PanelValues } from "./extensions.ts";
+
+const pendingPanels = new WeakMap<object, { patient: string; id: string; values: PanelValues }>();
+
+/** Makes a patient's chart start with the panel of one of its actions, such as "prescribe". Call it before following a link there. */
+export function requestPanel(shift: object, patient: string, id: string, values: PanelValues = {}): void {
+  pendingPanels.set(shift, { patient, id, values });
+}
+
+/** Opens a patient's chart together with a panel. */
+export function openChart(shift: object, patient: string, id: string, values: PanelValues = {}): void {
+  requestPanel(shift, patient, id, values);
+  location.hash = `#/chart/${patient}`;
+}
+
+/** Returns the panel that another page has requested for this patient's chart. A second call returns nothing. */
+export function takePanel(shift: object, patient: string): { id: string; values: PanelValues } | undefined {
+  const panel = pendingPanels.get(shift);
+  pendingPanels.delete(shift);
+  return panel?.patient === patient ? panel : undefined;
+}
