@@ -10,7 +10,15 @@ from consilium.appkit import errors  # noqa: F401 (declares the package's error 
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
-    from consilium.appkit import demo_actors, hooks, plugins, sensitive_terms, sensitivity, staff_actions
+    from consilium.appkit import (
+        demo_actors,
+        filing,
+        hooks,
+        plugins,
+        sensitive_terms,
+        sensitivity,
+        staff_actions,
+    )
     from consilium.appkit.active_items import Standing, standing as active_items_of
     from consilium.appkit.cli import (
         completion,
@@ -247,6 +255,7 @@ __all__ = [
     "example",
     "exclusive_lock",
     "fhir_problems",
+    "filing",
     "find_node",
     "folded",
     "folder_of",
@@ -314,6 +323,7 @@ __all__ = [
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "completion": ("names",),
     "demo_actors": ("acting_as", "patient", "practitioner", "temporary_stores", "visitor"),
+    "filing": ("STORE", "add", "file", "require_institution", "update"),
     "idempotency_table": ("declare", "files_in", "load_file"),
     "local_times": ("read", "written"),
     "naming": ("current",),

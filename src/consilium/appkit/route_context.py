@@ -152,9 +152,8 @@ class Context(JobContext, Protocol):
         """
 
     async def file(self, *resources: Mapping[str, Any]) -> list[str]:
-        """Add FHIR resources through the ingestion queue, all or none, and return their references in the charts.
+        """File FHIR resources as `filing.file` does, and return their references in the charts.
 
-        Each resource refers to its patient as `Patient/<account in hex>`, and has an `id` that is unique within the
-        application. Filing the same id again adds a version if the content differs, and otherwise changes nothing.
-        The caller is the recorder, and needs no SMART scope for the type.
+        The caller needs no SMART scope for their types. If none of them must wait for a batch, the caller is their
+        recorder on the ledger, and an invalid resource raises Refused `bundle.*`.
         """

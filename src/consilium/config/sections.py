@@ -755,6 +755,15 @@ class GatewaySection(Section, frozen=True):
     audit_log_days: Annotated[
         int, Meta(ge=1, le=36_600, description="The number of days for which the audit log keeps an event.")
     ] = 2_192
+    filing_delay_s: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=900,
+            description="The longest time for which chart entries of prescriptions, dispenses and visits wait for a "
+            "shuffled batch. A shorter time makes them easier to link to patients (docs/concepts/filing.md).",
+        ),
+    ] = 900
     hook_networks: Annotated[
         list[Host],
         Meta(

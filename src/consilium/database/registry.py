@@ -45,6 +45,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     # Applications
     "consilium.database.terminology",
     "consilium.database.filings",
+    "consilium.database.chart_entries",
     # Backups
     "consilium.database.journal",
     "consilium.database.lost_operations",

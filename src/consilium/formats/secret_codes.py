@@ -89,6 +89,22 @@ def in_text(text: str) -> list[str]:
     return sorted({match[1] for match in _CODE_IN_TEXT.finditer(text)}, key=lambda code: -code.count("-"))
 
 
+def redact(text: str, replacement: str) -> str:
+    """Replace each valid code in a text. Words could pass the check, so a code needs a digit or its hyphens."""
+    for candidate in in_text(text):
+        letters = _IGNORED.sub("", candidate).upper().translate(_LOOKALIKES)
+        is_plausible = (
+            any(map(str.isdigit, candidate)) or candidate.count("-") >= CODE_CHARS // GROUP_CHARS - 1
+        )
+        if (
+            is_plausible
+            and "U" not in letters
+            and _error_index([_LETTERS.index(char) for char in letters]) is None
+        ):
+            text = text.replace(candidate.rstrip(), replacement)
+    return text
+
+
 # --- check characters ---
 # Each character is an element of GF(32), in which addition is `^`. A code is valid if the polynomial of
 # its characters is zero at two fixed points.

@@ -40,6 +40,13 @@ OutFolder = Annotated[Path, option("--out DIR", "The folder to write the records
 Json = Annotated[bool, option("--json", "Print one JSON value on standard output.")]
 Long = Annotated[bool, option("--long", "Show full ids instead of names or prefixes.")]
 Yes = Annotated[bool, option("--yes", "Do not ask for confirmation of the identities that names resolve to.")]
+FileInChart = Annotated[
+    bool,
+    option(
+        "--file-in-chart",
+        "Also file this in the patient's chart, unless they have declined. The institution's gateway records it.",
+    ),
+]
 PassphraseFile = Annotated[
     Path | None,
     option(

@@ -48,6 +48,10 @@ class Settings(Protocol):
         """The number of days for which the audit log keeps an event."""
 
     @property
+    def filing_delay_s(self) -> int:
+        """The longest time for which a filed chart entry waits for its batch."""
+
+    @property
     def memory_bytes(self) -> int:
         """The memory limit for all cached charts."""
 

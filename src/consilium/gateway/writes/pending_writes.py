@@ -1,7 +1,7 @@
 """Add to cached patient charts the writes that the gateway has accepted but that are not in those charts yet.
 
 A writer reads and finds their own writes immediately, at any gateway and also without a quorum. Version numbers count
-everybody's accepted writes.
+everybody's accepted writes. All of the institution's staff see the entries that its applications have filed.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, cast
 
+import msgspec
+
 from consilium.gateway.charts.assembly import ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.charts.scoped_views import scoped
@@ -19,6 +21,8 @@ from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes, is_foreign
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.token_limits import covered_patients, covers_patient, require_patient
+from consilium.gateway.writes.filed_entries import FiledEntries
+from consilium.gateway.writes.filed_policy import FiledEntryPolicy
 from consilium.gateway.writes.store import (
     OWN_ID,
     AcceptedVersion,
@@ -70,6 +74,9 @@ class PendingWrites:
         self.charts: Final = charts
         self.institution: Final = institution
         self.clock_ms: Final = clock_ms
+        self.filed_entries: Final = FiledEntries(store, queue)
+        self.filed_policy: FiledEntryPolicy | None = None
+        """Without a policy, nobody sees a filed entry before the ledger has it."""
         self._database = store.database
         self._chain_id = chain_id
         self._gate = gate
@@ -121,6 +128,10 @@ class PendingWrites:
         missing_versions = await self._missing_versions(
             chart, [version for version in accepted_versions if version.writer == requester.session.identity]
         )
+        if self.filed_policy is not None and not requester.is_patient_app:
+            filed_versions = [version for version in accepted_versions if version.is_filed]
+            if filed_versions := await self._missing_versions(chart, filed_versions):
+                missing_versions += await self.filed_policy.readable(requester, chart, filed_versions)
         if missing_versions and self._gate is not None:
             # A chart also lacks the recorded versions that the patient has erased, or has denied their writer.
             record_ids = [version.record for version in missing_versions]
@@ -145,10 +156,18 @@ class PendingWrites:
         older_by_key = dict(chart.older)
         for version in sorted(
             missing_versions,
-            key=lambda accepted_version: (accepted_version.accepted_ms, accepted_version.number),
+            key=lambda accepted_version: (
+                0 if accepted_version.is_filed else accepted_version.accepted_ms,
+                accepted_version.number,
+            ),
         ):
-            key, entry = (version.kind, version.id), self.entry_of(version)
+            key = (version.kind, version.id)
             previous_entry = entries_by_key.pop(key, None)
+            # An application does not count the corrections that staff have made to its entry.
+            number = (
+                int(previous_entry.version) + 1 if version.is_filed and previous_entry else version.number
+            )
+            entry = self.entry_of(msgspec.structs.replace(version, number=number))
             history = [
                 *([previous_entry] if previous_entry is not None and previous_entry.record else []),
                 *older_by_key.get(key, ()),
@@ -272,6 +291,7 @@ class PendingWrites:
             version.kind,
             first_record=bytes.fromhex(version.id),
             version_number=version.number,
+            categories=frozenset(version.categories) or None,
         )
         assembled_chart = assemble_chart(self._chain_id, version.patient, self.institution, [record])
         entry = next(
@@ -289,7 +309,9 @@ class PendingWrites:
         for version in accepted_versions:
             chart_versions = chart.versions(version.kind, version.id)
             is_recorded = (
-                chart_versions
+                version.record in _by_record(chart)
+                if version.is_filed
+                else chart_versions
                 and chart_versions[0].author == self.institution
                 and int(chart_versions[0].version) >= version.number
             )
@@ -338,7 +360,10 @@ class PendingWrites:
         return batch if retried_record is None else retried_record.batch
 
     async def retry_held(self, versions: Iterable[AcceptedVersion]) -> None:
-        """Requeue any of these versions that are held for a retry, so that they are recorded before later writes."""
+        """Queue those of these versions that wait for a batch or a retry, so that they precede later writes."""
+        versions = list(versions)
+        for resource in {(version.kind, version.id) for version in versions if version.is_filed}:
+            await self.filed_entries.release_resource(*resource)
         for patient, batch_key in {(version.patient, version.batch) for version in versions}:
             accepted_batch = await self.queue.status(batch_key)
             if accepted_batch is not None and accepted_batch.status is QueuedBatchStatus.REFUSED:

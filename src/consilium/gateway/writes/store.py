@@ -4,6 +4,7 @@ institution's gateways share it.
 
 from __future__ import annotations
 
+import hashlib
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -12,9 +13,12 @@ from typing import Any, Final, NamedTuple
 import msgspec
 import sqlalchemy as sa
 
-from consilium.database import Database, DatabaseTransaction
+from consilium.database import Database, DatabaseTransaction, chart_entries
+from consilium.database.chart_entries import WAITING, WaitingEntry
+from consilium.gateway.core.requester import sender_of
 from consilium.gateway.shared import rows
 from consilium.gateway.writes.schema import NAMES, SCHEMA, VERSIONS
+from consilium.ingest.validation.sender_addresses import sender_base
 
 RETENTION_MS: Final = 5 * 60 * 1_000
 """How long an accepted version is kept. The time starts again if the version is still not on the ledger."""
@@ -30,8 +34,12 @@ _ANY_NAME_OF_FORM: Final = _ANY_NAME.where(NAMES.c.form == sa.bindparam("form"))
 _BY_NAME: Final = NAMES.select().where(NAMES.c.name.in_(_KEYS))
 _SENDERS_BY_NAME: Final = _BY_NAME.where(_IS_SENDERS)
 _SENDERS_BY_RESOURCE: Final = NAMES.select().where(NAMES.c.resource.in_(_KEYS), _IS_SENDERS)
-_VERSIONS_OF: Final = sa.select(VERSIONS.c.version).where(VERSIONS.c.resource == _OF)
-_VERSIONS_IN: Final = sa.select(VERSIONS.c.version).where(VERSIONS.c.patient == _OF)
+_VERSIONS_OF: Final = sa.union_all(
+    *(sa.select(table.c.version).where(table.c.resource == _OF) for table in (VERSIONS, WAITING))
+)
+_VERSIONS_IN: Final = sa.union_all(
+    *(sa.select(table.c.version).where(table.c.patient == _OF) for table in (VERSIONS, WAITING))
+)
 _EXPIRED: Final = (
     sa.select(VERSIONS.c.version).where(VERSIONS.c.until_ms <= sa.bindparam("of")).limit(SWEPT_AT_ONCE)
 )
@@ -70,8 +78,9 @@ class AcceptedVersion(msgspec.Struct, frozen=True):
         record: Its ledger id. For a deletion, this is the id of the deleted version.
         original: The stored bytes.
         served: The same resource with the references that the chart will have, or empty if they do not differ.
-        writer: The practitioner who wrote it.
+        writer: The practitioner who wrote it, or empty if an application filed it for the institution.
         batch: The key of its batch in the queue.
+        categories: Its sensitivity categories, if they have been determined for a reader.
     """
 
     patient: bytes
@@ -87,6 +96,36 @@ class AcceptedVersion(msgspec.Struct, frozen=True):
     batch: bytes
     accepted_ms: int
     deleted: bool = False
+    categories: tuple[int, ...] = ()
+
+    @property
+    def is_filed(self) -> bool:
+        """Whether an application filed it. The institution's staff then see it before the ledger has it."""
+        return not self.writer
+
+
+def application_client(application: str) -> str:
+    """Return the client under whose ids an application writes. The space keeps it apart from any SMART client's id."""
+    return f"application {application}"
+
+
+def filed_version(entry: WaitingEntry, accepted_ms: int | None = None) -> AcceptedVersion:
+    """Return an entry that an application has filed as an accepted version."""
+    name, sender = entry.name, sender_of(application_client(entry.name.application))
+    return AcceptedVersion(
+        patient=name.patient,
+        kind=name.resource_type,
+        id=entry.first_record.hex(),
+        number=entry.number,
+        record=entry.record,
+        original=entry.content,
+        served=b"",
+        address=f"{sender_base(sender)}/{name.resource_type}/{name.id}",
+        writer=b"",
+        sender=sender,
+        batch=hashlib.sha256(b"filed" + entry.record).digest(),
+        accepted_ms=entry.filed_ms if accepted_ms is None else accepted_ms,
+    )
 
 
 class Move(NamedTuple):
@@ -116,6 +155,7 @@ class WriteStore:
 
     def __init__(self, database: Database) -> None:
         database.prepare(SCHEMA)
+        database.prepare(chart_entries.SCHEMA)
         self.database: Final = database
         self._cache: OrderedDict[bytes, AcceptedVersion] = OrderedDict()
         """Decrypted versions. A row's key depends on its batch, so its value never changes."""
@@ -272,6 +312,8 @@ class WriteStore:
 
     def erase_versions(self, patient: bytes, is_erased: Callable[[bytes], bool]) -> None:
         """Delete the copies of a patient's erased records. `is_erased` takes a record's id."""
+        with self.database.write() as transaction:
+            chart_entries.erase_copies(transaction, patient, is_erased)
         erased_versions = [version for version in self.versions_in(patient) if is_erased(version.record)]
         for start in range(0, len(erased_versions), SWEPT_AT_ONCE):
             self.sweep(erased_versions[start : start + SWEPT_AT_ONCE], (), 0)
@@ -287,6 +329,12 @@ class WriteStore:
                     versions_by_key[row.version] = self._add_to_cache(
                         row.version, transaction.unpack(row.value, AcceptedVersion)
                     )
+                if waiting_keys := [key for key in key_batch if versions_by_key[key] is None]:
+                    for row in transaction.execute(
+                        WAITING.select().where(WAITING.c.version.in_(waiting_keys))
+                    ).all():
+                        entry = transaction.unpack(row.value, WaitingEntry)
+                        versions_by_key[row.version] = None if entry.problem else filed_version(entry)
         return sorted(
             filter(None, versions_by_key.values()),
             key=lambda version: (-version.number, -version.accepted_ms),
@@ -327,7 +375,7 @@ class WriteStore:
         return self.database.lookup("writes.sender", sender)
 
     def _resource(self, resource_type: str, resource_id: str) -> bytes:
-        return self.database.lookup("writes.resource", resource_type, resource_id)
+        return chart_entries.resource_key(self.database, resource_type, resource_id)
 
     def _version(self, version: AcceptedVersion) -> bytes:
         return self.database.lookup("writes.version", version.kind, version.id, version.number, version.batch)

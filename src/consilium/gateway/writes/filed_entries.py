@@ -1,0 +1,131 @@
+"""Pass the entries that applications have filed (`appkit.filing`) to the ingestion queue.
+
+An entry that followed its prescription or visit at once would link that anonymous transaction to the patient. Such
+entries therefore leave together at fixed times, in random order, and the institution signs them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from typing import Final
+
+import sqlalchemy as sa
+import structlog
+
+from consilium.database import chart_entries, errors as database_errors
+from consilium.database.chart_entries import WAITING, WaitingEntry
+from consilium.gateway.writes.store import WriteEffects, WriteStore, application_client, filed_version
+from consilium.ingest.queue.api import Change, IngestionBatch, IngestionQueue, QueuedBatchStatus
+from consilium.ingest.queue.contents import Item, Share
+from consilium.ingest.queue.held_parts import HeldParts
+from consilium.ingest.review.store import ReviewQueue
+from consilium.ingest.validation.conditions import Condition
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.transient_errors import is_transient_error
+
+POLL_INTERVAL_S: Final = 1.0
+PATIENTS_AT_ONCE_MAX: Final = 64
+WAITING_SHARE: Final = 14 / 15
+"""The part of the permitted delay that lies between two batches. The rest is left for recording the batch."""
+
+_RETRIED_CODES: Final = frozenset({"receiving.full", *database_errors.CODES})
+_log: Final = structlog.get_logger("gateway")
+
+
+def batch_start_ms(now_ms: int, delay_s: float) -> int:
+    """Return the time of the latest batch. It depends only on the clock, so it reveals nothing about any entry."""
+    interval_ms = int(delay_s * WAITING_SHARE * 1_000)
+    return now_ms - now_ms % interval_ms if interval_ms else now_ms
+
+
+class FiledEntries:
+    """Releases waiting entries. Several gateways may do so at once, because a repeated release has no effect."""
+
+    def __init__(self, store: WriteStore, queue: IngestionQueue) -> None:
+        self._store = store
+        self._database = store.database
+        self._queue = queue
+
+    async def release_due(self, delay_s: float) -> None:
+        """Release the entries that need no batch, and those that were filed before the latest batch's time.
+
+        Raises Refused after a transient error. The remaining entries then keep waiting.
+        """
+        is_due = ~WAITING.c.is_batched | (WAITING.c.filed_ms <= batch_start_ms(wall_ms(), delay_s))
+        owners = await self._database.query(self._owners, is_due)
+        secrets.SystemRandom().shuffle(owners)
+        for start in range(0, len(owners), PATIENTS_AT_ONCE_MAX):
+            releases = [
+                self._release(is_due, WAITING.c.patient == owner)
+                for owner in owners[start : start + PATIENTS_AT_ONCE_MAX]
+            ]
+            for outcome in await asyncio.gather(*releases, return_exceptions=True):
+                if outcome is not None:
+                    raise outcome
+
+    async def release_resource(self, resource_type: str, chart_id: str) -> None:
+        """Release a resource's versions ahead of their batch, so that they precede a correction."""
+        await self._release(
+            WAITING.c.resource == chart_entries.resource_key(self._database, resource_type, chart_id)
+        )
+
+    def _owners(self, condition: sa.ColumnElement[bool]) -> list[bytes]:
+        with self._database.read() as transaction:
+            return list(
+                transaction.execute(sa.select(WAITING.c.patient).where(condition).distinct()).scalars()
+            )
+
+    def _entries(self, *conditions: sa.ColumnElement[bool]) -> list[WaitingEntry]:
+        with self._database.read() as transaction:
+            return chart_entries.waiting(transaction, *conditions)
+
+    async def _release(self, *conditions: sa.ColumnElement[bool]) -> None:
+        for entry in await self._database.query_grouped(self._entries, *conditions):
+            version = filed_version(entry)
+            change = Change(
+                version.address,
+                entry.content,
+                record=entry.record,
+                condition=Condition(is_update=True, record=await self._predecessor(entry)),
+                patient=f"Patient/{version.patient.hex()}",
+            )
+            try:
+                await self._queue.take(IngestionBatch(version.batch, _source(entry), (change,)))
+            except Refused as refusal:
+                if is_transient_error(refusal) or refusal.code in _RETRIED_CODES:
+                    raise
+                await asyncio.to_thread(self._hold, entry, change, refusal)
+            else:
+                await self._database.write_grouped(self._finish, entry)
+
+    async def _predecessor(self, entry: WaitingEntry) -> bytes:
+        """Return the record that an entry replaces, or nothing if that version was never recorded."""
+        previous = await self._queue.find(entry.previous_record) if entry.previous_record else None
+        return (
+            b""
+            if previous is None or previous.batch.status is QueuedBatchStatus.REFUSED
+            else entry.previous_record
+        )
+
+    def _finish(self, entry: WaitingEntry) -> None:
+        """Move an entry to the accepted writes, which staff see until their cached charts have the record."""
+        with self._database.write() as transaction:
+            if chart_entries.remove(transaction, entry):
+                self._store.save([WriteEffects([filed_version(entry, wall_ms())])])
+
+    def _hold(self, entry: WaitingEntry, change: Change, refusal: Refused) -> None:
+        """Move an entry that cannot be recorded to the review queue."""
+        name, held_parts = entry.name, HeldParts(ReviewQueue(self._database))
+        item = Item(
+            entry.record, name.resource_type, entry.content, change.reference, name.id, change.condition
+        )
+        with self._database.write() as transaction:
+            if chart_entries.remove(transaction, entry) and refusal.code != "erasure.erased":
+                held_parts.hold(name.patient, Share(_source(entry), b"", None, [item]), refusal)
+                _log.error("receiving.refused", code=refusal.code, source=_source(entry))
+
+
+def _source(entry: WaitingEntry) -> str:
+    return application_client(entry.name.application)

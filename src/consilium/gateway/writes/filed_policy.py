@@ -1,0 +1,68 @@
+"""Decide which filed entries a member of staff may see before the ledger has them.
+
+Such an entry has no compartment yet, so the gateway classifies it as the import will, and applies the patient's denials
+and the reader's roles to its categories.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import Final
+
+import msgspec
+
+from consilium.contracts.kernel.classes import GENERAL
+from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.writes.store import AcceptedVersion
+from consilium.ingest.intake_classifier import ImportClassifier
+from consilium.ingest.queue.patients import document, minimal_patient
+from consilium.ingest.validation.bundle import Entry
+from consilium.ingest.validation.sender_addresses import sender_base
+
+DeniedCategories = Callable[[FhirRequester, Collection[bytes]], Awaitable[dict[bytes, frozenset[int]]]]
+"""Returns the categories that each patient has denied to a requester."""
+
+
+class FiledEntryPolicy:
+    """Applies the access policy to filed entries."""
+
+    def __init__(self, classifier: ImportClassifier, denied_categories: DeniedCategories) -> None:
+        self._classifier: Final = classifier
+        self._denied_categories: Final = denied_categories
+
+    async def readable(
+        self, requester: FhirRequester, chart: OpenChart, versions: Sequence[AcceptedVersion]
+    ) -> list[AcceptedVersion]:
+        """Return the versions that the patient has not denied, with the categories that the reader's roles need.
+
+        Raises:
+            Refused: `gateway.unreachable` or `rpc.*`.
+        """
+        denied = (await self._denied_categories(requester, [chart.patient])).get(chart.patient, frozenset())
+        if GENERAL in denied:
+            return []
+        if not denied and requester.access.is_unlimited:
+            return list(versions)
+        entries = [
+            Entry(
+                index,
+                f"{sender_base(version.sender)}/{version.kind}/{version.id}",
+                version.kind,
+                version.id,
+                (0, len(version.original)),
+                version.original,
+            )
+            for index, version in enumerate(versions)
+        ]
+        person = chart.find("Patient", chart.patient.hex())
+        prepared = await self._classifier.prepare(
+            document(minimal_patient(chart.patient).person, entries).bundle,
+            chart.patient,
+            str(person.resource.get("birthDate", "")) if person else "",
+        )
+        return [
+            msgspec.structs.replace(version, categories=classification.classes)
+            for version, classification in zip(versions, prepared.classified, strict=True)
+            if denied.isdisjoint(classification.classes)
+        ]
