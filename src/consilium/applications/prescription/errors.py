@@ -138,6 +138,11 @@ TOO_MANY_REFILLS: Final = Refusal(
     "The prescription has more refills than the country's rules allow.",
     "Reduce the refills to the number that the message gives.",
 )
+TOO_MANY_ORDERS: Final = Refusal(
+    "prescription.too_many_orders",
+    "This pharmacy has too many orders of this patient that it has not accepted.",
+    "Contact the pharmacy, or show the prescription's code there.",
+)
 TOO_MANY_DRAFTS: Final = Refusal(
     "prescription.too_many_drafts",
     "Too many drafts are waiting for this prescriber's signature.",
@@ -175,6 +180,7 @@ REFUSALS: Final = declared(
     TEXT_DIFFERS,
     TOO_LONG,
     TOO_MANY_DRAFTS,
+    TOO_MANY_ORDERS,
     TOO_MANY_REFILLS,
     UNKNOWN_DRAFT,
 )

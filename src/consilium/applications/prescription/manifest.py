@@ -17,6 +17,7 @@ APPLICATION = Application(
     unlinked="Prescriptions for which the prescriber gave neither an account nor a chart, prescriptions that an "
     "earlier release only checked against a chart, and the files in a `--slips` folder.",
     staff_actions="routes.staff",
+    patient_calls="workflows.calls",
     routes="routes",
     converter="formats.converter",
     portal="portal",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from consilium.appkit import PrivacyHooks
+from consilium.applications.prescription.database import deliveries
 from consilium.applications.prescription.database.schema import DRAFTS
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.model.draft import Draft
@@ -13,7 +14,7 @@ from consilium.database import DatabaseTransaction
 
 
 def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
-    """Yield the last known state of each prescription and draft, without the code that opens it."""
+    """Yield the last known state of each prescription, draft and order, without the code that opens it."""
     slips = SlipTables(transaction).of_patient(patient)
     yield from (
         ("prescriptions", stored_slip.seen) for _, stored_slip in slips if stored_slip.seen is not None
@@ -22,6 +23,17 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
         draft = transaction.unpack(row.draft, Draft)
         order_document = draft.text.prescription.bundle.decode(errors="replace")
         yield "drafts", {"state": draft.state, "prescriber": draft.text.doctor.hex(), "order": order_document}
+    for order in deliveries.orders_of(transaction, patient):
+        yield (
+            "orders",
+            {
+                "state": order.state,
+                "reason": order.reason,
+                "sender": order.sender,
+                "sent_ms": order.sent_ms,
+                "allergies": order.allergies,
+            },
+        )
 
 
 def account(transaction: DatabaseTransaction, patient: bytes) -> Iterator[Disclosure]:

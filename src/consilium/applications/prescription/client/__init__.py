@@ -27,6 +27,11 @@ import msgspec
 
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.client import dispense_checks, order_marks
+from consilium.applications.prescription.client.delivery import (
+    inbox as inbox,
+    send as send,
+    withdraw as withdraw,
+)
 from consilium.applications.prescription.client.order_marks import Review as Review
 from consilium.applications.prescription.client.queries import (
     SlipStatus as SlipStatus,

@@ -1,4 +1,4 @@
-"""The tables of an institution's saved slips and drafts.
+"""The tables of an institution's saved slips, drafts, deliveries and orders.
 
 A slip is encrypted under its patient's key if the institution knows the patient's account. A patient needs no account
 to get a prescription, and the institution's key encrypts those slips.
@@ -46,6 +46,21 @@ DRAFTS: Final = SCHEMA.table(
         until="the draft expires, or 30 days after its prescription does",
     ),
 )
+DELIVERIES: Final = SCHEMA.table(
+    "deliveries",
+    sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the slip's view
+    patient_column(),
+    sa.Column("until_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Column("delivery", sa.LargeBinary),  # null once the patient has removed it
+)
+ORDERS: Final = SCHEMA.table(
+    "orders",
+    sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the slip's view
+    patient_column(),
+    sa.Column("state", sa.Text, nullable=False, index=True),
+    sa.Column("sent_ms", sa.BigInteger, nullable=False),
+    sa.Column("details", sa.LargeBinary, nullable=False),
+)
 
 
 @SCHEMA.migration
@@ -66,3 +81,9 @@ def _link_slips_to_the_patients_of_their_drafts(
             draft = transaction.unpack(row.draft, Draft)
             if draft.patient is not None:
                 SlipTables(transaction).link(slips.read(draft.code), draft.patient)
+
+
+@SCHEMA.migration
+def _add_deliveries_and_orders(operations: Operations, transaction: DatabaseTransaction) -> None:
+    for table in (DELIVERIES, ORDERS):
+        table.create(transaction.connection, checkfirst=True)

@@ -23,32 +23,41 @@ from consilium.ledger.api import Refused
 
 
 class Person(NamedTuple):
-    """A patient's name and date of birth. Each is empty if the document does not state it."""
+    """A person's name and date of birth. Each is empty if the document does not state it."""
 
     name: str = ""
     born: str = ""
 
 
-def person_in(raw: bytes, resource_type: str) -> Person:
-    """Return the subject of the first resource of a type in a FHIR document."""
+def person_in(raw: bytes, resource_type: str, element: str = "subject") -> Person:
+    """Return the person to whom an element of the first resource of a type in a FHIR document refers."""
     with suppress(Refused):
         document = document_of(raw)
         for resource in document.of(resource_type):
-            subject = resource.value.get("subject")
-            patient_resource = document.follow(subject, resource)
-            patient = {} if patient_resource is None else patient_resource.value
+            references = resource.value.get(element)
+            person_resource = document.follow(references, resource)
+            person = {} if person_resource is None else person_resource.value
             names = sorted(
-                values.parts(patient.get("name")),
+                values.parts(person.get("name")),
                 key=lambda human_name: human_name.get("use") in ("old", "maiden"),
             )
             labels = [
                 *map(_format_human_name, names),
-                *(reference.get("display") or "" for reference in values.parts(subject)),
+                *(reference.get("display") or "" for reference in values.parts(references)),
             ]
-            return Person(
-                in_a_line(next(filter(None, labels), "")), in_a_line(patient.get("birthDate") or "")
-            )
+            if not names and "practitioner" in person and person_resource is not None:  # a PractitionerRole
+                practitioner = document.follow(person["practitioner"], person_resource)
+                labels += map(
+                    _format_human_name, values.parts(practitioner and practitioner.value.get("name"))
+                )
+                labels += (part.get("display") or "" for part in values.parts(person["practitioner"]))
+            return Person(in_a_line(next(filter(None, labels), "")), in_a_line(person.get("birthDate") or ""))
     return Person()
+
+
+def prescriber_of(prescription: Prescription) -> str:
+    """Return the prescriber's name from their document, or an empty string."""
+    return person_in(prescription.bundle, "MedicationRequest", "requester").name[:WORD_CHARS_MAX]
 
 
 def patient_of(prescription: Prescription) -> str:

@@ -7,7 +7,7 @@ from typing import Final
 
 from consilium.appkit import FhirOperation, Job, Role, Route, Routes
 from consilium.applications.prescription import contract, errors
-from consilium.applications.prescription.routes import pharmacy, prescriber
+from consilium.applications.prescription.routes import pharmacy, prescriber, staff, worklist
 from consilium.applications.prescription.routes.shared import Handler, collecting_notes
 
 SWEEP_INTERVAL_S: Final = 600.0
@@ -43,7 +43,10 @@ ROUTES: Final = Routes(
         **{refusal.code: 409 for refusal in _CONFLICTS},
         errors.NOT_SIGNED.code: 422,
     },
-    jobs=(Job("sweep", SWEEP_INTERVAL_S, prescriber.sweep),),
+    jobs=(
+        Job("sweep", SWEEP_INTERVAL_S, prescriber.sweep),
+        Job("orders", SWEEP_INTERVAL_S, worklist.maintain),
+    ),
     routes=(
         _operation("MedicationRequest/$draft", prescriber.create, "prescribe", "Draft a prescription."),
         _operation("Task/{id}/$sign", prescriber.sign, "prescribe", "Issue a draft with its signature."),
@@ -55,10 +58,29 @@ ROUTES: Final = Routes(
         ),
         _read_operation("Task/$fetch", pharmacy.fetch, "dispense", "Read a prescription by its token."),
         _operation("Task/$accept", pharmacy.accept, "dispense", "Reserve a prescription."),
+        _operation("Task/$ready", pharmacy.ready, "dispense", "Tell the patient that the medicine is ready."),
         _operation("Task/$release", pharmacy.release, "dispense", "Give up a reservation."),
         _operation("MedicationDispense/$dispense", pharmacy.dispense, "dispense", "Dispense a prescription."),
         _operation(
             "MedicationRequest/$cancel", pharmacy.cancel, ("prescribe", "dispense"), "Cancel by token."
+        ),
+        Route(
+            "POST",
+            "worklist",
+            worklist.worklist,
+            "dispense",
+            "Reserve the patients' new orders, and list the reserved prescriptions.",
+            returns=list[staff.Waiting],
+        ),
+        Route(
+            "POST",
+            "details",
+            worklist.details,
+            "dispense",
+            "Read a prescription's patient, prescriber and shared allergies by its token.",
+            body=worklist.Token,
+            returns=staff.Shown,
+            is_read=True,
         ),
         Route(
             "GET",

@@ -8,32 +8,33 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from decimal import Decimal
 from itertools import chain, repeat
-from typing import Final
+from typing import Final, get_args
 
 from consilium.appkit import Context, Request, Response, terminology_of
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import GIVEN_ALREADY
 from consilium.applications.prescription.formats import typed_orders
+from consilium.applications.prescription.model.delivery import ReturnReason
 from consilium.applications.prescription.model.document import Dispense, Note, Text, account_of
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes import messages, prescriber
 from consilium.applications.prescription.routes.shared import (
     exclusive,
-    file_in_chart,
     find_account,
     require_may_cancel,
     require_readable,
 )
-from consilium.applications.prescription.workflows import chart_entries
 from consilium.applications.prescription.workflows.dispensing import DispenseInput, pack_sale
 from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
     portal_dispensing_point,
 )
+from consilium.applications.prescription.workflows.pharmacy_orders import PharmacyOrders
 from consilium.client import reported_deaths
 from consilium.formats import encode_document, strict
 from consilium.ledger.api import Refused
@@ -74,19 +75,27 @@ async def accept(context: Context, request: Request) -> Response:
         )
 
 
-async def release(context: Context, request: Request) -> Response:
-    """Give up a reservation."""
+async def ready(context: Context, request: Request) -> Response:
+    """Tell the patient that a reserved prescription can be collected."""
+    slip = messages.Parameters(request, _TOKEN).slip()
     dispensing_point = await portal_dispensing_point(context.desk, "dispense")
-    async with _locked_status(
-        context, dispensing_point, messages.Parameters(request, _TOKEN).slip()
-    ) as status:
-        return await _respond(
-            context,
-            dispensing_point,
-            status
-            if status.state.pharmacy is None
-            else await client.release(dispensing_point.session, status),
-        )
+    async with _locked_status(context, dispensing_point, slip) as status:
+        await PharmacyOrders.at(context.session, context.database).mark_ready(status)
+        return await _respond(context, dispensing_point, status)
+
+
+async def release(context: Context, request: Request) -> Response:
+    """Give up a reservation. The patient sees the reason."""
+    dispensing_point = await portal_dispensing_point(context.desk, "dispense")
+    parameters = messages.Parameters(request, {**_TOKEN, "reason": "valueCode"})
+    reason: ReturnReason = parameters.get("reason") or ""
+    if reason not in get_args(ReturnReason):
+        raise messages.invalid("reason", f"must be one of {', '.join(filter(None, get_args(ReturnReason)))}")
+    async with _locked_status(context, dispensing_point, parameters.slip()) as status:
+        if status.state.pharmacy is None:
+            return await _respond(context, dispensing_point, status)
+        await PharmacyOrders.at(context.session, context.database).set_return_reason(status, reason)
+        return await _respond(context, dispensing_point, await client.release(context.session, status))
 
 
 async def cancel(context: Context, request: Request) -> Response:
@@ -164,13 +173,11 @@ async def dispense(context: Context, request: Request) -> Response:
         if status is not previous_status and status.state.pharmacy == dispensing_point.session.identity:
             with suppress(Refused):  # The Task then shows that this pharmacy still holds the remainder.
                 status = await client.release(dispensing_point.session, status)
-        if parameters.get("chart") and account is not None:
-            dispense_ids = {new_dispense.id for new_dispense in dispenses}
-            await file_in_chart(
-                context,
-                chart_entries.dispenses(
-                    status, prescription_text, dispensing_point.session.identity, account, dispense_ids
-                ),
+        if parameters.get("chart"):
+            await dispensing_point.file_dispenses(
+                replace(status, text=prescription_text),
+                [new_dispense.id for new_dispense in dispenses],
+                account,
             )
         return await _respond(context, dispensing_point, status, account)
 

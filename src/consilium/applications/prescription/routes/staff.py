@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
@@ -19,6 +20,7 @@ from consilium.applications.prescription.client.submission import Keep
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
 from consilium.applications.prescription.formats import display, typed_orders
 from consilium.applications.prescription.model import permits, slip as slips
+from consilium.applications.prescription.model.delivery import ReturnReason
 from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
@@ -29,6 +31,8 @@ from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
     portal_dispensing_point,
 )
+from consilium.applications.prescription.workflows.pharmacy_orders import PharmacyOrders
+from consilium.client import reported_deaths
 from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
@@ -48,6 +52,13 @@ class Look(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     slip: Code
 
 
+class Return(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A request to release a prescription. The patient sees the `reason`."""
+
+    slip: Code
+    reason: ReturnReason = ""
+
+
 class On(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request that identifies a prescription and the version that the page showed."""
 
@@ -58,13 +69,15 @@ class On(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Filling(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request to dispense. `amount` is in the prescription's unit, or empty for all that is available now.
 
-    `packs` are the codes of scanned packs, which are sold in the same transaction.
+    `packs` are the codes of scanned packs, which are sold in the same transaction. `chart` files the dispensing in the
+    patient's chart.
     """
 
     slip: Code
     number: Annotated[int, msgspec.Meta(ge=0)]
     amount: Annotated[str, msgspec.Meta(max_length=60)] = ""
     packs: Annotated[tuple[PackCode, ...], msgspec.Meta(max_length=PACKS_MAX)] = ()
+    chart: bool = False
 
 
 class ScannedPack(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -95,6 +108,7 @@ class Shown(msgspec.Struct, frozen=True):
 
     `is_held` means that this pharmacy holds it, `is_last` that it made the last dispensing and can reverse it, and
     `is_whole` that the code can sign. `how` is the dosage as text, and `dosage` has its FHIR elements.
+    `allergies` are those that the patient sent with an order at `ordered_ms`, or None if they are unavailable.
     """
 
     slip: str
@@ -105,13 +119,21 @@ class Shown(msgspec.Struct, frozen=True):
     is_held: bool
     is_last: bool
     dosage: list[dict[str, Any]]
+    prescriber: str
+    account: str | None
+    is_ready: bool
+    ordered_ms: int | None
+    allergies: tuple[str, ...] | None
+    is_death_reported: bool
 
 
 class Waiting(msgspec.Struct, frozen=True):
-    """A prescription that this pharmacy holds, in its last known state."""
+    """A prescription that this pharmacy holds, in its last known state. `slip` is its read-only code."""
 
     slip: str
     seen: Seen
+    account: str | None
+    is_ready: bool
 
 
 async def look(desk: Desk, request: Look) -> Shown:
@@ -136,7 +158,7 @@ async def fill(desk: Desk, request: Filling) -> Shown:
         )
 
     await require_readable(desk, await _status(dispensing_point, slip))
-    await dispensing_point.act(slip.code, dispense)
+    await replace(dispensing_point, files_in_chart=request.chart).act(slip.code, dispense)
     with suppress(Refused):  # it is fully dispensed, or this pharmacy still holds it and the page shows that
         await client.release(dispensing_point.session, slip)
     return await _portal_view(desk, dispensing_point, slip)
@@ -162,13 +184,26 @@ async def reverse(desk: Desk, request: On) -> Shown:
     return await _portal_view(desk, dispensing_point, slip)
 
 
-async def release(desk: Desk, request: Look) -> Shown:
-    """Release a prescription that was ordered but not collected."""
+async def ready(desk: Desk, request: Look) -> Shown:
+    """Tell the patient that a prescription can be collected, and claim it first if necessary."""
     dispensing_point, slip = await _dispensing_point(desk), slips.read(request.slip)
-    await require_readable(desk, await _status(dispensing_point, slip))
-    await dispensing_point.act(
-        slip.code, lambda status, keep: client.release(dispensing_point.session, status)
-    )
+    status = await require_readable(desk, await _status(dispensing_point, slip))
+    if status.state.pharmacy != desk.session.identity:
+        await dispensing_point.act(
+            slip.code, lambda current, keep: client.claim(desk.session, current, keep=keep)
+        )
+        status = await _status(dispensing_point, slip)
+    await _orders(desk).mark_ready(status)
+    return await _portal_view(desk, dispensing_point, slip)
+
+
+async def release(desk: Desk, request: Return | Look) -> Shown:
+    """Return a prescription to the patient, so that any pharmacy can dispense it."""
+    dispensing_point, slip = await _dispensing_point(desk), slips.read(request.slip)
+    status = await require_readable(desk, await _status(dispensing_point, slip))
+    if isinstance(request, Return):
+        await _orders(desk).set_return_reason(status, request.reason)
+    await dispensing_point.act(slip.code, lambda current, keep: client.release(desk.session, current))
     return await _portal_view(desk, dispensing_point, slip)
 
 
@@ -183,17 +218,28 @@ async def order(desk: Desk, request: Order) -> Shown:
 
 
 async def held(desk: Desk, request: Nothing) -> list[Waiting]:
-    """List the prescriptions that this pharmacy holds, sorted by patient name."""
-    dispensing_point = await _dispensing_point(desk)
+    """Accept the patients' new orders, and list the prescriptions that this pharmacy holds, sorted by patient name."""
+    dispensing_point, pharmacy_orders = await _dispensing_point(desk), _orders(desk)
+    await pharmacy_orders.release_withdrawn()
+    await pharmacy_orders.accept_new()
     claimed_slips = await dispensing_point.slips.held_by(dispensing_point.session.identity)
     accounts = await dispensing_point.slips.accounts_of(claimed_slips)
     limited_patients = await desk.withheld_categories(set(filter(None, accounts)), None)
+    orders = await pharmacy_orders.find(*(stored_slip.slip() for stored_slip in claimed_slips))
     held_prescriptions = []
-    for stored_slip, account in zip(claimed_slips, accounts, strict=True):
+    for stored_slip, account, patient_order in zip(claimed_slips, accounts, orders, strict=True):
         if stored_slip.seen is not None and (
             account not in limited_patients or await _is_listed(desk, dispensing_point, stored_slip.slip())
         ):
-            held_prescriptions.append(Waiting(stored_slip.code, stored_slip.seen))
+            is_ready = patient_order is not None and patient_order.state == "ready"
+            held_prescriptions.append(
+                Waiting(
+                    stored_slip.slip().view.code,
+                    stored_slip.seen,
+                    account.hex() if account else None,
+                    is_ready,
+                )
+            )
             desk.log_read([account] if account else [])
     return sorted(
         held_prescriptions, key=lambda prescription: (prescription.seen.patient, prescription.seen.medicine)
@@ -205,7 +251,8 @@ ACTS: Final[Mapping[str, Act]] = {
     "fill": Act(Filling, fill, "dispense"),
     "pack": Act(ScannedPack, pack, "dispense"),
     "reverse": Act(On, reverse, "dispense"),
-    "release": Act(Look, release, "dispense"),
+    "ready": Act(Look, ready, "dispense"),
+    "release": Act(Return, release, "dispense"),
     "order": Act(Order, order, "dispense"),
     "held": Act(Nothing, held, "dispense"),
     **prescribing.ACTS,
@@ -231,9 +278,13 @@ async def _is_listed(desk: Desk, dispensing_point: DispensingPoint, slip: View) 
     return status.text is not None and await is_readable(desk, status)
 
 
+def _orders(desk: Desk) -> PharmacyOrders:
+    return PharmacyOrders.at(desk.session, _database(desk))
+
+
 def _database(context: Desk) -> Database:
     if context.database is None:
-        raise Refused("application.not_offered", "packs cannot be sold without the institution's database")
+        raise Refused("application.not_offered", "this action needs the institution's database")
     return context.database
 
 
@@ -245,8 +296,12 @@ def _require_newest(status: SlipStatus, shown_version: int) -> None:
 async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View) -> Shown:
     status = await client.show(dispensing_point.session, await client.look(dispensing_point.session, slip))
     _, summary = await dispensing_point.save(await require_readable(desk, status))
-    if status.text is not None and (account := account_of(status.text.prescription.patient)):
+    account = None if status.text is None else account_of(status.text.prescription.patient)
+    if account is not None:
         desk.log_read([account])
+    (patient_order,) = await _orders(desk).find(slip)
+    # Somebody can order another person's prescription, and their own allergies must not be taken for that person's.
+    allergies = patient_order.allergies if patient_order and patient_order.patient == account else None
     pharmacy_id, last_dispensing = dispensing_point.session.identity, status.state.last
     return Shown(
         slip=slip.code,
@@ -257,4 +312,10 @@ async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View
         is_held=status.state.pharmacy == pharmacy_id,
         is_last=last_dispensing is not None and last_dispensing.pharmacy == pharmacy_id,
         dosage=[] if status.text is None else display.dosage_of(status.text.prescription),
+        prescriber="" if status.text is None else display.prescriber_of(status.text.prescription),
+        account=account.hex() if account else None,
+        is_ready=patient_order is not None and patient_order.state == "ready",
+        ordered_ms=patient_order.sent_ms if patient_order and allergies is not None else None,
+        allergies=allergies,
+        is_death_reported=account is not None and bool(await reported_deaths(desk.session, [account])),
     )

@@ -27,10 +27,6 @@ _REQUEST_ELEMENTS: Final = (
     *("status", "statusReason", "intent", "category", "priority", "authoredOn", "reasonCode"),
     *("courseOfTherapyType", "dosageInstruction", "dispenseRequest", "substitution", "note"),
 )
-_DISPENSE_ELEMENTS: Final = (
-    *("status", "category", "type", "quantity", "daysSupply", "whenPrepared", "whenHandedOver"),
-    *("dosageInstruction", "substitution", "note"),
-)
 _REFERENCES: Final = frozenset({"authorReference", "performer", "responsibleParty"})
 
 
@@ -39,51 +35,14 @@ def request(status: SlipStatus, prescription_text: Text, patient: bytes, time_ms
     original_request = json.loads(fhir_export.write_request(status, time_ms), parse_float=Decimal)
     return {
         "resourceType": "MedicationRequest",
-        "id": _resource_id(status),
-        "identifier": [{"system": ORDER_SYSTEM, "value": _resource_id(status)}],
+        "id": resource_id(status),
+        "identifier": [{"system": ORDER_SYSTEM, "value": resource_id(status)}],
         "authoredOn": prescription_text.prescription.written.isoformat(),
-        **_copy_elements(original_request, _REQUEST_ELEMENTS),
+        **copy_elements(original_request, _REQUEST_ELEMENTS),
         "medicationCodeableConcept": _prescribed_concept(prescription_text),
         "subject": {"reference": f"Patient/{patient.hex()}"},
-        "requester": _party(prescription_text.doctor),
+        "requester": party(prescription_text.doctor),
     }
-
-
-def dispenses(
-    status: SlipStatus, prescription_text: Text, pharmacy: bytes, patient: bytes, dispense_ids: set[str]
-) -> list[dict[str, Any]]:
-    """Return a pharmacy's recorded MedicationDispenses that have these ids."""
-    chart_resources = []
-    dispensing_note = status.note
-    for entry, resources in (
-        zip(dispensing_note.entries, dispensing_note.resources, strict=False) if dispensing_note else ()
-    ):
-        for dispense, raw in zip(entry.dispenses, [*resources, *[b""] * len(entry.dispenses)], strict=False):
-            if entry.pharmacy != pharmacy or dispense.id not in dispense_ids:
-                continue
-            original_dispense = fhir_export.dispense_resource(
-                prescription_text.prescription, entry, dispense, raw
-            )
-            product = typed_orders.concept(display.dispensed_name(dispense, raw), dispense.products)
-            quantity = {
-                "value": entry.amount,
-                **({"unit": prescription_text.limits.unit} if prescription_text.limits.unit else {}),
-            }
-            chart_resources.append(
-                {
-                    "resourceType": "MedicationDispense",
-                    "id": _resource_id(status, dispense.id),
-                    **({"quantity": quantity} if len(entry.dispenses) == 1 else {}),
-                    **_copy_elements(original_dispense, _DISPENSE_ELEMENTS),
-                    "medicationCodeableConcept": product or _prescribed_concept(prescription_text),
-                    "subject": {"reference": f"Patient/{patient.hex()}"},
-                    "performer": [{"actor": _party(pharmacy)}],
-                    "authorizingPrescription": [
-                        {"identifier": {"system": ORDER_SYSTEM, "value": _resource_id(status)}}
-                    ],
-                }
-            )
-    return chart_resources
 
 
 def _prescribed_concept(prescription_text: Text) -> dict[str, Any]:
@@ -92,16 +51,18 @@ def _prescribed_concept(prescription_text: Text) -> dict[str, Any]:
     )
 
 
-def _resource_id(status: SlipStatus, dispense_id: str = "") -> str:
+def resource_id(status: SlipStatus, dispense_id: str = "") -> str:
     """Return an id that reveals nothing about the slip to those who do not have it."""
     return "rx-" + _ID.digest(status.slip.document_key, dispense_id.encode())[:16].hex()
 
 
-def _party(identity: bytes) -> dict[str, Any]:
+def party(identity: bytes) -> dict[str, Any]:
+    """Return a reference to an institution or practitioner by its id on the ledger."""
     return {"identifier": {"system": IDENTITY_SYSTEM, "value": identity.hex()}}
 
 
-def _copy_elements(resource: Mapping[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
+def copy_elements(resource: Mapping[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
+    """Copy the named elements of a resource, without their references to other resources."""
     elements = {name: resource[name] for name in names if name in resource}
     for name in elements.keys() & {"dispenseRequest", "substitution", "note"}:
         without_references = [

@@ -6,7 +6,8 @@ after a connection failure is therefore recorded only once.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from decimal import Decimal
@@ -25,19 +26,21 @@ from consilium.appkit import (
     StoreLocation,
     anybody,
     began_s,
+    filing,
     option,
     options,
 )
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus, Unfinished
+from consilium.applications.prescription.client.delivery import APPLICATION
 from consilium.applications.prescription.client.queries import cached_state, read_note
 from consilium.applications.prescription.client.submission import Interrupted, Keep, redeliver
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
-from consilium.applications.prescription.formats.slip_files import FOLDER
+from consilium.applications.prescription.formats.slip_files import FOLDER, Kept
 from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
-from consilium.applications.prescription.workflows import status_text
+from consilium.applications.prescription.workflows import delivery, dispense_entries, status_text
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client import IDENTITY_SYSTEM, Outbox, RefusedByLedger, Session, Wallet, is_erased
 from consilium.ledger.api import Refused
@@ -128,11 +131,15 @@ def prompt_for_slip(slip: SlipOption = None) -> str:
 
 @dataclass(frozen=True, slots=True)
 class DispensingPoint:
-    """A session, the saved slips and an output channel for operating on prescriptions."""
+    """A session, the saved slips and an output channel for operating on prescriptions.
+
+    With `files_in_chart`, `act` files the dispensing that it records in the patient's chart.
+    """
 
     session: Session
     slips: SlipStore
     report: Report
+    files_in_chart: bool = False
 
     @classmethod
     def at(cls, desk: Desk) -> DispensingPoint:
@@ -179,13 +186,19 @@ class DispensingPoint:
                     "The previous operation on this slip was unconfirmed but did take effect. Nothing new "
                     "was submitted."
                 )
+        if self.files_in_chart:
+            status = await self.with_text(status)
+            entries = status.note.entries[-1:] if status.note else ()
+            await self.file_dispenses(
+                status, [dispense.id for entry in entries for dispense in entry.dispenses]
+            )
         return await self.answer(status)
 
     async def issue(
         self, submit: Callable[[Keep], Awaitable[SlipStatus]], account: bytes | None = None
     ) -> SlipStatus:
-        """Issue a prescription for the patient with this account. If the outcome is unknown, save the slip and tell the
-        user how to check it.
+        """Issue a prescription for the patient with this account, and deliver it to them. If the outcome is unknown,
+        save the slip and tell the user how to check it.
         """
         try:
             status = await submit(self.slips.for_patient(account))
@@ -196,6 +209,8 @@ class DispensingPoint:
                 f"`consilium prescription show --slip {local_name}` checks and shows the slip."
             )
             raise
+        if (store := self.slips.database_store) is not None:
+            await delivery.deliver(store, self.session.identity, status)
         await self.slips.wait_until_backed_up()  # Only the slip can tell what was prescribed, and for whom.
         return status
 
@@ -229,6 +244,7 @@ class DispensingPoint:
     ) -> tuple[str, Seen]:
         """Save a slip's current state, and return its local name and its summary for lists.
 
+        This also completes an interrupted delivery, ends the patient's order, and files a reversal in the chart.
         `account` is the patient whom the caller has identified. It applies if the prescription names none.
         """
         status = await self.with_text(status)
@@ -239,8 +255,44 @@ class DispensingPoint:
         owner = self._owner(status, account)
         if owner is not None and await is_erased(self.session, owner):
             return await self.slips.discard(status.slip), summary
-        store = self.slips.for_patient(owner)
-        return await store.save_summary(status.slip, summary, save_full_slip=save_full_slip), summary
+        local_name = await self.slips.for_patient(owner).save_summary(
+            status.slip, summary, save_full_slip=save_full_slip
+        )
+        if (store := self.slips.database_store) is not None:
+            await delivery.deliver(store, self.session.identity, status)
+            await delivery.close_order(store, self.session.identity, status)
+            await self._file_reversal(status, owner)
+        return local_name, summary
+
+    async def file_dispenses(
+        self, status: SlipStatus, dispense_ids: Collection[str], account: bytes | None = None
+    ) -> None:
+        """File this pharmacy's dispenses with these ids in the chart, unless the patient has declined.
+
+        `account` is as in `save`. If the patient's account is unknown, the user is told that nothing was filed.
+        """
+        owner = self._owner(status, account)
+        if owner is None or status.text is None:
+            self.report.note("Nothing was filed in a chart, because the patient's account is unknown here.")
+            return
+        if dispense_entries.is_declined(status.text.prescription) or await is_erased(self.session, owner):
+            return
+        resources = await asyncio.to_thread(dispense_entries.dispenses, status, self.session.identity, owner)
+        if new_resources := [resource for key, resource in resources.items() if key in dispense_ids]:
+            await filing.file(self.slips.location, APPLICATION, *new_resources)
+
+    async def _file_reversal(self, status: SlipStatus, owner: bytes | None) -> None:
+        """If this pharmacy has just reversed a dispensing that it had filed, mark it as cancelled in the chart."""
+        last_entry = status.note.entries[-1] if status.note and status.note.entries else None
+        if last_entry is None or (last_entry.act, last_entry.pharmacy) != ("reverse", self.session.identity):
+            return
+        if owner := owner or (await self.slips.accounts_of([Kept(code=status.slip.code)]))[0]:
+            resources = await asyncio.to_thread(
+                dispense_entries.dispenses, status, self.session.identity, owner
+            )
+            for resource in resources.values():
+                if resource["status"] == "cancelled":
+                    await filing.update(self.slips.location, APPLICATION, resource)
 
     async def outbox_for(self, status: SlipStatus, account: bytes | None = None) -> Keep:
         """Return the store for an operation's outbox entry, so that not even that entry is saved without its patient.
@@ -333,10 +385,12 @@ class DispensingPoint:
 
 
 def dispensing_point_for(
-    session: Session, node: Node, report: Report, folder: Path | None
+    session: Session, node: Node, report: Report, folder: Path | None, *, files_in_chart: bool = False
 ) -> DispensingPoint:
     """Create a command's context, using the `--slips` folder or else the institution's database."""
-    return DispensingPoint(session, SlipStore(StoreLocation.of(session, node, FOLDER, folder)), report)
+    return DispensingPoint(
+        session, SlipStore(StoreLocation.of(session, node, FOLDER, folder)), report, files_in_chart
+    )
 
 
 async def portal_dispensing_point(desk: Desk, task: contract.Task) -> DispensingPoint:

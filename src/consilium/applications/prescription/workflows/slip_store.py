@@ -89,6 +89,7 @@ class SlipStore:
     def __init__(self, location: Database | StoreLocation) -> None:
         self._path = location.path if isinstance(location, StoreLocation) else None
         self._patient: bytes | None = None
+        self.location: Final = location
         self._storage: SlipFiles | LazyStore
         if isinstance(location, StoreLocation) and not location.is_in_node_folder:
             self._storage = SlipFiles(location.path)
@@ -241,6 +242,11 @@ class SlipStore:
     def is_in_database(self) -> bool:
         """Whether the slips are in a database, and not in a folder such as a patient's own."""
         return not isinstance(self._storage, SlipFiles)
+
+    @property
+    def database_store(self) -> LazyStore | None:
+        """The application's store in the institution's database, or None if the slips are in a folder."""
+        return self._storage if isinstance(self._storage, LazyStore) else None
 
     async def discard(self, slip: View) -> str:
         """Delete a saved slip that has neither a summary nor a pending operation, and return a local name for it."""

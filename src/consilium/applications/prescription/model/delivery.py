@@ -1,0 +1,108 @@
+"""What a patient exchanges with institutions off the ledger: delivered prescriptions, and orders to pharmacies."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from consilium.applications.prescription.model.permits import PERMIT_BYTES_MAX
+from consilium.applications.prescription.model.slip import View
+
+ALLERGIES_MAX: Final = 40
+ALLERGY_CHARS_MAX: Final = 160
+
+OrderState = Literal["sent", "accepted", "ready", "returned", "withdrawn"]
+ReturnReason = Literal["", "ask-prescriber", "not-collected", "out-of-stock", "unavailable"]
+OrderId = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
+Allergy = Annotated[str, msgspec.Meta(min_length=1, max_length=ALLERGY_CHARS_MAX)]
+
+
+class DeliveredPrescription(msgspec.Struct, frozen=True):
+    """A prescription that its issuer keeps for the patient. Anyone who has `code` can collect the medicine."""
+
+    code: str
+    medicine: str
+    issued_ms: int
+
+
+class NewOrder(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A patient's request that a pharmacy prepare a prescription.
+
+    Attributes:
+        id: 16 random bytes in hexadecimal. A repeated request with the same id has no second effect.
+        permit: The text of a permit for this pharmacy.
+        allergies: The allergies in the patient's chart, or None if the patient does not share them.
+    """
+
+    id: OrderId
+    permit: Annotated[str, msgspec.Meta(max_length=PERMIT_BYTES_MAX)]
+    allergies: Annotated[tuple[Allergy, ...], msgspec.Meta(max_length=ALLERGIES_MAX)] | None = None
+
+
+class OrderStatus(msgspec.Struct, frozen=True):
+    """An order's progress, as the patient sees it. An order disappears when the medicine has been dispensed.
+
+    Attributes:
+        prescription: The result of `reference_of` for the prescription.
+        number: How many operations the prescription had when the order reached this state. If it has more now, a `sent`
+            or `returned` order is out of date.
+    """
+
+    id: str
+    prescription: str
+    state: OrderState
+    number: int
+    reason: ReturnReason = ""
+
+
+class Inbox(msgspec.Struct, frozen=True):
+    """The prescriptions that one institution has issued to a patient, and the orders that it has as a pharmacy."""
+
+    prescriptions: list[DeliveredPrescription]
+    orders: list[OrderStatus]
+
+
+class Delivery(msgspec.Struct, frozen=True):
+    """The issuer's stored copy of a prescription. `is_confidential` means that only the patient may receive it."""
+
+    prescription: DeliveredPrescription
+    is_confidential: bool
+
+
+class PharmacyOrder(msgspec.Struct, frozen=True, kw_only=True):
+    """A pharmacy's stored order.
+
+    Attributes:
+        view: The prescription's read-only code.
+        sender: The patient, or the representative who sent the order.
+        parts_left: The ledger's remaining quantity when the pharmacy accepted the order, or None before that.
+        is_confidential: Whether only the patient and the sender may see the order.
+    """
+
+    id: str
+    view: str
+    patient: bytes
+    sender: bytes
+    sent_ms: int
+    state: OrderState
+    number: int
+    permit: str = ""
+    allergies: tuple[str, ...] | None = None
+    parts_left: int | None = None
+    is_confidential: bool = True
+    reason: ReturnReason = ""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the patient still expects the medicine from this pharmacy."""
+        return self.state in ("sent", "accepted", "ready")
+
+    def ended(self, state: Literal["returned", "withdrawn"], number: int) -> PharmacyOrder:
+        """Return the order in a final state, without the permit and the allergies."""
+        return msgspec.structs.replace(self, state=state, number=number, permit="", allergies=None)
+
+
+def reference_of(slip: View) -> str:
+    """Return an id for a prescription that neither opens it nor authorises anything."""
+    return slip.place(0).hex()
