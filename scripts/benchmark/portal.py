@@ -232,5 +232,5 @@ async def _open_chart(browser: Browser, address: str, patient_id: str) -> list[f
         await page.get_by_role("button", name="I work here").click()
         await page.get_by_label("Log in as").select_option(label=CLINICIAN)
         await page.get_by_role("button", name="Log in").click()
-        await page.get_by_role("button", name="Open the chart").wait_for()
+        await page.get_by_label("Find a patient").wait_for()
         return list(await page.evaluate(PAGE_TIMING_SCRIPT, [f"chart/{patient_id}", SUMMARY]))

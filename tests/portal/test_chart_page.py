@@ -65,13 +65,14 @@ async def test_a_clinician_finds_a_chart_requests_access_and_reads_it(
     async with endpoint_with(two_nodes, CLINIC, Wallet.create("Dr Lee", "practitioner")):
         await log_in(visitor, two_nodes, CLINIC, "Dr Lee")
         await page.get_by_role("link", name="Ben Olsen").wait_for()
-        await page.locator("input[name=typed]:focus").wait_for()
+        await page.locator("input[type=search]:focus").wait_for()
         await visitor.look("patients")
         begun = time.monotonic()
-        await page.keyboard.type("a-1001\n")
-        await page.locator("input[name=born]:focus").wait_for()
-        await page.get_by_label("Date of birth").fill("1966-02-01")
-        await page.keyboard.press("Enter")
+        await page.keyboard.type("love ada\n")
+        match = page.locator(".patient-matches").get_by_role("button", name="Ada Lovelace")
+        await match.get_by_text("born 1 February 1966 · A-1001").wait_for()
+        await visitor.look("patients-found")
+        await match.click()
         await page.get_by_text("Penicillin").first.wait_for()
         print(f"another institution's chart is open after {time.monotonic() - begun:.1f} s")
         await page.get_by_role("heading", name="Ada Lovelace").wait_for()
@@ -79,6 +80,9 @@ async def test_a_clinician_finds_a_chart_requests_access_and_reads_it(
         assert await page.title() == "A L · Consilium"
         await page.get_by_text("You may read the general records.").wait_for()
         await visitor.look("chart")
+
+        await page.evaluate("location.hash = '#/chart/b3e8d121-f742-438c-92e3-02135e4543d5'")
+        await page.get_by_role("heading", name="Patient not found").wait_for()
 
         await visitor.turn_to("patients")
         await page.get_by_role("link", name="Ben Olsen").click()

@@ -17,6 +17,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.charts import allergy, document, import_chart
+from tests.portal.picker import pick_patient
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
@@ -181,8 +182,8 @@ async def test_a_clinician_attests_a_death_and_the_patient_vetoes_it(
         )
         await log_in(visitor, cluster, 0, "Dr Rhee")
         await page.get_by_role("link", name="Record a death").click()
-        await page.get_by_label("Patient number or ID").fill(ada.identity.hex())
-        await page.get_by_role("button", name="Find patient").click()
+        await page.get_by_role("heading", name="Record a death").wait_for()
+        await pick_patient(page.locator("cs-deaths"), ada.identity.hex(), "has not registered")
         await page.get_by_role("heading", name=PATIENT).wait_for()
         await visitor.look("deaths-attest")
         await submit("Attest the death", "I have checked", "Needs a second institution")

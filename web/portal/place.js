@@ -88,8 +88,9 @@ class Place extends Part {
     [this.refusal, this.restriction] = [null, null];
     // If the node does not answer, the earlier roles apply, and the page shows the error.
     const roles = home ? refreshRelations(session).catch(() => {}) : null;
+    let replacement = null;
     try {
-      await Promise.all([page.load(), this.#isOthers && roles]);
+      [replacement] = await Promise.all([page.replacement?.(shift, path), page.load(), this.#isOthers && roles]);
     } catch (error) {
       if (this.#turn !== turn) return;
       place.replaceChildren();
@@ -105,7 +106,7 @@ class Place extends Part {
     }
     const address = [patient, page.name, ...path].join("/");
     const last = this.#seen.get(address)?.last ?? null;
-    const element = Object.assign(document.createElement(page.element), { path, session, home, shift, patient, last });
+    const element = Object.assign(document.createElement(replacement ?? page.element), { path, session, home, shift, patient, last });
     this.#seen.set(address, element);
     place.replaceChildren(element);
     for (const [name, one] of this.#seen) if (!one.last && one !== element) this.#seen.delete(name); // with all that it read

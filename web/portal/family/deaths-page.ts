@@ -3,10 +3,11 @@
 import { html, nothing, type TemplateResult } from "lit";
 import { type VitalStatus, vitalStatus } from "../../client/family.ts";
 import { Staffroom } from "../../client/staffroom.js";
-import { type FormValues, InputError, form } from "../parts/form.ts";
+import { form } from "../parts/form.ts";
 import { moment } from "../parts/language.js";
 import { verified } from "../parts/marks.js";
 import { Page } from "../parts/page.js";
+import { patientPicker } from "../parts/patient-picker.ts";
 import { name } from "../parts/sentence.js";
 import { backLink, summaryList } from "../parts/summary.ts";
 import { tag } from "../parts/tag.ts";
@@ -36,23 +37,9 @@ class DeathsPage extends Page {
   }
 
   #search(): TemplateResult {
-    return html`${form({ button: t("deaths.find"), submit: (values) => this.#find(values), fields: [
-        { name: "number", type: "scan", label: t("deaths.number") },
-        { name: "born", type: "date", label: t("deaths.born"), optional: true }] })}
+    return html`${patientPicker({ shift: this.shift, isNetworkWide: true, pick: (patient) => patient && (location.hash = `#/deaths/${patient.id}`) })}
       ${this.#recent.length ? html`<h2>${t("deaths.recent")}</h2>
         <ul class="people">${this.#recent.map((one) => html`<li><a href="#/deaths/${one.id}"><b>${one.name}</b></a></li>`)}</ul>` : nothing}`;
-  }
-
-  async #find(values: FormValues): Promise<void> {
-    const [number, born] = [values.text("number"), values.text("born")];
-    const id = idIn(number) || (await this.#match(number, born));
-    if (!id || (await this.session.state("identity", id))?.kind !== "patient") throw new InputError(t("deaths.unknown"), "number");
-    location.hash = `#/deaths/${id}`;
-  }
-
-  async #match(number: string, born: string): Promise<string> {
-    const { entry = [] } = await this.shift.fhir.post("Patient/$match", { resourceType: "Patient", identifier: [{ value: number }], ...(born && { birthDate: born }) });
-    return entry.find((one: { search?: { mode: string } }) => one.search?.mode === "match")?.resource.id ?? "";
   }
 
   #patient(person: Attended): TemplateResult {

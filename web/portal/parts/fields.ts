@@ -1,6 +1,7 @@
 // The fields of a form: their types, their values and their validation.
 
 import { formatDate } from "./columns.ts";
+import type { PickerOptions } from "./patient-picker.ts";
 import { fromScanner } from "./scanner-keys.ts";
 import { t } from "./work-texts.ts";
 
@@ -30,6 +31,8 @@ export type Field = BaseField &
     | { type: "checkboxes"; value?: string[]; choices: Choice[] }
     | { type: "checkbox"; value?: boolean }
     | { type: "file"; accept?: string; maxBytes?: number }
+    /** The value of a `patient` field is the id of the account that the user has picked. */
+    | ({ type: "patient" } & Pick<PickerOptions, "shift" | "value" | "pick" | "isNetworkWide">)
   );
 
 /** A comma before exactly three digits is rejected, because it may be a thousands separator. */
@@ -84,6 +87,7 @@ export function fieldError(field: Field, values: FormValues): string | undefined
 function missingText(field: Field): string {
   if (field.type === "file") return "form.file";
   if (field.type === "checkbox") return "form.confirm";
+  if (field.type === "patient") return "form.patient";
   return "choices" in field ? "form.select" : "form.enter";
 }
 

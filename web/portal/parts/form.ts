@@ -6,6 +6,7 @@ import { repeat } from "lit/directives/repeat.js";
 import { camera } from "./camera.js";
 import { type Choice, type Field, fieldError, FormValues } from "./fields.ts";
 import { Part } from "./part.js";
+import { patientPicker } from "./patient-picker.ts";
 import { keepGroupSeparator, visibleCode } from "./scanner-keys.ts";
 import { errorMessage, Submission } from "./submission.ts";
 import { t } from "./work-texts.ts";
@@ -83,7 +84,7 @@ class Form extends Part {
   }
 
   #control(name: string): HTMLInputElement | null {
-    return this.querySelector(`[name="${CSS.escape(name)}"]`);
+    return this.querySelector(`[name="${CSS.escape(name)}"]:not([type=hidden]), #${CSS.escape(this.#id(name))}`);
   }
 
   override render(): TemplateResult {
@@ -122,6 +123,7 @@ class Form extends Part {
     if (field.type === "checkbox") {
       return html`<label class="check"><input type="checkbox" name=${field.name} ?checked=${field.value} aria-describedby="${id}-notes">${label}</label>${notes}`;
     }
+    if (field.type === "patient") return patientPicker({ ...field, label, id, error });
     if (field.type === "radios" || field.type === "checkboxes") {
       const option = (choice: Choice): TemplateResult => html`<label class="check">
         <input type=${field.type === "radios" ? "radio" : "checkbox"} name=${field.name} value=${choice.value} ?checked=${[field.value].flat().includes(choice.value)}>
@@ -132,7 +134,7 @@ class Form extends Part {
     return html`<label for=${id}>${label}</label>${notes}${keyed("value" in field ? field.value : undefined, this.#input(field, id, Boolean(error)))}`;
   }
 
-  #input(field: Field, id: string, isInvalid: boolean): TemplateResult {
+  #input(field: Exclude<Field, { type: "patient" }>, id: string, isInvalid: boolean): TemplateResult {
     const notes = `${id}-notes`;
     if (field.type === "select") {
       return html`<select id=${id} name=${field.name} aria-describedby=${notes} aria-invalid=${isInvalid}>
@@ -168,7 +170,7 @@ function onScanKey(event: KeyboardEvent): void {
   if (event.key !== "Enter") return;
   event.preventDefault();
   const input = event.target as HTMLInputElement;
-  const controls = [...(input.form?.querySelectorAll<HTMLElement>("input:not([hidden]), select, textarea, button:not([type=button])") ?? [])];
+  const controls = [...(input.form?.querySelectorAll<HTMLElement>("input:not([hidden], [type=hidden]), select, textarea, button:not([type=button])") ?? [])];
   controls[controls.indexOf(input) + 1]?.focus();
 }
 

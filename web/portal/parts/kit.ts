@@ -7,6 +7,7 @@ export { toCsv } from "./csv.ts";
 export { download } from "./download.ts";
 export { type Choice, type Field, form, type FormValues, InputError } from "./form.ts";
 export { number, t } from "./language.js";
+export { findPatient, type FoundPatient, patientPicker } from "./patient-picker.ts";
 export { scanField } from "./scan-field.ts";
 export { backLink, bullets, keyFigures, summaryList } from "./summary.ts";
 export { tag, type Tone } from "./tag.ts";

@@ -7,14 +7,17 @@ import en from "./texts/en.js";
 
 export const texts = { en, de };
 
+/** For a page whose path begins with a patient's id. @param {import("../shift/shift.js").Shift} shift @param {string[]} path */
+const replacement = async (shift, path) => (await import("./unknown-patient.ts")).replacementForUnknownPatient(shift, path);
+
 /** @type {import("../areas.js").Listed[]} */
 export const pages = [
   { name: "patients", element: "cs-patients", load: () => import("./patients.js") },
-  { name: "chart", element: "cs-chart", load: () => import("../chart/clinician-page.ts"), isHidden: true },
+  { name: "chart", element: "cs-chart", load: () => import("../chart/clinician-page.ts"), isHidden: true, replacement },
   { name: "handover", element: "cs-handover", load: () => import("./handover.js") },
-  { name: "deaths", element: "cs-deaths", load: () => import("../family/deaths-page.ts"), isFor: (_, shift) => isLicensed(shift) },
+  { name: "deaths", element: "cs-deaths", load: () => import("../family/deaths-page.ts"), isFor: (_, shift) => isLicensed(shift), replacement },
   { name: "overdue", element: "cs-overdue", load: () => import("../overdue/page.ts"), isHidden: true },
-  { name: "note", element: "cs-note", load: () => import("./note.js"), isHidden: true },
-  { name: "glass", element: "cs-glass", load: () => import("./glass.js"), isHidden: true },
+  { name: "note", element: "cs-note", load: () => import("./note.js"), isHidden: true, replacement },
+  { name: "glass", element: "cs-glass", load: () => import("./glass.js"), isHidden: true, replacement },
   ...consolePages,
 ];

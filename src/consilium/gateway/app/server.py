@@ -63,6 +63,7 @@ from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.wiring import Smart
 from consilium.gateway.staff import actions as desks, chart_status, deaths
+from consilium.gateway.staff.patient_search import StaffPatientSearch
 from consilium.gateway.staff.routes import StaffWorkspace
 from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
@@ -277,6 +278,8 @@ async def serve(
     health = GatewayHealth(
         session.rpc, charts, database, await asyncio.to_thread(built_in_schemas), context.recorder
     )
+    backfill = IndexBackfill(exchange.journal, session)
+    patient_search = StaffPatientSearch(exchange.directory, backfill, gate, session)
     routes = routes_of(
         token_resolver,
         stores.charts,
@@ -302,6 +305,7 @@ async def serve(
         chart_status.routes(smart.at_portal, charts, stores.shared_charts, stores.bulk.tables)
         if smart
         else (),
+        patient_search.routes(smart.at_portal) if smart else (),
         deaths.routes(smart.at_portal, session) if smart else (),
         exchange.routes(token_resolver),
         stores.bulk.routes(token_resolver, stores.charts, exchange.directory.describe),
@@ -337,7 +341,6 @@ async def serve(
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
     revocation_watcher = RevocationWatcher(session.rpc, session.chain_id, charts)
-    backfill = IndexBackfill(exchange.journal, session)
     own_tasks = [
         asyncio.create_task(upkeep(BACKFILL_INTERVAL_S, backfill.run), name="gateway.patient_index"),
         asyncio.create_task(

@@ -15,7 +15,7 @@ from consilium.client.session import Keep, Session
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.database import Database
-from consilium.formats.fhir.values import parts
+from consilium.formats.fhir.patient_details import name_of
 from consilium.gateway.applications import categories
 from consilium.gateway.applications.idempotency import Attempt
 from consilium.gateway.charts.chart import Entry
@@ -206,7 +206,7 @@ class RouteContext(ApplicationContext):
         return {
             entry.patient: name
             for entry in await self._patient_entries(accounts)
-            if (name := _name_of(entry.resource))
+            if (name := name_of(entry.resource))
         }
 
     async def birth_date(self, account: bytes) -> str | None:
@@ -288,16 +288,3 @@ def _text_of(reference: object) -> str:
         elif isinstance(value := identifier.get("value"), str):
             reference = f"{identifier['system']}|{value}" if identifier.get("system") else value
     return reference if isinstance(reference, str) else ""
-
-
-def _name_of(patient: Mapping[str, Any]) -> str:
-    """Return a Patient's official name, or else the first one that is in use."""
-    names = sorted(
-        parts(patient.get("name")),
-        key=lambda human_name: (human_name.get("use") != "official", human_name.get("use") == "old"),
-    )
-    for name in names:
-        words = [*name.get("given", ()), name.get("family")]
-        if text := name.get("text") or " ".join(word for word in words if word):
-            return str(text)
-    return ""

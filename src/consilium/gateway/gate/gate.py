@@ -168,6 +168,10 @@ class Gate:
         """
         return set(await self._limits(requester, patients))
 
+    async def linked_accounts(self, account: bytes) -> set[bytes]:
+        """Return the accounts that the gate knows to be linked to this one."""
+        return set() if self._ledger is None else await self._ledger.linked_accounts(account)
+
     async def is_record_denied(
         self, requester: FhirRequester, patient: bytes, record_id: bytes | None
     ) -> bool:

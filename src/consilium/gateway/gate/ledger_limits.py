@@ -19,7 +19,7 @@ from consilium.appkit.policy.access import DENIED
 from consilium.appkit.policy.licences import Licence, licence_of
 from consilium.client.certified_state import CertifiedState, judge_all
 from consilium.client.events import wait_until_visible
-from consilium.client.linking.document import VerifiedLink
+from consilium.client.linking.document import VerifiedLink, is_active
 from consilium.client.session import Session
 from consilium.contracts.access.consent import EVERYBODY, GRANTS
 from consilium.contracts.access.personal_denials import NO_CHART, denied_compartments
@@ -147,6 +147,12 @@ class LedgerLimits:
         if self._links.add(link):
             for account in link.link.accounts:
                 self.close_of(account)
+
+    async def linked_accounts(self, account: bytes) -> set[bytes]:
+        """Return the accounts whose link to this one the gateway has seen, unless it has been withdrawn since."""
+        links = self._links.of(account)
+        states = await judge_all(self._rpc.states, [partial(is_active, link=link) for link in links])
+        return {link.other(account) for link in compress(links, states)}
 
     async def denied_records(self, limit: Limit, record_ids: Sequence[bytes]) -> set[bytes]:
         """Return the records that are in a denied compartment. A record that is still queued has no compartment yet."""

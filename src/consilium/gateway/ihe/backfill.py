@@ -1,6 +1,7 @@
 """Index the patients whom the import journal knows but the patient index does not.
 
-Earlier releases had no index, and a restore can bring back accounts that are newer than the backup's index.
+Earlier releases had no index or fewer terms, and a restore can bring back accounts that are newer than the
+backup's index.
 """
 
 from __future__ import annotations
@@ -44,6 +45,12 @@ class IndexBackfill:
                 self._last_patient_ref = self._database.patient_ref(account)
             self._is_done = not accounts
 
+    async def is_complete(self) -> bool:
+        """Return whether the pass has no account left to index."""
+        return self._is_done or not await self._database.query(
+            self._journal.unindexed, self._last_patient_ref, 1
+        )
+
     async def _index(self, account: bytes) -> None:
         try:
             patient_record = await self._newest_patient(account)
@@ -58,7 +65,7 @@ class IndexBackfill:
     async def _newest_patient(self, account: bytes) -> tuple[bytes, bytes] | None:
         """Return the id and content of the institution's newest Patient record.
 
-        A record must be decrypted to learn its type.
+        A record must be decrypted to learn its type, so those that the journal knows as another type come last.
         """
         session = self._institution
         record_lines = await records_of(session.rpc, account)
@@ -67,10 +74,18 @@ class IndexBackfill:
             for record_line in record_lines
             if record_line.visible and record_line.author == session.identity
         ]
+        fingerprints = await self._database.query(self._journal.recorded, account)
+        other_ids = {
+            fingerprint.record for fingerprint in fingerprints if fingerprint.kind not in ("", "Patient")
+        }
         # A file usually begins with its Patient.
         for own_line in sorted(
             newest_lines(record_lines, own_lines),
-            key=lambda record_line: (-record_line.anchored_ms, record_line.position),
+            key=lambda record_line: (
+                record_line.record in other_ids,
+                -record_line.anchored_ms,
+                record_line.position,
+            ),
         ):
             record = await read_own_record(session, own_line.record)
             if record is not None and record.resource.get("resourceType") == "Patient":

@@ -6,12 +6,13 @@ Source: IHE PDQm, ITI-78 (search parameters, and the domains to be returned).
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from consilium.formats.text_search import folded
 from consilium.gateway.search.predicates import remove_escapes, split, split_prefix
-from consilium.ingest.matching.search_terms import Term, identifier_term
+from consilium.ingest.matching.name_words import typed_words
+from consilium.ingest.matching.search_terms import NAME_PARTS, Term, identifier_term, prefix_term
 
 YEARS: Final = range(1880, 2101)
 """The years of birth that an open-ended range covers."""
@@ -39,16 +40,23 @@ _BROAD: Final = len(_FIELDS)
 class PatientCriteria:
     """Groups of index terms, most selective first. A candidate has a term of each group.
 
-    `is_selective` means that a group can narrow a large institution's patients down to a few.
+    `is_selective` means that a group can narrow a large institution's patients down to a few. A patient who
+    matches one of the `alternatives` instead of `groups` is a candidate too.
     """
 
     groups: tuple[frozenset[Term], ...]
     is_selective: bool = True
+    alternatives: tuple[tuple[frozenset[Term], ...], ...] = ()
 
     @property
     def identifiers(self) -> list[Term]:
         """The identifiers that have both a system and a value."""
         return [term for group in self.groups for term in group if term.system and term.value]
+
+    def without_prefixes(self) -> PatientCriteria:
+        """Return the criteria under which the beginning of a name is not enough."""
+        groups = (frozenset(term for term in group if not term.is_prefix) for group in self.groups)
+        return replace(self, groups=tuple(groups))
 
 
 def criteria_of(parameters: Iterable[tuple[str, str]]) -> PatientCriteria | None:
@@ -59,7 +67,7 @@ def criteria_of(parameters: Iterable[tuple[str, str]]) -> PatientCriteria | None
     if not indexed_parameters:
         return None
     groups = (
-        _group(name, split(value, ","))
+        _group(name, split(value, ","), is_exact=modifier == "exact")
         for name, modifier, value in indexed_parameters
         if modifier in ("", "exact")
     )
@@ -82,7 +90,7 @@ def requested_domains(parameters: Iterable[tuple[str, str]]) -> set[str]:
     return {term.system for term in terms if not term.value}
 
 
-def _group(name: str, values: Sequence[str]) -> tuple[int, frozenset[Term]]:
+def _group(name: str, values: Sequence[str], *, is_exact: bool) -> tuple[int, frozenset[Term]]:
     """Return a search parameter's selectivity rank and its index terms. It has no terms if the patient index cannot
     evaluate it.
     """
@@ -102,6 +110,13 @@ def _group(name: str, values: Sequence[str]) -> tuple[int, frozenset[Term]]:
             for search_value in values
             for field in _FIELDS[name]
         }
+        if name in NAME_PARTS and not is_exact:
+            terms |= {
+                prefix_term(field, spellings[0])
+                for search_value in values
+                for spellings in typed_words(remove_escapes(search_value))[:1]
+                for field in _FIELDS[name]
+            }
         is_broad = name in ("address-city", "address-state", "address-country")
     return list(_FIELDS).index(name) + _BROAD * is_broad, frozenset(terms)
 

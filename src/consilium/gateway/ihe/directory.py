@@ -57,7 +57,8 @@ class PatientDirectory:
         self._pending_writes = pending_writes
         self._gate = gate
         self._lookups = lookups
-        self._systems = systems
+        self.database: Final = journal.database
+        self.systems: Final = systems
 
     async def candidates(
         self, requester: FhirRequester, criteria: PatientCriteria, open_charts: Sequence[OpenChart]
@@ -69,7 +70,11 @@ class PatientDirectory:
         Raises:
             Refused: `gateway.too_costly`, `gateway.too_often` or `gateway.unreachable`.
         """
-        indexed_patients = await self._query(self._journal.search, criteria.groups, SCANNED_MAX)
+        indexed_patients = {
+            patient
+            for groups in (criteria.groups, *criteria.alternatives)
+            for patient in await self._query(self._journal.search, groups, SCANNED_MAX)
+        }
         patients_by_number = await self._query(self._by_record_number, criteria.identifiers)
         findable_patients = await self.findable(requester, [*indexed_patients, *patients_by_number])
         are_all_open = bool(findable_patients) and {chart.patient for chart in open_charts}.issuperset(
@@ -77,7 +82,7 @@ class PatientDirectory:
         )
         # A backend service acts for a whole institution or region.
         if not are_all_open and not requester.automated:
-            self._lookups.take_numbers(requester.session.identity, [criteria.groups])
+            self._lookups.take_numbers(requester.session.identity, [(criteria.groups, criteria.alternatives)])
         # A patient who has denied any category does not count, because their Patient resource may be in it.
         limited_patients = await self._gate.limited_patients(requester, findable_patients)
         if (
@@ -98,6 +103,13 @@ class PatientDirectory:
         hidden_patients = await self._gate.hidden_patients(requester, patients_in_scope)
         return sorted(set(patients_in_scope) - hidden_patients)
 
+    async def own_accounts(self, requester: FhirRequester, accounts: Sequence[bytes]) -> list[bytes]:
+        """Return the accounts that are the institution's own patients, and that the requester may find."""
+        return await self.findable(
+            requester,
+            [account for account in accounts if await self._query(self._journal.find_person, account)],
+        )
+
     async def findable_charts(self, requester: FhirRequester, charts: Sequence[OpenChart]) -> list[OpenChart]:
         """Return the charts of findable patients. A chart can still be cached after a denial has begun."""
         findable_patients = set(await self.findable(requester, [chart.patient for chart in charts]))
@@ -109,7 +121,7 @@ class PatientDirectory:
         """Return the identifier systems that are neither configured nor used by any Patient that the requester may
         find.
         """
-        unknown_systems = set(domains) - {IDENTITY_SYSTEM, *self._systems}
+        unknown_systems = set(domains) - {IDENTITY_SYSTEM, *self.systems}
         unknown_systems -= {
             identifier.get("system")
             for chart in charts
@@ -175,7 +187,7 @@ class PatientDirectory:
         record_ids = {
             journal_record.record for journal_record in journal_records if journal_record.kind == "Patient"
         }
-        record_ids = record_ids or await self._query(indexed_records, self._journal.database, patient)
+        record_ids = record_ids or await self._query(indexed_records, self.database, patient)
         # Earlier releases did not note the types of records, so any of theirs can be the Patient.
         record_ids = record_ids or {
             journal_record.record for journal_record in journal_records if not journal_record.kind
@@ -187,5 +199,5 @@ class PatientDirectory:
         record_numbers = [
             {"type": _MEDICAL_RECORD, "system": term.system, "value": term.value} for term in identifiers
         ]
-        keys = record_number_keys(record_numbers, self._systems)
+        keys = record_number_keys(record_numbers, self.systems)
         return [person.identity for key in keys for person in self._journal.known_by(key)]

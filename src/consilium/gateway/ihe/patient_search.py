@@ -109,8 +109,18 @@ class PatientSearch:
         open_charts: Sequence[OpenChart],
     ) -> list[OpenChart]:
         """Return the demographics of the matching or unreadable patients whose charts are not open."""
-        candidate_patients = set(await self._directory.candidates(requester, criteria, open_charts))
-        unopened_patients = sorted(candidate_patients.difference(chart.patient for chart in open_charts))
+        try:
+            candidate_patients = await self._directory.candidates(requester, criteria, open_charts)
+        except Refused as refusal:
+            # Many names begin with a short name such as Li, which must still be found.
+            whole_names = criteria.without_prefixes()
+            if refusal.code != "gateway.too_costly" or whole_names == criteria:
+                raise
+            if not (
+                candidate_patients := await self._directory.candidates(requester, whole_names, open_charts)
+            ):
+                raise
+        unopened_patients = sorted(set(candidate_patients).difference(chart.patient for chart in open_charts))
         charts = await self._directory.demographics(requester, unopened_patients)
         return await asyncio.to_thread(
             lambda: [chart for chart in charts if chart.is_incomplete or _has_match(chart, patient_criteria)]

@@ -30,7 +30,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "GET /staff/unfinished",
     ),
     OperationClass.APPLICATION_READ: ("/fhir/Task/{id}",),
-    OperationClass.LOOKUP: ("/fhir/Patient/$ihe-pix", "/fhir/Patient/$match"),
+    OperationClass.LOOKUP: ("/fhir/Patient/$ihe-pix", "/fhir/Patient/$match", "/staff/patients/_search"),
     OperationClass.READ: (
         "GET /fhir/{type}",
         "/fhir/{type}/_search",

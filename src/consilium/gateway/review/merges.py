@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from typing import Any, Final, Literal, cast
 
-from consilium.client.operations.charts import linking
 from consilium.client.session import Session
-from consilium.client.wallet import Wallet
 from consilium.database import wallet_folder
-from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.review.actions import Confirmed
+from consilium.gateway.shared.managed_links import managed_links
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.merge_assertions import build_command
 from consilium.ingest.readers.reader import MergeAssertion
@@ -19,7 +16,6 @@ from consilium.ingest.review.findings import ASSERTION, SIDES
 from consilium.ingest.review.items import Item
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ingest.validation.patient_identifiers import record_number_keys, says_who
-from consilium.ledger.errors import Refused
 
 _REMAINING: Final = {
     "one": "The link needs the signature of the patient or of a second institution.",
@@ -94,11 +90,8 @@ async def apply(queue: ReviewQueue, session: Session, review_item: Item) -> Conf
 
 async def _is_linked(queue: ReviewQueue, session: Session, accounts: list[bytes]) -> bool | None:
     """Return whether two accounts are linked, or None if the institution can open neither wallet."""
-    wallets = await asyncio.to_thread(_open_wallets, queue, accounts) if len(accounts) == 2 else []
-    is_linked_per_wallet = [
-        any(link.account in accounts for link in await linking.links_of(session, wallet))
-        for wallet in wallets
-    ]
+    links = await managed_links(queue.database, session, accounts) if len(accounts) == 2 else {}
+    is_linked_per_wallet = [not linked_accounts.isdisjoint(accounts) for linked_accounts in links.values()]
     return all(is_linked_per_wallet) if is_linked_per_wallet else None
 
 
@@ -115,16 +108,3 @@ def _add_numbers(queue: ReviewQueue, review_item: Item, account: bytes) -> None:
         journal.note_known(
             known_patient._replace(numbers=says_who({"identifier": identifiers}, None, queue.systems).all)
         )
-
-
-def _open_wallets(queue: ReviewQueue, accounts: list[bytes]) -> list[Wallet]:
-    """Open the accounts' wallets that the institution manages, skipping those that need a private passphrase."""
-
-    def no_passphrase() -> str:
-        raise Refused("wallet.wrong_passphrase")
-
-    store, wallets = ManagedWallets(queue.database), []
-    for stored_wallet in filter(None, map(store.of_account, accounts)):
-        with suppress(Refused):
-            wallets.append(store.open(stored_wallet, no_passphrase))
-    return wallets

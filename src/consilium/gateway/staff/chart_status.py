@@ -21,6 +21,7 @@ from aiohttp import web
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.session import Session
+from consilium.contracts.people import identity
 from consilium.contracts.writing import reasons
 from consilium.database.terminology import TableCache
 from consilium.formats.terminology import Tables
@@ -95,6 +96,8 @@ def routes(
             if refusal.code not in ("gateway.denied", "gateway.unreachable"):
                 raise
             is_unreachable = refusal.code == "gateway.unreachable"
+        if chart_read is None and not is_unreachable:
+            await _require_account(requester.session, patient)
         if shared_charts is not None and chart_read is not None:
             await shared_charts.record(requester, [chart_read.chart])
         session = requester.session
@@ -174,6 +177,13 @@ def _contents(chart_read: ReadChart | None, institution: bytes, tables: Tables |
             for entry, names in ingredients_by_entry(chart_read.chart, tables).items()
         },
     }
+
+
+async def _require_account(session: Session, patient: bytes) -> None:
+    """Raise Refused `gateway.not_found` if an id belongs to no patient. Every member can see that on the ledger."""
+    account = await session.state(identity.IDENTITIES, patient)
+    if account is None or account.kind != identity.PATIENT:
+        raise Refused("gateway.not_found", "no patient has this id")
 
 
 async def _within_roles(chart_read: ReadChart, requester: FhirRequester) -> ReadChart:

@@ -168,10 +168,10 @@ class IntakeJournal:
         return sorted(self._accounts(accounts_query(self.database, groups, limit)))
 
     def unindexed(self, after: bytes, limit: int) -> list[bytes]:
-        """Return at most `limit` accounts that have no search terms yet, in the order of their `PatientRef` and
+        """Return at most `limit` accounts that lack the current search terms, in the order of their `PatientRef` and
         starting after `after`.
         """
-        return self._accounts(unindexed_query(after, limit))
+        return self._accounts(unindexed_query(self.database, after, limit))
 
     def accounts(self) -> list[bytes]:
         """Return every account for which the institution has imported records."""

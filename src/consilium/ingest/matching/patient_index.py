@@ -9,7 +9,7 @@ from typing import Final
 import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction, PatientRef
-from consilium.ingest.matching.search_terms import Term, terms_of
+from consilium.ingest.matching.search_terms import TERMS_VERSION, Term, terms_of
 from consilium.ingest.matching.tables import ACCOUNTS, PATIENT_RECORDS, TERMS
 
 _HAS_TERM: Final = sa.select(TERMS.c.term).where(
@@ -22,14 +22,13 @@ def add_terms(transaction: DatabaseTransaction, patient: PatientRef, resource: b
     it again costs only one lookup.
     """
     database = transaction.database
-    marker = database.lookup("intake.indexed", resource)
+    marker = database.lookup("intake.indexed", resource, TERMS_VERSION)
     if transaction.execute(_HAS_TERM, {"term": marker, "of": patient}).first() is None:
         # A resource without terms leaves no row, so that the account still counts as not indexed.
         hashes = _hash_terms(database, terms_of(json.loads(resource)))
         if hashes:
-            transaction.insert_new(
-                TERMS, [{"term": term_hash, "patient": patient} for term_hash in (marker, *hashes)]
-            )
+            hashes += [marker, _version_marker(database)]
+            transaction.insert_new(TERMS, [{"term": term_hash, "patient": patient} for term_hash in hashes])
 
 
 def add_recorded(database: Database, account: bytes, record_id: bytes, resource: bytes) -> None:
@@ -49,11 +48,13 @@ def indexed_records(database: Database, account: bytes) -> set[bytes]:
         return {transaction.decrypt(row.record) for row in transaction.rows_of(PATIENT_RECORDS, account)}
 
 
-def unindexed_query(after: bytes, limit: int) -> sa.Executable:
-    """Return the query for accounts that have no search terms yet, sorted by the patient column and starting after
-    `after`.
+def unindexed_query(database: Database, after: bytes, limit: int) -> sa.Executable:
+    """Return the query for accounts that lack the current version's search terms, sorted by the patient column and
+    starting after `after`.
     """
-    has_terms = sa.exists().where(TERMS.c.patient == ACCOUNTS.c.patient)
+    has_terms = sa.exists().where(
+        TERMS.c.term == _version_marker(database), TERMS.c.patient == ACCOUNTS.c.patient
+    )
     rows = ACCOUNTS.select().where(ACCOUNTS.c.patient > after, ~has_terms)
     return rows.order_by(ACCOUNTS.c.patient).limit(limit)
 
@@ -78,6 +79,10 @@ def accounts_query(database: Database, groups: Sequence[Collection[Term]], limit
             )
         )
     return ACCOUNTS.select().where(ACCOUNTS.c.patient.in_(patients.distinct().limit(limit)))
+
+
+def _version_marker(database: Database) -> bytes:
+    return database.lookup("intake.terms_version", TERMS_VERSION)
 
 
 def _hash_terms(database: Database, terms: Collection[Term]) -> list[bytes]:

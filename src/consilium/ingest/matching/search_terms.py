@@ -13,8 +13,14 @@ from typing import Any, Final, NamedTuple
 
 from consilium.formats.fhir.values import parts, text
 from consilium.formats.text_search import folded
+from consilium.ingest.matching.name_words import stored_words
 
+TERMS_VERSION: Final = 2
+"""Raise this number if `terms_of` gains terms. The gateway then indexes every account again."""
 TERMS_PER_RESOURCE_MAX: Final = 256
+NAME_WORDS_MAX: Final = 64
+NAME_PARTS: Final = {"family": "family", "given": "given", "name": "text"}
+"""The index's fields for names, each with its element of a HumanName."""
 MAIDEN_NAME: Final = "http://hl7.org/fhir/StructureDefinition/patient-mothersMaidenName"
 _FIRST_WORD: Final = re.compile(r"[^\W_]+")
 _ADDRESS_PARTS: Final = ("postalCode", "line", "city", "district", "state", "country", "text")
@@ -27,17 +33,56 @@ class Term(NamedTuple):
     value: str
     system: str = ""
 
+    @property
+    def is_prefix(self) -> bool:
+        """Whether `prefix_term` made this term."""
+        return self.field.endswith(" prefix")
+
 
 def identifier_term(system: str, value: str) -> Term:
     """Return the term for an identifier. An empty argument matches any system or any value."""
     return Term("identifier", value.casefold(), system)
 
 
+def number_term(number: str) -> Term:
+    """Return the term for an identifier's value, without its case, punctuation and leading zeros."""
+    return Term("number", "".join(filter(str.isalnum, folded(number))).lstrip("0"))
+
+
+def word_term(word: str) -> Term:
+    """Return the term for a whole word of any name, in a spelling from `name_words`."""
+    return Term("word", word)
+
+
+def prefix_term(field: str, prefix: str) -> Term:
+    """Return the term for the beginning of a word in one of the `NAME_PARTS`."""
+    return Term(f"{field} prefix", prefix)
+
+
 def terms_of(patient: Mapping[str, Any]) -> set[Term]:
     """Return a valid Patient's terms."""
-    return set(
+    terms = set(
         islice((term for term in _terms(patient) if term.value or term.system), TERMS_PER_RESOURCE_MAX)
     )
+    numbers = [number_term(term.value) for term in terms if term.field == "identifier"]
+    terms.update(term for term in numbers if term.value)
+    for field, word in islice(_name_words(patient), NAME_WORDS_MAX):
+        terms.add(word_term(word))
+        terms.update(prefix_term(field, word[:length]) for length in range(1, len(word) + 1))
+    return terms
+
+
+def _name_words(patient: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield each distinct word of a Patient's names with its field."""
+    seen_words = set()
+    for name in parts(patient.get("name")):
+        for field, element_name in NAME_PARTS.items():
+            element = name.get(element_name)
+            strings = element if isinstance(element, list) else [element]
+            for word in stored_words(" ".join(map(text, strings))):
+                if (field, word) not in seen_words:
+                    seen_words.add((field, word))
+                    yield field, word
 
 
 def _terms(patient: Mapping[str, Any]) -> Iterator[Term]:
@@ -51,9 +96,8 @@ def _terms(patient: Mapping[str, Any]) -> Iterator[Term]:
         system, value = text(identifier.get("system")), text(identifier.get("value"))
         yield from (identifier_term(system, value), identifier_term("", value), identifier_term(system, ""))
     for name in parts(patient.get("name")):
-        yield from _string_terms("family", name.get("family"))
-        yield from _string_terms("given", name.get("given"))
-        yield from _string_terms("name", name.get("text"))
+        for field, element_name in NAME_PARTS.items():
+            yield from _string_terms(field, name.get(element_name))
     for contact in parts(patient.get("telecom")):
         yield Term("telecom", text(contact.get("value")).casefold())
     for extension in parts(patient.get("extension")):

@@ -132,6 +132,7 @@ async def test_every_route_has_a_class_and_a_receptionist_can_use_no_chart_route
             "POST /fhir/Patient/$match",
             "POST /smart/shift",
             "POST /staff/patients",
+            "POST /staff/patients/_search",
         }
         assert not await is_refused("GET", "/fhir/Patient?name:contains=ada&_count=5")
         assert not await is_refused("GET", f"/fhir/Practitioner/{clerk.identity.hex()}")

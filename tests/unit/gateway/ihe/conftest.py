@@ -13,10 +13,12 @@ from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.charts import records
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
+from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.gateway.ihe.wiring import ExchangeProfiles
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.search.routes import PATIENT_FINDER
+from consilium.gateway.staff.patient_search import StaffPatientSearch
 from consilium.gateway.writes import routes
 from consilium.gateway.writes.changes import ResourceWriter
 from consilium.gateway.writes.sender_ids import SenderIds
@@ -39,6 +41,7 @@ async def desk(tmp_path):
         dependencies = RouteDependencies(tokens, writes.charts, writes.clock_ms, known_patients=journal)
         parts = (
             exchange.routes(tokens),
+            StaffPatientSearch(exchange.directory, IndexBackfill(journal, north), gate, north).routes(tokens),
             matching.routes(dependencies, no_institutions, exchange.directory.describe),
             routes.routes(tokens, ids, exchange.writer),
         )

@@ -103,10 +103,6 @@ export default {
   "death.vetoUsed": "Eine Vertretung hat schon einer Meldung widersprochen. Wenn auch diese falsch ist, wenden Sie sich an die meldende Einrichtung.",
   "death.vetoed": "Die Meldung ist aufgehoben. Bitten Sie die meldende Einrichtung, auch ihre eigenen Daten zu berichtigen.",
 
-  "deaths.number": "Patientennummer oder ID",
-  "deaths.born": "Geburtsdatum",
-  "deaths.find": "Person suchen",
-  "deaths.unknown": "Es wurde niemand gefunden. Prüfen Sie die Nummer und geben Sie das Geburtsdatum an.",
   "deaths.recent": "In dieser Schicht behandelt",
   "deaths.status": "Status",
   "deaths.stage.living": "Kein Tod bestätigt",

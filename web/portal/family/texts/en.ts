@@ -103,10 +103,6 @@ export default {
   "death.vetoUsed": "A guardian has already cancelled one report. If this one is also wrong, contact the institution that made it.",
   "death.vetoed": "The report has been cancelled. Please ask the institution that made it to correct its own records too.",
 
-  "deaths.number": "Patient number or ID",
-  "deaths.born": "Date of birth",
-  "deaths.find": "Find patient",
-  "deaths.unknown": "No patient matches. Check the number, and add the date of birth.",
   "deaths.recent": "Your patients in this shift",
   "deaths.status": "Status",
   "deaths.stage.living": "No death attested",

@@ -1,0 +1,199 @@
+"""`POST /staff/patients/_search` finds the institution's patients by name, date of birth, record number or ledger id.
+
+The text is in the body, so that no proxy logs it. The route never chooses among the matches. A patient who is erased,
+or who has blocked the requester, gets the same answer as one who does not exist.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Annotated, Any, Final
+
+import msgspec
+from aiohttp import web
+
+from consilium.client.certified_state import judge_all
+from consilium.client.rpc.disclosure_log import NAME_LOOKUP
+from consilium.client.session import Session
+from consilium.contracts.people.vital_status import has_died
+from consilium.formats.fhir.patient_details import name_of, phones_of
+from consilium.formats.fhir.values import parts, text
+from consilium.formats.text_search import folded
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.core import request_facts
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.disclosures import Disclosure
+from consilium.gateway.gate.gate import Gate
+from consilium.gateway.gate.token_limits import require_scope
+from consilium.gateway.ihe.backfill import IndexBackfill
+from consilium.gateway.ihe.criteria import PatientCriteria
+from consilium.gateway.ihe.directory import PatientDirectory
+from consilium.gateway.rest.authentication import TokenResolver
+from consilium.gateway.rest.values import private_json_response, read_value
+from consilium.gateway.shared.managed_links import managed_links
+from consilium.gateway.staff.routes import ROOT, person
+from consilium.gateway.staff.search_text import SearchText, read_search_text
+from consilium.ingest.matching.search_terms import terms_of
+from consilium.ingest.validation.patient_identifiers import record_number_keys
+from consilium.ledger.errors import Refused
+
+TEXT_CHARS_MAX: Final = 512
+
+
+class SearchRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What the staff member has typed."""
+
+    text: Annotated[str, msgspec.Meta(min_length=1, max_length=TEXT_CHARS_MAX)]
+
+
+class FoundPatient(msgspec.Struct, frozen=True):
+    """One person. `linked` lists their other matching accounts, and `numbers` has the record numbers of all of them."""
+
+    id: str
+    name: str
+    born: str
+    sex: str
+    numbers: list[str]
+    phones: list[str]
+    deceased: bool
+    linked: list[str]
+
+
+class StaffPatientSearch:
+    """Handles the patient search. `institution` is the institution's session."""
+
+    def __init__(
+        self, directory: PatientDirectory, backfill: IndexBackfill, gate: Gate, institution: Session
+    ) -> None:
+        self._directory = directory
+        self._backfill = backfill
+        self._gate = gate
+        self._institution = institution
+
+    def routes(self, token_resolver: TokenResolver) -> list[web.RouteDef]:
+        """Return the route."""
+
+        async def search(request: web.Request) -> web.Response:
+            requester = await person(request, token_resolver)
+            require_scope(requester, "s", "Patient")
+            typed_text = (await read_value(request, SearchRequest)).text
+            patients, is_complete = await self._search(requester, typed_text)
+            return private_json_response({"patients": patients, "is_complete": is_complete})
+
+        return [web.post(f"{ROOT}/patients/_search", search)]
+
+    async def _search(self, requester: FhirRequester, typed_text: str) -> tuple[list[FoundPatient], bool]:
+        """Return the matches, and whether there can be no others. Raises as `PatientDirectory.candidates`."""
+        is_complete = await self._backfill.is_complete()
+        exact_text = read_search_text(typed_text, whole_words=True)
+        search_text = read_search_text(typed_text)
+        try:
+            accounts = await self._candidates(requester, search_text)
+        except Refused as refusal:
+            if refusal.code != "gateway.too_costly":
+                raise
+            # Many names begin with a short name such as Li, which must still be found.
+            search_text, is_complete = exact_text, False
+            if not (accounts := await self._candidates(requester, search_text)):
+                raise
+        charts = await self._directory.demographics(requester, accounts)
+        entries = await self._released(requester, [entry for chart in charts for entry in chart])
+        matches = await asyncio.to_thread(_ranked_matches, entries, search_text, exact_text)
+        request_facts.report_access(source=NAME_LOOKUP, read=matches)
+        return await self._people(matches), is_complete and not any(chart.is_incomplete for chart in charts)
+
+    async def _candidates(self, requester: FhirRequester, search_text: SearchText) -> list[bytes]:
+        accounts = [] if search_text.account is None else [search_text.account]
+        own_accounts = await self._directory.own_accounts(requester, accounts)
+        if own_accounts or not search_text.meanings:
+            return own_accounts
+        criteria = PatientCriteria(search_text.meanings[0], alternatives=search_text.meanings[1:])
+        return await self._directory.candidates(requester, criteria, ())
+
+    async def _released(self, requester: FhirRequester, entries: Sequence[Entry]) -> list[Entry]:
+        disclosures = [Disclosure(entry.type, entry.patient, entry.record, entry) for entry in entries]
+        withheld = await self._gate.withheld(requester, disclosures, is_search=True)
+        return [
+            entry
+            for entry, disclosure in zip(entries, disclosures, strict=True)
+            if disclosure not in withheld
+        ]
+
+    async def _people(self, matches: Mapping[bytes, Mapping[str, Any]]) -> list[FoundPatient]:
+        """Describe each group of linked accounts as one person, under the account that matches best."""
+        groups = await self._linked_groups(list(matches))
+        now_ms = self._institution.clock_ms
+        rules = [partial(has_died, patient=account, time_ms=now_ms) for account in matches]
+        deaths = dict(zip(matches, await judge_all(self._institution.rpc.states, rules), strict=True))
+        people = []
+        for accounts in groups:
+            resources = [matches[account] for account in accounts]
+            numbers = (number for resource in resources for number in self._record_numbers(resource))
+            person_found = FoundPatient(
+                id=accounts[0].hex(),
+                name=name_of(resources[0]),
+                born=text(resources[0].get("birthDate")),
+                sex=text(resources[0].get("gender")),
+                numbers=list(dict.fromkeys(numbers)),
+                phones=list(dict.fromkeys(phone for resource in resources for phone in phones_of(resource))),
+                deceased=any(deaths[account] or _is_deceased(matches[account]) for account in accounts),
+                linked=[account.hex() for account in accounts[1:]],
+            )
+            people.append(person_found)
+        return people
+
+    async def _linked_groups(self, accounts: Sequence[bytes]) -> list[list[bytes]]:
+        """Group accounts by their links, and keep their order.
+
+        A link counts if the gateway has verified it in a chart, or if both managed wallets have recorded it. One wallet
+        is not enough, because the other account may have withdrawn a wrong link.
+        """
+        if len(accounts) < 2:
+            return [[account] for account in accounts]
+        recorded_links = await managed_links(self._directory.database, self._institution, accounts)
+        group_by_account = {account: {account} for account in accounts}
+        for account in accounts:
+            mutual_links = {
+                other for other in recorded_links.get(account, ()) if account in recorded_links.get(other, ())
+            }
+            for other in mutual_links.union(await self._gate.linked_accounts(account)).intersection(accounts):
+                group = group_by_account[account] | group_by_account[other]
+                group_by_account.update(dict.fromkeys(group, group))
+        groups = (tuple(sorted(group, key=accounts.index)) for group in group_by_account.values())
+        return [list(group) for group in dict.fromkeys(groups)]
+
+    def _record_numbers(self, patient: Mapping[str, Any]) -> list[str]:
+        """Return a Patient's record numbers. Other identifiers, such as a passport number, stay out of the results."""
+        return [
+            text(identifier.get("value"))
+            for identifier in parts(patient.get("identifier"))
+            if record_number_keys([identifier], self._directory.systems) or record_number_keys([identifier])
+        ]
+
+
+def _ranked_matches(
+    entries: Sequence[Entry], search_text: SearchText, exact_text: SearchText
+) -> dict[bytes, Mapping[str, Any]]:
+    """Return each matching account's Patient resource, with whole names before prefixes, and then by name."""
+    ranked_entries = []
+    for entry in entries:
+        terms = terms_of(entry.resource)
+        if entry.patient == search_text.account or search_text.matches(terms):
+            is_inactive = entry.resource.get("active") is False
+            rank = (
+                not exact_text.matches(terms),
+                is_inactive,
+                folded(name_of(entry.resource)),
+                entry.patient,
+            )
+            ranked_entries.append((rank, entry))
+    matches: dict[bytes, Mapping[str, Any]] = {}
+    for _, entry in sorted(ranked_entries, key=lambda ranked_entry: ranked_entry[0]):
+        matches.setdefault(entry.patient, entry.resource)
+    return matches
+
+
+def _is_deceased(patient: Mapping[str, Any]) -> bool:
+    return patient.get("deceasedBoolean") is True or "deceasedDateTime" in patient

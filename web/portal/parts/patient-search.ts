@@ -1,0 +1,68 @@
+// The requests behind the patient picker (gateway/staff/patient_search.py).
+
+import type { Session } from "../../client/session.js";
+import type { Shift } from "../shift/shift.js";
+import { idIn, remember } from "../work/chart-source.js";
+import { t } from "./work-texts.ts";
+
+export interface FoundPatient {
+  /** The account's id on the ledger. */
+  id: string;
+  name: string;
+  born: string;
+  sex: string;
+  numbers: string[];
+  phones: string[];
+  deceased: boolean;
+  /** The person's other accounts that matched. */
+  linked?: string[];
+  /** Whether the institution has no Patient resource, so that only the id is known. */
+  isElsewhere?: boolean;
+}
+
+export interface SearchResult {
+  patients: FoundPatient[];
+  /** Sentences that qualify the result. */
+  notes: string[];
+}
+
+interface MatchEntry {
+  search?: { mode?: string };
+  resource: { id: string; issue?: { details?: { text?: string } }[] };
+}
+
+/** A national identifier after its scheme, or the 12 characters of a one-time key, or the 152 of a card. */
+const NETWORK_CODE = /^[a-z][a-z-]+:.+|^[a-z\d]{4}(?:[ -][a-z\d]{4}){2}$|^(?=.*\d)[a-z\d]{12}$|^(?:[a-z\d][\s-]*){152}$/i;
+
+/** Searches the institution's own patients. If none matches, a network-wide search also asks the other institutions. */
+export async function searchPatients(shift: Shift, text: string, isNetworkWide = false): Promise<SearchResult> {
+  const { fhir } = shift;
+  const response: { patients: FoundPatient[]; is_complete: boolean } = await fhir.post(`${fhir.base.replace(/fhir$/, "staff")}/patients/_search`, { text });
+  remember(shift, response.patients);
+  const notes = response.is_complete ? [] : [t("picker.incomplete")];
+  if (response.patients.length || !isNetworkWide) return { patients: response.patients, notes };
+  const { id, warnings } = await matchOnNetwork(shift, text);
+  const patients = id ? [(id !== idIn(text) && (await findPatient(shift, id))) || unregisteredPatient(id)] : [];
+  return { patients, notes: [...notes, ...warnings] };
+}
+
+async function matchOnNetwork({ fhir, session }: Shift, text: string): Promise<{ id: string; warnings: string[] }> {
+  if (idIn(text)) return { id: (await patientExists(session, idIn(text))) ? idIn(text) : "", warnings: [] };
+  if (!NETWORK_CODE.test(text)) return { id: "", warnings: [] };
+  const { entry = [] }: { entry?: MatchEntry[] } = await fhir.post("Patient/$match", { resourceType: "Patient", identifier: [{ value: text }] });
+  const issues = entry.flatMap(({ resource }) => resource.issue ?? []);
+  return { id: entry.find(({ search }) => search?.mode === "match")?.resource.id ?? "", warnings: issues.map((issue) => issue.details?.text ?? "") };
+}
+
+const unregisteredPatient = (id: string): FoundPatient => ({ id, name: "", born: "", sex: "", numbers: [], phones: [], deceased: false, isElsewhere: true });
+
+/** Returns one of the institution's own patients, or null if the user may find nobody with this id. */
+export async function findPatient(shift: Shift, id: string): Promise<FoundPatient | null> {
+  return (await searchPatients(shift, id)).patients.find((patient) => patient.id === id) ?? null;
+}
+
+/** Returns whether an id belongs to a patient of the network who has not been erased. */
+export async function patientExists(session: Session, id: string): Promise<boolean> {
+  const [account, erasure] = await Promise.all([session.state("identity", id), session.state("erased_patient", id)]);
+  return account?.kind === "patient" && !erasure;
+}
