@@ -185,7 +185,7 @@ class FindOpenEncounter(Protocol):
 
 
 class FinishedEncounter(NamedTuple):
-    """An Encounter that its clinician has finished. It does not change afterwards.
+    """An Encounter that its clinician has finished.
 
     Attributes:
         reference: The FHIR Reference to the Encounter in the patient's chart.
@@ -193,6 +193,7 @@ class FinishedEncounter(NamedTuple):
         day: The date of service in the institution's time zone.
         diagnoses: At least one diagnosis. The principal diagnosis is first.
         price: The service's listed price in minor units of `currency`, or None if it has none.
+        is_cancelled: Whether the clinician has since marked the Encounter as entered in error.
     """
 
     id: bytes
@@ -211,10 +212,11 @@ class FinishedEncounter(NamedTuple):
     price: int | None
     currency: str
     is_self_paid: bool
+    is_cancelled: bool = False
 
 
 class MakeEncounterReceiver(Protocol):
-    """Hook `encounter_receiver`: learn of each finished Encounter exactly once."""
+    """Hook `encounter_receiver`: learn of each finished Encounter, and of each correction to it, exactly once."""
 
     def __call__(self, database: Database) -> Callable[[DatabaseTransaction, FinishedEncounter], None]:
         """Prepare the provider's store, and return the function that receives an Encounter.

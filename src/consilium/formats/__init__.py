@@ -179,6 +179,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "signed_tokens": ("INVALID", "usable_keys", "verify"),
     "strict": (
         "collect",
+        "date_zone",
         "institution_zone",
         "note",
         "notes_so_far",
