@@ -301,7 +301,7 @@ async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, vis
         ):  # The restarted custodian releases nothing until it has caught up.
             await retry.evaluate_all("(buttons) => buttons.forEach((button) => button.click())")
             await retry.or_(loaded).first.wait_for()
-        await section(page, "immunizations.current").get_by_text("None recorded in the general").wait_for()
+        await section(page, "immunizations.current").get_by_text("sensitive entries are withheld").wait_for()
 
 
 async def test_a_chart_says_that_a_lost_record_is_missing(two_nodes, visitor, monkeypatch) -> None:

@@ -9,6 +9,7 @@ from base64 import b64encode
 import pytest
 from playwright.async_api import expect
 
+from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
 from scripts import _portal
 from tests.portal.mounted import Record
 
@@ -286,8 +287,8 @@ async def test_results_show_values_times_ranges_and_flags(chart):
     await chart.open_tab("Results")
     await page.get_by_role("button", name="Troponin").click()
     history = page.locator("table.values")
-    await expect(history.locator(".value")).to_have_text(["0.012 ng/mL", "0.031 ng/mL", "0.044 ng/mL"])
-    await expect(history.locator("time")).to_contain_text(["08:05", "11:05", "14:05"])
+    await expect(history.locator(".value")).to_have_text(["0.044 ng/mL", "0.031 ng/mL", "0.012 ng/mL"])
+    await expect(history.locator("time")).to_contain_text(["14:05", "11:05", "08:05"])
     await expect(history.locator("td.range")).to_contain_text(["0.014 ng/mL"] * 3)
     await page.get_by_role("img", name="Troponin").locator("canvas").wait_for()
     await page.get_by_text("The shaded band is the reference range.").wait_for()
@@ -342,6 +343,9 @@ async def test_the_summary_shows_flags_implants_relatives_and_appointments(chart
         re.compile("Heart clinic.*3 February 2027.*09:30", re.S)
     )
     await expect(chart.section("allergies.current")).to_contain_text("None recorded.")
+    await expect(chart.section("medications.current").locator(".availability")).to_have_text(
+        f"No entries are shown. {INCOMPLETE_NOTICE}"
+    )
 
 
 async def test_a_long_conclusion_and_a_bill_are_shown_completely(chart):

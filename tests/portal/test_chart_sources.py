@@ -102,6 +102,19 @@ def expected_values(element):
     return {squeeze(form) for name in names for form in (name, re.sub(r" \([a-z /]+\)$", "", name))} or None
 
 
+def is_rounded(shown, exact):
+    """Return whether a list shows a value with many digits to within half a percent, or to a whole number."""
+    numbers = [re.fullmatch(r"(\D*?)(-?[\d.]+)(.*)", squeeze(text)) for text in (shown, exact)]
+    if not all(numbers) or numbers[0].group(1, 3) != numbers[1].group(1, 3) or len(numbers[1][2]) < 7:
+        return False
+    rounded, value = (Decimal(number[2]) for number in numbers)
+    return abs(rounded - value) <= max(abs(value) / 200, Decimal("0.5") * ("mmHg" in exact))
+
+
+def is_among(shown, values):
+    return any(squeeze(shown) == value or is_rounded(shown, value) for value in values or ())
+
+
 def check_dosage(resource, line, checked):
     shown = line["value"]
     if shown.startswith("This dosage cannot be summarised"):
@@ -139,7 +152,8 @@ def check_line(resource, line, checked):
     assert re.search(r"\d{4}.*Riverside", line["provenance"], re.DOTALL)
     assert not MISTAKES.search(line["text"]) or MISTAKES.search(dump(resource))
     if values := expected_values(resource):
-        assert squeeze(line["value"]) in values
+        assert is_among(line["value"], values)
+        assert any(value in squeeze(line["text"]) for value in values), "the details lack the exact value"
         checked["values"] += 1
     for component in resource.get("component", []):
         if values := expected_values(component):
@@ -171,9 +185,15 @@ async def check_chart(mounted, text, checked):
 
     def check_result(resource, line):
         values = [expected_values(element) for element in (resource, *resource.get("component", []))]
-        assert None in values[bool(values[1:]) :] or any(
-            squeeze(line["value"]) in (one or ()) for one in values
-        )
+        if pressure := re.fullmatch(r"([\d.]+)/([\d.]+)( .*)", line["value"]):
+            shown = [pressure[1] + pressure[3], pressure[2] + pressure[3]]
+            matches = [any(is_among(part, expected) for expected in values) for part in shown]
+            assert all(matches) if resource.get("component") else matches[0]
+        else:
+            value = re.sub(r"^\D*(?:stolic|pressure)\D*", "", line["value"], flags=re.IGNORECASE)
+            assert None in values[bool(values[1:]) :] or any(
+                is_among(line["value"], expected) or is_among(value, expected) for expected in values
+            )
         checked["table"] += 1
 
     await mounted.show(records, tab="medications")
@@ -244,7 +264,9 @@ async def check_first_screen(mounted, text):
     await mounted.show(records)
     await mounted.open_tab("Results")
     await mounted.expand("table.results:not(.values) > tbody > tr > th > [aria-expanded=false]")
-    shown = await page.locator("[data-record]").evaluate_all("(all) => all.map((one) => one.dataset.record)")
+    shown = await page.locator("[data-record]").evaluate_all(
+        "(rows) => rows.flatMap((row) => Object.values(row.dataset))"
+    )
     results = {f"r{index}" for index, one in enumerate(resources) if one["resourceType"] == "Observation"}
     assert results
     assert results <= set(shown)

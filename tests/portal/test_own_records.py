@@ -285,6 +285,10 @@ async def test_the_emergency_card_opens_offline_until_it_is_removed(one_node, vi
     stored = "() => localStorage.getItem('consilium.emergency-cards')"
     assert await page.evaluate(stored) is None
     await visitor.look("emergency-card")
+    await expect(page.locator(".emergency-card")).to_contain_text(
+        "prescriptions that are not in the chart are left out"
+    )
+    await expect(page.locator(".emergency-card")).not_to_contain_text("None listed")
     await page.get_by_label("Also include sensitive records").check()
     await expect(page.locator(".emergency-card")).to_contain_text("HIV infection")
     await press(page, "Save on this device")

@@ -112,6 +112,8 @@ def check(run_node, documents):
             for step in source.get("dosageInstruction") or source.get("dosage") or []:
                 check_dosage(step, entry, counts)
         check_copies(built)
+        for test in built["tests"]:
+            assert not re.search(r"\.\d{8}", " ".join(point["readable"] for point in test["points"]))
     return counts
 
 

@@ -251,6 +251,82 @@ def test_blood_pressure_is_one_value_and_two_series(run_node):
         ("8462-4 mm[Hg]", "bloodPressure mmHg"),
     ]
     assert clinician["results"] == []
+    (test,) = clinician["tests"]
+    assert (test["title"], len(test["points"])) == ("Blood pressure", 2)
+
+
+def test_separate_pressures_of_one_time_are_one_value(describe):
+    limits = {"referenceRange": [{"high": {"value": 90}}]}
+    (test,) = describe(
+        result("8462-4", 95.123456, "mm[Hg]", **limits),
+        result("8480-6", 139.876543, "mm[Hg]"),
+        result("8480-6", 120, "mm[Hg]", "2025-01-01"),
+    )["tests"]
+    older, newer = test["points"]
+    assert (older["readable"], newer["readable"]) == ("Test 8480-6 120 mmHg", "140/95 mmHg")
+    assert (newer["recordId"], newer["pairedRecordId"], newer["interpretation"]["direction"]) == (
+        "1",
+        "0",
+        "high",
+    )
+
+
+def test_lists_round_long_values_and_the_details_keep_them(describe):
+    expected = {
+        "2.5903553371032935": "2.59",
+        "171.38587": "171.4",
+        "1.0251234": "1.025",
+        "123456.789": "123457",
+        "0.000456789123": "0.000457",
+        "5.6000412": "5.60004",
+        "7.3510": "7.3510",
+    }
+    limits = {"referenceRange": [{"high": {"value": 5.6}}]}
+    entries = describe(*(result("1", Decimal(value), "%", **limits) for value in expected))["entries"]
+    assert [entry["readable"] for entry in entries] == [f"{value} %" for value in expected.values()]
+    assert entries[0]["facts"][0] == {"key": "value", "label": "Exact value", "text": "2.5903553371032935 %"}
+
+
+def test_files_and_bundles_have_a_title_and_a_date(describe):
+    summary = {"resourceType": "Composition", "title": "Readings at home", "date": "2026-01-02"}
+    readings = [{"resource": resource} for resource in (summary, result("1", 70, "kg"))]
+    named, unnamed, day = describe(
+        {"resourceType": "Binary", "id": "TPMT.vcf.gz", "contentType": "application/gzip"},
+        {"resourceType": "Binary", "id": "9f3e", "contentType": "application/pdf"},
+        {"resourceType": "Bundle", "type": "collection", "entry": readings},
+    )["entries"]
+    assert [entry["title"] for entry in (named, unnamed, day)] == [
+        "TPMT.vcf.gz",
+        "PDF document",
+        "Readings at home",
+    ]
+    assert named["date"] == named["recorded"]
+    assert (day["date"]["iso"], day["value"], day["omitted"]) == ("2026-01-01", "1 result", [])
+    assert [(row["title"], row["value"]) for row in day["results"]] == [("Test 1", "70 kg")]
+
+
+def test_a_genetic_report_is_one_result(run_node):
+    gene = {"code": loinc("48018-6", "Gene studied"), "valueCodeableConcept": {"text": "TPMT"}}
+    finding = {"code": coded("therapeutic-implication"), "valueCodeableConcept": {"text": "Poor metabolizer"}}
+    genotype = {
+        "resourceType": "Observation",
+        "id": "g",
+        "code": {"text": "Genotype"},
+        "valueString": "*2/*2",
+    }
+    phenotype = {"resourceType": "Observation", "id": "p", "code": finding["code"] | {"text": "Phenotype"}}
+    observations = (
+        genotype | {"component": [gene]},
+        phenotype | {"component": [gene, finding], "derivedFrom": [{"reference": "Observation/g"}]},
+    )
+    report = {"resourceType": "DiagnosticReport", "code": loinc("51969-4", "Genetic report")}
+    report["result"] = [{"reference": "Observation/p"}]
+    alone, reported = build(run_node, chart(*observations), chart(report, *observations))
+    assert [(test["title"], *texts(test["points"])) for test in alone["tests"]] == [
+        ("Phenotype", "Poor metabolizer")
+    ]
+    assert [test["title"] for test in reported["tests"]] == ["Genetic report"]
+    assert [row["value"] for row in reported["entries"][0]["results"]] == ["Poor metabolizer", "*2/*2"]
 
 
 def test_a_series_is_plotted_in_its_newest_unit_and_listed_as_recorded(describe):

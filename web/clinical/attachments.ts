@@ -1,5 +1,6 @@
 // Collects the files of a resource, including narrative that the structured data does not repeat.
 
+import { bundled } from "./bundles.ts";
 import { list, object, objects, select, text, type Json } from "./elements.ts";
 import { isContained, typeOf, type Located } from "./references.ts";
 import type { Context } from "./titles.ts";
@@ -35,8 +36,9 @@ export function attachmentsOf(context: Context, { record, resource }: Located, i
       ...(target && !isContained(target) && { recordId: target.record.recordId }),
     };
   });
-  const narrative = object(resource.text);
-  const addsContent = list(resource.section).length || !isNamed || narrative.status === "additional" || narrative.status === "extensions";
-  const html = addsContent ? text(narrative.div) + sectionsHtml(resource, 0) : "";
+  const narrated = bundled(resource, "Composition")[0] ?? resource;
+  const narrative = object(narrated.text);
+  const addsContent = list(narrated.section).length || !isNamed || narrative.status === "additional" || narrative.status === "extensions";
+  const html = addsContent ? text(narrative.div) + sectionsHtml(narrated, 0) : "";
   return html ? [...files, { title: context.language.phrase("narrative"), contentType: "text/html; charset=utf-8", data: base64(html) }] : files;
 }

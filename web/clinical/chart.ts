@@ -6,6 +6,7 @@ import { Calendar } from "./calendar.ts";
 import { describe, memberReferences, type Described } from "./describe.ts";
 import { isDirective } from "./directives.ts";
 import { fold, object, objects } from "./elements.ts";
+import { isGenetic } from "./genetics.ts";
 import { Language } from "./language.ts";
 import { reconcileAllergies, reconcileImmunizations, reconcileProblems } from "./lists.ts";
 import { reconcileMedications } from "./medications.ts";
@@ -63,6 +64,7 @@ export function buildChart<R extends ChartRecord>(given: readonly R[], options: 
   const ofType = (...types: string[]) => records.filter((record) => types.includes(typeOf(record.resource))).map(described);
   const containedObservations = () => records.flatMap((record) => objects(object(record.resource).contained)
     .filter((resource) => typeOf(resource) === "Observation" && typeOf(record.resource) !== "FamilyMemberHistory" && !described(record).entry.voided)
+    .filter((resource) => !isGenetic(resource) || !isGenetic(object(record.resource)))
     .map((resource) => describe(context, { record, resource }, false)));
   const isUpcoming = (item: Described) => {
     const end = context.calendar.date(item.resource.end) ?? item.entry.date;
@@ -77,7 +79,8 @@ export function buildChart<R extends ChartRecord>(given: readonly R[], options: 
   const problems = lazy(() => reconcileProblems(context, ofType("Condition")));
   const immunizations = lazy(() => reconcileImmunizations(context, ofType("Immunization")));
   const upcoming = lazy(() => ofType("Appointment").filter(isUpcoming).sort((a, b) => dateOf(a).ms - dateOf(b).ms).map(({ entry }) => entry));
-  const series = lazy(() => buildSeries(context, [...ofType("Observation"), ...containedObservations()]));
+  const geneticReports = () => records.filter(({ resource }) => typeOf(resource) === "DiagnosticReport" && isGenetic(object(resource))).map(described);
+  const results = lazy(() => buildSeries(context, [...ofType("Observation"), ...containedObservations(), ...geneticReports()]));
   return {
     get entries() { return entries(); },
     get banner() { return banner(); },
@@ -86,7 +89,8 @@ export function buildChart<R extends ChartRecord>(given: readonly R[], options: 
     get problems() { return problems(); },
     get immunizations() { return immunizations(); },
     get upcoming() { return upcoming(); },
-    get series() { return series(); },
+    get series() { return results().series; },
+    get tests() { return results().tests; },
     entry(recordId: string): Entry<R> | undefined {
       const record = byId().get(recordId);
       return record && described(record).entry;

@@ -1,4 +1,4 @@
-// Estimates when a course of medication without an end date is over. `gateway/bulk/summary/courses.py` follows the same rules.
+// Estimates when a course of medication without an end date is over. `formats/clinical/courses.py` follows the same rules.
 
 import { magnitude } from "./datatypes.ts";
 import { dosageSteps, timeUnit } from "./dosage.ts";

@@ -1,6 +1,7 @@
 // Describes one resource: its title, value, warnings, facts, results and attachments.
 
 import { attachmentsOf } from "./attachments.ts";
+import { bundled, isReadings } from "./bundles.ts";
 import { DAY_MS } from "./calendar.ts";
 import { courseDays } from "./courses.ts";
 import { conceptText, qualified, quantityText, recordedName } from "./datatypes.ts";
@@ -8,6 +9,7 @@ import { provisionsText } from "./directives.ts";
 import { dosageSteps } from "./dosage.ts";
 import { choiceKey, codes, distinct, fold, join, list, object, objects, select, text, type Json } from "./elements.ts";
 import { FactWriter, findExtensions, PARTLY_CONVERTED, unconvertedText } from "./facts.ts";
+import { geneticFinding, geneticSources, isGenetic } from "./genetics.ts";
 import { capitalize } from "./language.ts";
 import { reactionsOf, reactionsText, SEVERE } from "./reactions.ts";
 import { isContained, typeOf, type Located } from "./references.ts";
@@ -41,6 +43,9 @@ const SHOWN_ELSEWHERE: Record<string, string[]> = {
 /** Without a name, a record of these types cannot be acted on. */
 const NEEDS_NAME = /^(Medication\w*|AllergyIntolerance|Condition|Immunization|Observation|Flag|DeviceUseStatement)$/;
 
+/** These types have no element for a date. */
+const DATED_BY_RECORDING = ["Binary", "Patient"];
+
 /** The conditions of a specimen (HL7 table 0493) that cast no doubt on its results. */
 const ORDINARY_CONDITIONS = ["CFU", "COOL", "FROZ", "LIVE", "ROOM"];
 
@@ -48,7 +53,7 @@ const ORDINARY_CONDITIONS = ["CFU", "COOL", "FROZ", "LIVE", "ROOM"];
 const UNCERTAINTY_DAYS = { year: 366, month: 31, day: 1, time: 1 };
 
 export const memberReferences = (resource: Json): unknown[] =>
-  list(typeOf(resource) === "DiagnosticReport" ? resource.result : typeOf(resource) === "Observation" ? resource.hasMember : []);
+  list(typeOf(resource) === "DiagnosticReport" ? resource.result : typeOf(resource) === "Observation" ? [...list(resource.hasMember), ...geneticSources(resource)] : []);
 
 function familyConditions(context: Context, writer: FactWriter, resource: Json): string {
   return join(objects(resource.condition).map((condition) => {
@@ -68,6 +73,8 @@ function billedAmounts(context: Context, resource: Json): string {
   ]);
 }
 
+const countText = ({ language }: Context, count: number): string => (count ? language.phrase(count === 1 ? "result" : "results", { count: String(count) }) : "");
+
 /** Returns what belongs next to the title of a resource other than an observation. */
 function headline(context: Context, writer: FactWriter, resource: Json): string {
   const type = typeOf(resource);
@@ -75,6 +82,8 @@ function headline(context: Context, writer: FactWriter, resource: Json): string 
   if (type === "FamilyMemberHistory") return familyConditions(context, writer, resource);
   if (type === "Consent") return provisionsText(context, resource);
   if (type === "Condition") return join([writer.member(resource, "severity"), writer.member(resource, "bodySite")]);
+  if (type === "DiagnosticReport" && isGenetic(resource)) return text(resource.conclusion) || countText(context, list(resource.result).length);
+  if (isReadings(resource)) return countText(context, bundled(resource, "Observation").length);
   if (ruleOf(resource).category === "billing") return billedAmounts(context, resource);
   return writer.dosage(dosageSteps(resource));
 }
@@ -119,19 +128,33 @@ function memberRows(context: Context, panel: Located): { rows: ResultRow[]; isMi
     const member = context.references.resolve(next.parent.record, next.reference);
     if (!member) {
       isMissing = true;
-      const title = text(object(next.reference).display) || context.language.kind("Observation");
-      rows.push({ recordId: panel.record.recordId, title, value: context.language.phrase("unavailable"), referenceRange: "", interpretation: null, voided: false, warnings: [] });
+      const [title, value] = [text(object(next.reference).display) || context.language.kind("Observation"), context.language.phrase("unavailable")];
+      rows.push({ recordId: panel.record.recordId, title, value, readable: value, referenceRange: "", interpretation: null, voided: false, warnings: [] });
     } else if (!seen.has(member.resource)) {
       seen.add(member.resource);
-      const { recordId, title, value, referenceRange, interpretation, voided, warnings, results } = describe(context, member, false).entry;
+      const { recordId, title, value, readable, referenceRange, interpretation, voided, warnings, results } = describe(context, member, false).entry;
       const others = warnings.filter(({ code }) => code !== "result");
       const isHeading = !value && !interpretation && !others.length && (results.length > 0 || memberReferences(member.resource).length > 0);
-      if (!isHeading) rows.push({ recordId, title, value, referenceRange, interpretation, voided, warnings: others });
-      for (const row of results) rows.push(row);
+      if (!isHeading) rows.push({ recordId, title, value, readable, referenceRange, interpretation, voided, warnings: others });
+      // The value of a genetic result already states what its components say.
+      for (const row of results) if (!isGenetic(member.resource) || row.interpretation) rows.push(row);
       pending = pending.concat(membersOf(member));
     }
   }
   return { rows, isMissing };
+}
+
+/** Returns a row for each observation of a Bundle of readings, with its time. A series of samples is only counted. */
+function readingRows(context: Context, { record, resource }: Located): ResultRow[] {
+  return (isReadings(resource) ? bundled(resource, "Observation") : []).map((reading) => {
+    const { title, date, value, readable, referenceRange, interpretation, voided, warnings, results } = describe(context, { record, resource: reading }, false).entry;
+    const count = text(object(reading.valueSampledData).data).match(/\S+/g)?.length;
+    const summary = count ? context.language.phrase("sampled", { count: String(count) }) : value ? "" : join(results.map((row) => `${row.title} ${row.value}`));
+    return {
+      recordId: record.recordId, title: qualified(title, date?.time ?? ""), value: summary || value, readable: summary || readable, referenceRange, interpretation, voided,
+      warnings: warnings.filter(({ code }) => ["status", "entered-in-error", "modifier"].includes(code)),
+    };
+  });
 }
 
 /** Returns the facts and warnings of the Medication to which an order refers, since its strength and form belong to the dose. */
@@ -150,6 +173,7 @@ function factsOf(context: Context, writer: FactWriter, located: Located, title: 
   const type = typeOf(resource);
   const skipped = new Set([...COMMON, ...STATUS_ELEMENTS, title.element, ...(Object.hasOwn(SHOWN_ELSEWHERE, type) ? SHOWN_ELSEWHERE[type] : [])]);
   if (type === "Observation") skipped.add(choiceKey(resource, "value"));
+  if (isReadings(resource)) skipped.add("entry").add("type");
   if (object(resource.context).reference) skipped.add("context");
   const facts = writer.facts(resource, skipped);
   const original = title.element === "code" ? recordedName(resource.code) : "";
@@ -167,12 +191,16 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
   const [title, standing] = [titleOf(context, located), standingOf(context, located)];
   const measurements = type === "Observation" ? [resource, ...objects(resource.component)].map((holder) => measure(context, writer, holder)) : [];
   const [own, components] = [measurements.at(0), measurements.slice(1)];
-  const value = own ? own.value || bloodPressure(context, components) : headline(context, writer, resource);
+  const value = own ? own.value || bloodPressure(context, components) || geneticFinding(resource, components) : headline(context, writer, resource);
+  const readable = own?.readable || bloodPressure(context, components, "roundedQuantity") || value;
   const members = withMembers ? memberRows(context, located) : { rows: [], isMissing: false };
-  const results = components.map(({ title: name, value: shown, referenceRange, interpretation }): ResultRow =>
-    ({ recordId: record.recordId, title: name, value: shown, referenceRange, interpretation, voided: standing.voided, warnings: [] })).concat(members.rows);
+  const results = components.map((component): ResultRow => ({
+    recordId: record.recordId, title: component.title, value: component.value, readable: component.readable, referenceRange: component.referenceRange,
+    interpretation: component.interpretation, voided: standing.voided, warnings: [],
+  })).concat(members.rows, readingRows(context, located));
   const medication = referencedMedication(context, located);
-  const facts = [...medication.facts, ...factsOf(context, writer, located, title)];
+  const exactValue = readable === value ? [] : [{ key: "value", label: language.phrase("exactValue"), text: value }];
+  const facts = [...exactValue, ...medication.facts, ...factsOf(context, writer, located, title)];
   const attachments = attachmentsOf(context, located, Boolean(title.text));
   const [{ modifiers: urls, hasOthers }, unconverted] = [findExtensions(resource), unconvertedText(resource)];
   const modifiers = urls.filter((url) => !unconverted || url !== PARTLY_CONVERTED);
@@ -180,8 +208,8 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
   if (hasOthers) writer.omitted.add("extension");
   const isUnnamed = !title.text && NEEDS_NAME.test(type);
 
-  const date = ruleOf(resource).date.flatMap((path) => select(resource, path)).map((iso) => calendar.date(iso)).find(Boolean) ?? null;
   const recorded = calendar.instant(record.recordedMs);
+  const date = DATED_BY_RECORDING.includes(type) ? recorded : ruleOf(resource).date.flatMap((path) => select(resource, path)).map((iso) => calendar.date(iso)).find(Boolean) ?? null;
   const notice = (applies: unknown, code: Warning["code"], message: string): Warning[] => (applies ? [{ code, severity: "warning", text: message }] : []);
   const focus = type === "Observation" ? join(list(resource.focus).map((target) => referenceTitle(context, located, target).text || language.phrase("unavailable"))) : "";
   const warnings = sortWarnings([
@@ -199,7 +227,7 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
     ...(standing.voided || standing.negated ? [] : [
       ...riskWarnings(context, resource),
       ...flagWarnings(own?.interpretation ?? null),
-      ...results.flatMap((row) => (row.voided ? [] : flagWarnings(row.interpretation, join([row.title, row.value], " ")))),
+      ...results.flatMap((row) => (row.voided ? [] : flagWarnings(row.interpretation, join([row.title, row.readable], " ")))),
     ]),
   ]);
 
@@ -207,11 +235,11 @@ export function describe<R extends ChartRecord>(context: Context, located: Locat
   const name = title.text || (isUnnamed ? language.phrase("unnamed", { type: typeLabel }) : typeLabel);
   const encounter = references.resolve(record, resource.encounter ?? select(resource, "context.encounter")[0] ?? resource.context);
   const omitted = [...writer.omitted];
-  const searchable = [name, typeLabel, value, date?.day ?? "", ...codes(title.concepts), ...select(title.concepts[0], "coding.display").map(text),
+  const searchable = [name, typeLabel, value, readable, date?.day ?? "", ...codes(title.concepts), ...select(title.concepts[0], "coding.display").map(text),
     ...[...warnings, ...facts].map((part) => part.text), ...results.map((row) => `${row.title} ${row.value}`), ...attachments.map((file) => file.title)];
   const entry: Entry<R> = {
     record, recordId: record.recordId, source: record.source, confirmed: record.confirmed,
-    type, typeLabel, category: categoryOf(resource), title: name, value,
+    type, typeLabel, category: categoryOf(resource), title: name, value, readable,
     referenceRange: own?.referenceRange ?? "", interpretation: own?.interpretation ?? null,
     date, recorded, sortMs: (date ?? recorded).ms,
     status: standing.status, voided: standing.voided, negated: standing.negated,

@@ -1,19 +1,19 @@
 // Reconciles orders, statements, dispenses and administrations into one medication list.
-// A current record leaves the list only because of its own status or period, or because of a later order not to give the medication.
+// A current record leaves the list only because of its own status or period, a refill, or a later order not to give the medication.
+// `formats/clinical/medications.py` follows the same rules.
 
 import { DAY_MS, isBefore } from "./calendar.ts";
 import { daysOf } from "./courses.ts";
-import { magnitude, recordedName, type Formats } from "./datatypes.ts";
+import { magnitude, type Formats } from "./datatypes.ts";
 import type { Described } from "./describe.ts";
 import { distinct, fold, groupBy, join, object } from "./elements.ts";
+import { OrderLinks, substanceOf } from "./order-links.ts";
 import { dateOf, groupByIdentity, hasCode, lineOf, ListBuilder, pastLine } from "./reconcile.ts";
 import type { Context } from "./titles.ts";
 import type { ChartRecord, ClinicalDate, ListItem, ReconciledList } from "./types.ts";
 
 /** How long a dispensed medication counts as current if the record does not say how long the supply lasts. */
 const SUPPLY_DEFAULT_DAYS = 90;
-/** Salts, dose forms and release durations, which do not distinguish substances. */
-const NOT_SUBSTANCE = /^\d+ hr |\b(hydrochloride?|hcl|(?<=\w )(sodium|potassium|calcium|natrium)|oral|tablets?|tabletten?|capsules?)\b/g;
 const STRENGTH = /(\d+(?:[.,]\d+)?) ?(?:mg|mcg|[uμ]g|g)\b/g;
 const NOT_IN_EFFECT = ["completed", "stopped", "cancelled", "expired", "draft", "not-taken", "not-done", "declined", "proposal", "option"];
 
@@ -22,9 +22,6 @@ const isProhibition = (item: Described) => item.entry.type === "MedicationReques
 const isInEffect = (item: Described) => !item.standing.ended && !hasCode(item, ...NOT_IN_EFFECT);
 const words = (title: string): string[] => fold(title).match(/\p{L}{4,}/gu) ?? [];
 
-/** Returns the part of a name that precedes its strength or brand: "warfarin" for "Warfarin Sodium 5 MG Oral Tablet". */
-const substanceOf = ({ title }: Described): string =>
-  (title.concepts.some(recordedName) ? fold(fold(title.text).replace(NOT_SUBSTANCE, "").split(/(?:^| )[\d(]/)[0]) : "");
 const ingredientsOf = ({ entry }: Described): readonly string[] => entry.record.ingredients ?? [];
 const substancesOf = (item: Described): string[] => [...new Set([substanceOf(item), ...ingredientsOf(item)])].filter(Boolean);
 const strengthOf = ({ title }: Described): string => [...fold(title.text).matchAll(STRENGTH)].map(([, digits]) => Number(digits.replace(",", ".")))[0]?.toString() ?? "";
@@ -51,6 +48,12 @@ const stopDate = ({ calendar }: Formats, item: Described): ClinicalDate =>
 function denies(formats: Formats, item: Described, newest: Described): boolean {
   const isStop = ["MedicationRequest", "MedicationStatement"].includes(item.entry.type) && hasCode(item, "stopped", "not-taken");
   return isStop && !isProhibition(item) && (isSupply(newest) || isBefore(dateOf(newest), stopDate(formats, item)));
+}
+
+/** Prefers orders and statements to supplies, and a refill's supplies to earlier ones. Each order counts once. */
+function shownRecords<T extends Described>(current: T[], links: OrderLinks<T>): T[] {
+  const preferred = [current.filter((item) => !isSupply(item)), current.filter((item) => !links.isRefilled(item))].find(({ length }) => length) ?? current;
+  return [...groupBy(preferred, (item) => links.orderOf(item)).values()].map(([newest]) => newest);
 }
 
 /** Returns one line for each distinct dosage. Records without a dosage join the newest line. */
@@ -83,23 +86,19 @@ function groupBySubstance<T>(items: readonly T[], recordOf: (item: T) => Describ
   return groups;
 }
 
-/** Reports medications with different codes and the same substance, and orders that a later order replaces. */
-function reportOverlaps<R extends ChartRecord>({ language, references }: Context, builder: ListBuilder<R>, listed: Listed<R>[]): void {
+/** Reports medications with the same substance, and those that an order for another medication replaces. */
+function reportOverlaps<R extends ChartRecord>({ language }: Context, builder: ListBuilder<R>, listed: Listed<R>[], links: OrderLinks<Described<R>>): void {
   for (const same of groupBySubstance(listed, ({ shown }) => shown[0]).values()) {
     if (same.length < 2) continue;
     const titles = join(same.map(({ shown }) => lineOf(shown).title), "; ");
     builder.contradict(language.phrase("conflict.duplicate", { titles }), ...same.flatMap(({ lines }) => lines));
   }
-  for (const { shown } of listed) {
-    for (const order of shown) {
-      const prior = references.resolve(order.entry.record, order.resource.priorPrescription)?.resource;
-      const owner = prior && listed.find((other) => other.shown.some(({ resource }) => resource === prior));
-      const replaced = owner?.shown.find(({ resource }) => resource === prior);
-      // A renewal with the same name and dosage changes nothing.
-      if (!owner || !replaced || (replaced.entry.title === order.entry.title && replaced.entry.value === order.entry.value)) continue;
-      const sentence = language.phrase("conflict.replaced", { title: replaced.entry.title, date: dateOf(order).day, other: order.entry.title });
-      builder.contradict(sentence, owner.lines.find(({ value }) => fold(value) === fold(replaced.entry.value)) ?? owner.lines[0]);
-    }
+  const linesByOrder = new Map(listed.flatMap(({ shown, lines }) => shown.map((item) => [links.orderOf(item), lines] as const)));
+  for (const [order, prior] of links.switches) {
+    const lines = linesByOrder.get(prior);
+    if (!lines || !linesByOrder.has(order)) continue;
+    const sentence = language.phrase("conflict.replaced", { title: prior.entry.title, date: dateOf(order).day, other: order.entry.title });
+    builder.contradict(sentence, lines.find(({ value }) => fold(value) === fold(prior.entry.value)) ?? lines[0]);
   }
 }
 
@@ -107,18 +106,19 @@ export function reconcileMedications<R extends ChartRecord>(formats: Context, al
   const { language } = formats;
   const builder = new ListBuilder(formats, all);
   const { list } = builder;
+  const links = new OrderLinks(builder.records, formats.references);
   const prohibitions: ListItem<R>[] = [];
   const listed: Listed<R>[] = [];
   const bySubstance = groupBySubstance(builder.records, (item) => item);
   const sameMedication = new Map<ListItem<R>, ListItem<R>[]>();
   const prohibited = (title: string, order: ListItem<R>) => language.phrase("conflict.prohibited", { title, date: order.date.day, other: order.entry.title });
 
-  for (const group of groupByIdentity(builder.records)) {
+  for (const group of groupByIdentity(builder.records, undefined, links.pairs)) {
     const orders = group.filter((item) => isProhibition(item) && isInEffect(item));
-    const candidates = group.filter((item) => isCurrent(formats, item));
+    const candidates = group.filter((item) => isCurrent(formats, item) && (isSupply(item) || !links.isRefilled(item)));
     const isOverridden = (item: Described) => orders.some((order) => overrides(order, item));
     const current = candidates.filter((item) => !isOverridden(item));
-    const shown = current.every(isSupply) ? current : current.filter((item) => !isSupply(item));
+    const shown = shownRecords(current, links);
     const lines = shown.length ? currentLines(formats, shown, group) : [];
     list.current.push(...lines);
     if (orders.length) {
@@ -136,10 +136,10 @@ export function reconcileMedications<R extends ChartRecord>(formats: Context, al
     listed.push({ shown, lines });
     // A record without a strength, such as "Warfarin: stopped", is about every strength.
     const general = substancesOf(shown[0]).flatMap((substance) => bySubstance.get(substance) ?? []).filter((item) => !strengthOf(item));
-    const denial = [...group, ...general].find((item) => denies(formats, item, shown[0]));
+    const denial = [...group, ...general].find((item) => denies(formats, item, shown[0]) && !links.isRefilled(item));
     if (denial) for (const line of lines) builder.dispute(line, denial, stopDate(formats, denial));
   }
-  reportOverlaps(formats, builder, listed);
+  reportOverlaps(formats, builder, listed, links);
 
   // Another strength or brand has another code, so an order not to give a medication is also matched by its substances.
   for (const order of prohibitions) {

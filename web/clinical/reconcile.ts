@@ -1,5 +1,5 @@
 // The steps that all reconciled lists share: grouping records, building lines, and finding contradictions.
-// `gateway/bulk/summary/reconciliation.py` follows the same rules.
+// `formats/clinical/reconcile.py` follows the same rules.
 
 import { isBefore } from "./calendar.ts";
 import { recordedName, type Formats } from "./datatypes.ts";
@@ -48,22 +48,41 @@ export function absenceScope(item: Described): string {
   return standardCodes(item).map((code) => lookup(ABSENCES, code)).find(Boolean) ?? ABSENCE_NAMES.find(([pattern]) => pattern.test(name))?.[1] ?? "";
 }
 
-/** Groups the records that share a code or a name, directly or through other records. It keeps their order. */
-export function groupByIdentity<T extends Described>(items: T[], qualifier: (item: T) => string = () => ""): T[][] {
-  const parents = items.map((_, index) => index);
-  const root = (start: number) => {
-    let index = start;
-    while (parents[index] !== index) index = parents[index] = parents[parents[index]];
-    return index;
-  };
-  const firstWithKey = new Map<string, number>();
-  items.forEach((item, index) => {
-    for (const key of identityKeys(item.title).map((identity) => `${qualifier(item)} ${identity}`)) {
-      parents[root(index)] = root(firstWithKey.get(key) ?? index);
-      firstWithKey.set(key, index);
+/** Sets that can be joined (union-find). */
+export class DisjointSets<T> {
+  readonly #parents = new Map<T, T>();
+
+  /** Returns the item that represents an item's set. */
+  root(start: T): T {
+    let item = start;
+    for (let parent = this.#parents.get(item); parent !== undefined; parent = this.#parents.get(item)) {
+      const grandparent = this.#parents.get(parent) ?? parent;
+      this.#parents.set(item, grandparent);
+      item = grandparent;
     }
-  });
-  return [...groupBy(items.keys(), root).values()].map((indexes) => indexes.map((index) => items[index]));
+    return item;
+  }
+
+  /** Joins the sets of two items, and returns whether they were separate. */
+  join(first: T, second: T): boolean {
+    const [firstRoot, secondRoot] = [this.root(first), this.root(second)];
+    if (firstRoot !== secondRoot) this.#parents.set(firstRoot, secondRoot);
+    return firstRoot !== secondRoot;
+  }
+}
+
+/** Groups the records that share a code or a name, or that are a pair in `links`. It keeps their order. */
+export function groupByIdentity<T extends Described>(items: T[], qualifier: (item: T) => string = () => "", links: readonly [T, T][] = []): T[][] {
+  const sets = new DisjointSets<T>();
+  const lastWithKey = new Map<string, T>();
+  for (const item of items) {
+    for (const key of identityKeys(item.title).map((identity) => `${qualifier(item)} ${identity}`)) {
+      sets.join(item, lastWithKey.get(key) ?? item);
+      lastWithKey.set(key, item);
+    }
+  }
+  for (const [item, linked] of links) sets.join(item, linked);
+  return [...groupBy(items, (item) => sets.root(item)).values()];
 }
 
 /** Builds a line that shows the first of `merged`. The title keeps every name, so that a shared code hides nothing. */

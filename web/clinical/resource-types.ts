@@ -1,5 +1,6 @@
 // Says where each resource type keeps its name and its date, and to which category it belongs.
 
+import { isReadings } from "./bundles.ts";
 import { codes, list, lookup, select, type Json } from "./elements.ts";
 import { typeOf } from "./references.ts";
 import type { Category } from "./types.ts";
@@ -26,6 +27,7 @@ const RULES: Record<string, TypeRule> = {
   AllergyIntolerance: rule("allergies", "code reaction.substance", "recordedDate onsetDateTime onsetPeriod.start lastOccurrence"),
   Appointment: rule("appointments", "description serviceType appointmentType specialty reasonCode", "start requestedPeriod.start"),
   Binary: rule("documents", ""),
+  Bundle: rule("documents", "entry.resource.title entry.resource.code", "entry.resource.date timestamp"),
   CarePlan: rule("care", "title category", "period.start created"),
   CareTeam: rule("care", "name category", "period.start"),
   Claim: rule("billing", "item.productOrService type", "billablePeriod.start created"),
@@ -48,7 +50,7 @@ const RULES: Record<string, TypeRule> = {
   Flag: rule("alerts", "code", "period.start"),
   Goal: rule("care", "description", "startDate statusDate"),
   ImagingStudy: rule("results", "description procedureCode modality series.modality", "started"),
-  Immunization: rule("immunizations", "vaccineCode", "occurrenceDateTime"),
+  Immunization: rule("immunizations", "vaccineCode", "occurrenceDateTime recorded"),
   ImmunizationRecommendation: rule("care", "", "date"),
   Invoice: rule("billing", "type", "date"),
   Location: rule("directory", "name"),
@@ -70,12 +72,14 @@ const RULES: Record<string, TypeRule> = {
   ServiceRequest: rule("care", "code", `${OCCURRENCE} authoredOn`),
   Specimen: rule("other", "type", "collection.collectedDateTime receivedTime"),
 };
+const READINGS = rule("vitals", "entry.resource.title entry.resource.code",
+  "entry.resource.effectiveDateTime entry.resource.effectivePeriod.start entry.resource.date timestamp");
 const OTHER = rule("other", ANY_TITLE, ANY_DATE);
 
 /** LOINC codes of vital signs, for sources that send no category. */
 const VITAL_SIGNS = ["29463-7", "3141-9", "8302-2", "39156-5", "85354-9", "55284-4", "8480-6", "8462-4", "8867-4", "9279-1", "8310-5", "2708-6", "59408-5"];
 
-export const ruleOf = (resource: Json): TypeRule => lookup(RULES, typeOf(resource)) ?? OTHER;
+export const ruleOf = (resource: Json): TypeRule => (isReadings(resource) ? READINGS : lookup(RULES, typeOf(resource)) ?? OTHER);
 
 export function categoryOf(resource: Json): Category {
   const type = typeOf(resource);

@@ -4,6 +4,7 @@ import type { Observation, ObservationReferenceRange, Quantity } from "fhir/r4.j
 import { conceptText, magnitude, qualified, quantityText, rangeText, recordedName, unitText, type Formats } from "./datatypes.ts";
 import { choiceKey, codes, codings, distinct, fold, isPresent, join, list, loincCode, lookup, object, objects, text, type Json } from "./elements.ts";
 import type { FactWriter } from "./facts.ts";
+import { roundQuantity } from "./rounding.ts";
 import { INTERPRETATIONS } from "./texts/codes.ts";
 import { ELEMENTS } from "./texts/labels.ts";
 import { testName } from "./titles.ts";
@@ -15,8 +16,11 @@ export interface Measurement {
   title: string;
   /** The value, or the reason for its absence. */
   value: string;
+  /** `value` with a readable precision. */
+  readable: string;
   hasValue: boolean;
   quantity: Json;
+  roundedQuantity: Json;
   referenceRange: string;
   /** The reference range that certainly applies, or an empty object. */
   limits: Json;
@@ -94,12 +98,17 @@ export function measure(formats: Formats, writer: FactWriter, value: Json): Meas
   const flags = list(holder.interpretation).map((concept) => recordedFlag(formats, concept)).filter((flag) => flag.text).sort((a, b) => levelRank(a) - levelRank(b));
   const derived = flags.every(({ level }) => level === "other") ? derivedFlag(formats, quantity, limits) : null;
   const all = derived ? [derived, ...flags] : flags;
+  const shown = hasValue ? writer.member(holder, key) || writer.unreadable() : key || reason ? qualified(formats.language.phrase("noValue"), reason) : "";
+  const isPressure = [SYSTOLIC, DIASTOLIC].includes(loincCode(holder.code)) && unitText(quantity) === "mmHg";
+  const roundedQuantity = key === "valueQuantity" ? roundQuantity(quantity, limits, isPressure) : quantity;
   return {
     code: holder.code,
     title: testName(formats, holder.code),
-    value: hasValue ? writer.member(holder, key) || writer.unreadable() : key || reason ? qualified(formats.language.phrase("noValue"), reason) : "",
+    value: shown,
+    readable: roundedQuantity !== quantity && shown === quantityText(formats, quantity) ? quantityText(formats, roundedQuantity) : shown,
     hasValue,
     quantity,
+    roundedQuantity,
     referenceRange: join(ranges.map((range) => referenceRangeText(formats, writer, range)), "; "),
     limits,
     interpretation: all.length ? { ...all[0], text: join(distinct(all.map((flag) => flag.text))) } : null,
@@ -107,10 +116,10 @@ export function measure(formats: Formats, writer: FactWriter, value: Json): Meas
 }
 
 /** Returns the systolic and diastolic components as one value, or "". */
-export function bloodPressure(formats: Formats, components: Measurement[]): string {
+export function bloodPressure(formats: Formats, components: Measurement[], precision: "quantity" | "roundedQuantity" = "quantity"): string {
   const [upper, lower] = [SYSTOLIC, DIASTOLIC].map((code) => components.filter((component) => loincCode(component.code) === code));
   if (upper.length !== 1 || lower.length !== 1 || unitText(upper[0].quantity) !== unitText(lower[0].quantity)) return "";
-  const [systolic, diastolic] = [quantityText(formats, upper[0].quantity, ""), quantityText(formats, lower[0].quantity)];
+  const [systolic, diastolic] = [quantityText(formats, upper[0][precision], ""), quantityText(formats, lower[0][precision])];
   if (!systolic || !diastolic) return "";
   const needsWords = formats.language.isForPatient || upper[0].quantity.comparator || lower[0].quantity.comparator;
   return needsWords ? formats.language.phrase("pressure", { systolic, diastolic }) : `${systolic}/${diastolic}`;

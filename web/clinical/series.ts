@@ -2,13 +2,16 @@
 
 import { magnitude, unitText, type Formats } from "./datatypes.ts";
 import type { Described } from "./describe.ts";
-import { groupBy, loincCode, lookup, object, objects, text } from "./elements.ts";
+import { distinct, groupBy, join, loincCode, lookup, object, objects, text } from "./elements.ts";
+import { geneOf, isGenetic } from "./genetics.ts";
 import { dateOf, newestFirst } from "./reconcile.ts";
-import { DIASTOLIC, SYSTOLIC, unitCode, type Measurement } from "./results.ts";
+import { bloodPressure, DIASTOLIC, SYSTOLIC, unitCode, type Measurement } from "./results.ts";
+import { sortWarnings } from "./status.ts";
 import { identityKeys } from "./titles.ts";
-import type { Series, SeriesPoint } from "./types.ts";
+import type { Series, SeriesPoint, Test } from "./types.ts";
 
 const PLOTTED_POINTS_MIN = 2;
+const LEVELS_BY_URGENCY = ["critical", "abnormal", "other", "normal"];
 /** Tests that are plotted together, in display order. */
 const GROUPS = [
   ["weight", ["29463-7", "3141-9", "3142-7", "8335-2"]],
@@ -48,10 +51,12 @@ function testKey({ item, measurement }: Result): string {
   const identity = (code: unknown) => loincCode(code) || identityKeys({ text: "", concepts: [code], element: "" })[0] || item.entry.recordId;
   const group = groupOf(measurement);
   // A component without a LOINC code, such as "Score", means something only within its observation.
-  const parent = measurement === item.measurements[0] || loincCode(measurement.code) ? "" : `${identity(item.resource.code)}/`;
+  const parent = measurement.code === item.resource.code || loincCode(measurement.code) ? "" : `${identity(item.resource.code)}/`;
   // A result about someone else, such as a fetus, must not join the patient's own series.
   const focus = objects(item.resource.focus).map((target) => ` ${text(target.reference) || text(target.display)}`).join("");
-  return parent + (group && group !== "bloodPressure" ? group : identity(measurement.code)) + focus;
+  // The results for different genes share a code.
+  const gene = isGenetic(item.resource) ? ` ${item.entry.title} ${geneOf(item.resource)}` : "";
+  return parent + (group && group !== "bloodPressure" ? group : identity(measurement.code)) + focus + gene;
 }
 
 function pointOf({ language }: Formats, { item, measurement }: Result, unit: string): SeriesPoint {
@@ -63,7 +68,7 @@ function pointOf({ language }: Formats, { item, measurement }: Result, unit: str
   const isExact = !quantity.comparator && (entry.date?.iso.length ?? 0) >= 10 && entry.status?.code !== "cancelled" && !warnings.some(({ code }) => code === "modifier");
   return {
     recordId: entry.recordId, source: entry.source, confirmed: entry.confirmed, date: dateOf(item),
-    value: isExact ? inUnit(quantity) : null, text: measurement.value,
+    value: isExact ? inUnit(quantity) : null, text: measurement.value, readable: measurement.readable,
     referenceRange: measurement.referenceRange, low: inUnit(limits.low), high: inUnit(limits.high),
     interpretation: measurement.interpretation, warnings,
   };
@@ -83,9 +88,18 @@ function byUnit(results: Result[]): Map<unknown, Result[]> {
   return groupBy(results, unitFor);
 }
 
-export function buildSeries(formats: Formats, observations: Described[]): Series[] {
-  const results = observations.filter(({ entry }) => !entry.voided).sort(newestFirst)
-    .flatMap((item) => item.measurements.filter(({ hasValue }) => hasValue).map((measurement) => ({ item, measurement })));
+/** Returns a record's values. A genetic result is one value, and has none of its own if a report shows it. */
+function measurementsOf({ entry, resource, measurements }: Described): Measurement[] {
+  if (!isGenetic(resource)) return measurements.filter(({ hasValue }) => hasValue);
+  if (entry.nested || !entry.value) return [];
+  if (measurements[0]?.hasValue) return [measurements[0]];
+  const { title, value, readable, referenceRange, interpretation } = entry;
+  return [{ code: resource.code, title, value, readable, hasValue: true, quantity: {}, roundedQuantity: {}, referenceRange, limits: {}, interpretation }];
+}
+
+/** Returns the results of observations and genetic reports as series, and as the rows of a table. */
+export function buildSeries(formats: Formats, records: Described[]): { series: Series[]; tests: Test[] } {
+  const results = records.filter(({ entry }) => !entry.voided).sort(newestFirst).flatMap((item) => measurementsOf(item).map((measurement) => ({ item, measurement })));
   const ranked = [...groupBy(results, testKey)].flatMap(([test, all]) => [...byUnit(all)].map(([quantity, members]) => {
     const [{ item, measurement }] = members;
     const [group, unit] = [item.resource.focus ? undefined : groupOf(measurement), unitText(object(quantity))];
@@ -98,7 +112,36 @@ export function buildSeries(formats: Formats, observations: Described[]): Series
       group: `${group ?? test} ${unit}`, groupTitle: group ? formats.language.phrase(group) : title,
       points, plottable: points.filter(({ value }) => value !== null).length >= PLOTTED_POINTS_MIN,
     };
-    return { series, rank: group ? GROUPS.findIndex(([name]) => name === group) + (test === DIASTOLIC ? 0.5 : 0) : GROUPS.length };
+    return { series, members, isPressure: group === "bloodPressure", rank: group ? GROUPS.findIndex(([name]) => name === group) + (test === DIASTOLIC ? 0.5 : 0) : GROUPS.length };
   }));
-  return ranked.sort((a, b) => a.rank - b.rank).map(({ series }) => series);
+  ranked.sort((a, b) => a.rank - b.rank);
+  const tests = [...groupBy(ranked, ({ series, isPressure }) => (isPressure ? "" : series)).values()].map((parts): Test => {
+    const [{ series, isPressure }] = parts;
+    const plots = parts.map((part) => part.series).filter(({ plottable, unit }) => plottable && unit === series.unit);
+    const { key, category } = series;
+    if (!isPressure) return { key, category, plots, title: series.title, points: series.points };
+    return { key, category, plots, title: series.groupTitle, points: pressurePoints(formats, parts.flatMap(({ members }) => members)) };
+  });
+  return { series: ranked.map(({ series }) => series), tests };
+}
+
+/** Combines systolic and diastolic values, oldest first. Separate observations are a pair if one source made only these two at that time. */
+function pressurePoints(formats: Formats, results: Result[]): SeriesPoint[] {
+  const occasionOf = ({ item: { entry, measurements } }: Result) =>
+    (measurements.length > 1 || !entry.date ? entry.recordId : `${entry.source} ${entry.confirmed} ${entry.date.iso}`);
+  return [...groupBy(results.toSorted((a, b) => newestFirst(a.item, b.item)), occasionOf).values()].flatMap((occasion) => {
+    const measurements = occasion.map(({ measurement }) => measurement);
+    const points = occasion.map((result) => pointOf(formats, result, unitCode(result.measurement.quantity)));
+    const value = bloodPressure(formats, measurements);
+    if (!value) return points.map((point, index) => ({ ...point, text: `${measurements[index].title} ${point.text}`, readable: `${measurements[index].title} ${point.readable}` }));
+    const flags = [...points.map(({ interpretation }) => interpretation), ...occasion.map(({ item }) => item.entry.interpretation)];
+    const interpretation = LEVELS_BY_URGENCY.map((level) => flags.find((flag) => flag?.level === level)).find(Boolean) ?? null;
+    const systolicFirst = loincCode(measurements[0].code) === SYSTOLIC ? points : points.toReversed();
+    return [{
+      ...systolicFirst[0], value: null, low: null, high: null, text: value, readable: bloodPressure(formats, measurements, "roundedQuantity"), interpretation,
+      referenceRange: points.some(({ referenceRange }) => referenceRange) ? join(systolicFirst.map(({ referenceRange }) => referenceRange || "?"), " / ") : "",
+      warnings: sortWarnings(points.flatMap(({ warnings }) => warnings)),
+      pairedRecordId: distinct(systolicFirst.map(({ recordId }) => recordId))[1],
+    }];
+  }).reverse();
 }

@@ -4,7 +4,7 @@ import { conceptText, nameText, qualified, quantityText, rankNames, ratioText, r
 import { codings, distinct, fold, isObject, join, loincCode, object, objects, select, SNOMED, text, type Json } from "./elements.ts";
 import { typeOf, type Located, type References } from "./references.ts";
 import { ruleOf } from "./resource-types.ts";
-import { PATIENT_TESTS } from "./texts/labels.ts";
+import { FILE_KINDS, PATIENT_TESTS } from "./texts/labels.ts";
 
 export interface Context extends Formats {
   references: References;
@@ -20,6 +20,7 @@ export interface Title {
 }
 
 const REFERENCE_DEPTH_MAX = 3;
+const FILE_NAME = /.\.[a-z][a-z\d]{1,4}$/i;
 /** Codes of these systems say that something is unknown, so they identify nothing. */
 const NO_IDENTITY = /NullFlavor|data-absent-reason/;
 
@@ -83,9 +84,18 @@ function withSubstances(formats: Formats, resource: Json, title: Title): Title {
   return { ...title, text: qualified(title.text, ...names), concepts };
 }
 
+/** Names a file by its file name, or else by its media type. */
+function fileTitle({ language }: Formats, resource: Json): Title {
+  const [name, mediaType] = [text(resource.id), text(resource.contentType).split(";")[0].trim().toLowerCase()];
+  const kind = language.word(FILE_KINDS, mediaType) || language.word(FILE_KINDS, mediaType.split("/")[0]);
+  const title = FILE_NAME.test(name) ? name : kind || (mediaType && qualified(language.kind("Binary"), mediaType));
+  return { text: title, concepts: [], element: "" };
+}
+
 export function titleOf(context: Context, located: Located, depth = 0): Title {
   const { resource } = located;
   const type = typeOf(resource);
+  if (type === "Binary") return fileTitle(context, resource);
   const [person] = rankNames(resource.name, context.calendar.nowMs);
   if (person && ruleOf(resource).category === "directory") return { text: nameText(person), concepts: [], element: "" };
   const composed = type === "Medication" && ingredientsTitle(context, located, depth);

@@ -95,6 +95,8 @@ export interface ResultRow {
   recordId: string;
   title: string;
   value: string;
+  /** `value` with a readable precision, for lists. */
+  readable: string;
   referenceRange: string;
   interpretation: Interpretation | null;
   /** True if the result was entered in error. A page must strike it through. */
@@ -133,6 +135,8 @@ export interface Entry<R extends ChartRecord = ChartRecord> {
   title: string;
   /** What belongs next to the title: a result, a dosage, reactions or an amount. It can be empty. */
   value: string;
+  /** `value` with a readable precision, for lists. If it differs, the facts have the exact value. */
+  readable: string;
   referenceRange: string;
   interpretation: Interpretation | null;
   /** The clinical date, or null if the resource has none. */
@@ -221,6 +225,8 @@ export interface Banner<R extends ChartRecord = ChartRecord> {
 
 export interface SeriesPoint {
   recordId: string;
+  /** The record of the diastolic value, if a blood pressure was recorded as two observations. */
+  pairedRecordId?: string;
   source: string;
   confirmed: boolean;
   date: ClinicalDate;
@@ -228,6 +234,8 @@ export interface SeriesPoint {
   value: number | null;
   /** The value and unit as recorded. */
   text: string;
+  /** `text` with a readable precision, for lists. */
+  readable: string;
   referenceRange: string;
   /** The limits of the reference range, in the unit of the series. */
   low: number | null;
@@ -252,6 +260,14 @@ export interface Series {
   plottable: boolean;
 }
 
+/** A row of a table of results. Blood pressure is one row with two series. */
+export interface Test extends Pick<Series, "key" | "title" | "category"> {
+  /** Oldest first. There is at least one. */
+  points: SeriesPoint[];
+  /** The series that its plot shows. */
+  plots: Series[];
+}
+
 /** A described chart. Each property is computed on first use. If the records or the language change, build a new chart. */
 export interface Chart<R extends ChartRecord = ChartRecord> {
   /** Every record, newest first. */
@@ -265,6 +281,8 @@ export interface Chart<R extends ChartRecord = ChartRecord> {
   readonly upcoming: Entry<R>[];
   /** Weight, blood pressure and glucose come first, then the others by their newest result. */
   readonly series: Series[];
+  /** The same results with one row for each test. */
+  readonly tests: Test[];
   entry(recordId: string): Entry<R> | undefined;
   /** Returns the entries of a category, newest first, including nested ones. */
   category(category: Category): Entry<R>[];

@@ -335,3 +335,16 @@ export const PATIENT_TESTS: Record<string, Translations> = {
   "2823-3": ["Potassium", "Kalium"],
   "2951-2": ["Sodium", "Natrium"],
 };
+
+/** The titles of files without a name, by media type or by its first part. */
+export const FILE_KINDS: Record<string, Translations> = {
+  "application/dicom": ["Medical image (DICOM)", "Medizinisches Bild (DICOM)"],
+  "application/gzip": ["Compressed data", "Komprimierte Daten"],
+  "application/pdf": ["PDF document", "PDF-Dokument"],
+  "application/smart-health-card": ["Health card", "Gesundheitsnachweis"],
+  "application/zip": ["Compressed data", "Komprimierte Daten"],
+  audio: ["Audio recording", "Tonaufnahme"],
+  image: ["Image", "Bild"],
+  text: ["Text document", "Textdokument"],
+  video: ["Video", "Video"],
+};

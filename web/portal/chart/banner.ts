@@ -65,7 +65,7 @@ function criticalResults({ chart }: ChartContext): Markup {
     .filter((series) => latest(series).interpretation?.level === "critical");
   if (!critical.length) return nothing;
   return group(t("chart.critical"), critical.map((series) =>
-    html`<span class="badge critical"><bdi>${series.title}</bdi> <bdi>${latest(series).text}</bdi>, ${latest(series).date.day}</span> `));
+    html`<span class="badge critical"><bdi>${series.title}</bdi> <bdi>${latest(series).readable}</bdi>, ${latest(series).date.day}</span> `));
 }
 
 function otherIdentity({ otherNames, identifiers }: Banner): Markup {

@@ -29,8 +29,8 @@ class EntryElement extends Expandable {
 
   override render(): TemplateResult {
     const { context, entry } = this;
-    return html`${this.disclosure(entryHeading(context, entry), () => entryDetails(context, entry, Boolean(entry.value)))}
-      ${entry.value ? nothing : resultTable(entry)}${lineActions(context, [entry])}`;
+    return html`${this.disclosure(entryHeading(context, entry), () => entryDetails(context, entry, Boolean(entry.value) || entry.results.some((row) => row.readable !== row.value)))}
+      ${entry.value ? nothing : resultTable(entry, false)}${lineActions(context, [entry])}`;
   }
 }
 customElements.define("cs-entry", EntryElement);

@@ -38,8 +38,9 @@ export function shortFlag(interpretation: Interpretation | null): Markup {
 
 /** Renders the date and the source that end every line. If a record has no clinical date, the line says when it was stored. */
 function provenance(context: ChartContext, entry: PortalEntry, sources: string[], withTime: boolean): TemplateResult {
-  const date = entry.date ? html`<time datetime=${entry.date.iso}>${withTime ? entry.date.text : entry.date.day}</time>`
-    : html`${t("chart.recorded")} <time datetime=${entry.recorded.iso}>${entry.recorded.day}</time>`;
+  const isAdded = entry.type === "Binary" || entry.type === "Patient";
+  const date = entry.date && !isAdded ? html`<time datetime=${entry.date.iso}>${withTime ? entry.date.text : entry.date.day}</time>`
+    : html`${t(isAdded ? "chart.stored" : "chart.recorded")} <time datetime=${entry.recorded.iso}>${entry.recorded.day}</time>`;
   return html`${date} · <bdi class="source">${sources.map((id) => context.sourceName(id)).join(", ")}</bdi>`;
 }
 
@@ -50,7 +51,7 @@ function sensitiveBadges(entries: PortalEntry[]): TemplateResult[] {
 
 /** Renders the part of a record that is visible without a click. */
 export function entryHeading(context: ChartContext, entry: PortalEntry): TemplateResult {
-  const { title, value, interpretation, referenceRange, voided, warnings, typeLabel } = entry;
+  const { title, readable: value, interpretation, referenceRange, voided, warnings, typeLabel } = entry;
   const isFlagged = warnings.some((warning) => warning.code === "result");
   return html`<span class="headline"><bdi class="name-of ${voided ? "voided" : ""}">${title}</bdi>
       ${value ? html`<bdi class="value ${voided ? "voided" : levelClass(interpretation)}">${value}</bdi>` : nothing}
@@ -69,21 +70,21 @@ export function itemHeading(context: ChartContext, item: PortalItem): TemplateRe
       ? html` · ${t("chart.entries", { count: item.entries.length })}` : nothing}</span>`;
 }
 
-function resultRow(row: ResultRow, hasRanges: boolean): TemplateResult {
+function resultRow(row: ResultRow, hasRanges: boolean, isExact: boolean): TemplateResult {
   const style = row.voided ? "voided" : levelClass(row.interpretation);
   return html`<tr data-record=${row.recordId}><th scope="row"><bdi class=${row.voided ? "voided" : ""}>${row.title}</bdi></th>
-    <td><bdi class="value ${style}">${row.value}</bdi>${row.voided ? nothing : flag(row.interpretation)}${badges(row.warnings)}</td>
+    <td><bdi class="value ${style}">${isExact ? row.value : row.readable}</bdi>${row.voided ? nothing : flag(row.interpretation)}${badges(row.warnings)}</td>
     ${hasRanges ? html`<td class="soft"><bdi>${row.referenceRange}</bdi></td>` : nothing}</tr>`;
 }
 
-/** Renders the members of a panel, or the components of an observation. */
-export function resultTable(entry: PortalEntry): Markup {
+/** Renders the members of a panel, or the components of an observation. Only the details of a record have exact values. */
+export function resultTable(entry: PortalEntry, isExact = true): Markup {
   if (!entry.results.length) return nothing;
   const hasRanges = entry.results.some((row) => row.referenceRange);
   return html`<table class="panel">
     <thead class="hidden"><tr><th scope="col">${t("chart.test")}</th><th scope="col">${t("chart.result")}</th>
       ${hasRanges ? html`<th scope="col">${t("chart.range")}</th>` : nothing}</tr></thead>
-    <tbody>${entry.results.map((row) => resultRow(row, hasRanges))}</tbody></table>`;
+    <tbody>${entry.results.map((row) => resultRow(row, hasRanges, isExact))}</tbody></table>`;
 }
 
 /** Renders a record's status and facts, and names the elements that the description leaves out. */

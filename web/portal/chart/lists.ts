@@ -5,7 +5,7 @@ import { repeat } from "lit/directives/repeat.js";
 import type { Category } from "../../clinical/index.ts";
 import { has, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
-import { availabilityText } from "../records/availability.ts";
+import { availabilityText, standingNotice } from "../records/availability.ts";
 import type { ChartContext, PortalEntry, PortalItem } from "./context.ts";
 import { entryLine, itemLine } from "./entry.ts";
 import type { Markup } from "./lines.ts";
@@ -32,7 +32,7 @@ export function availability(context: ChartContext, kind: Category, isEmpty: boo
 /** Returns the same message as text. */
 export function availabilityNote({ source, hidesSensitive }: ChartContext, kind: Category, isEmpty: boolean): string {
   const isFiltered = hidesSensitive && source.availability(kind) === "complete";
-  return isFiltered ? t("chart.sensitive.hidden") : availabilityText(source, kind, isEmpty);
+  return isFiltered ? `${t("chart.sensitive.hidden")} ${standingNotice(kind)}`.trim() : availabilityText(source, kind, isEmpty);
 }
 
 const unconfirmedBox = (lines: unknown): TemplateResult => html`<div class="unconfirmed" role="group" aria-label=${t("chart.unconfirmed")}>

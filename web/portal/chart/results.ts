@@ -1,8 +1,8 @@
-// The results table has one row for each test. A row expands to its trend and to all of its values in chronological order.
+// The results table has one row for each test. A row expands to its trend and to all of its values, with the newest first.
 
 import { html, nothing, type TemplateResult } from "lit";
 import { repeat } from "lit/directives/repeat.js";
-import type { Series, SeriesPoint } from "../../clinical/index.ts";
+import type { Series, SeriesPoint, Test } from "../../clinical/index.ts";
 import { t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import type { ChartContext, PortalChart } from "./context.ts";
@@ -14,19 +14,21 @@ const COLUMNS = ["test", "latest", "range", "date", "source", "previous"];
 const HISTORY_COLUMNS = ["date", "result", "range", "source"];
 const LEVELS = ["critical", "abnormal"];
 
-export const latest = (series: Series): SeriesPoint => series.points[series.points.length - 1];
+export const latest = (series: Test): SeriesPoint => series.points[series.points.length - 1];
 
-/** Returns the chart's series without unconfirmed values, which the lists show separately. */
-export function confirmedSeries(chart: PortalChart, category: Series["category"]): Series[] {
-  return chart.series
-    .filter((series) => series.category === category)
-    .map((series) => ({ ...series, points: series.points.filter((point) => point.confirmed) }))
-    .filter((series) => series.points.length);
+const confirmedOnly = <T extends Test | Series>(series: T): T => ({ ...series, points: series.points.filter((point) => point.confirmed) });
+
+/** Returns the chart's tests without unconfirmed values, which the lists show separately. */
+export function confirmedSeries(chart: PortalChart, category: Series["category"]): Test[] {
+  return chart.tests
+    .filter((test) => test.category === category)
+    .map((test) => ({ ...confirmedOnly(test), plots: test.plots.map(confirmedOnly).filter(({ points }) => points.length > 1) }))
+    .filter((test) => test.points.length);
 }
 
 /** Sorts critical and abnormal tests first, and the others by their latest result. */
-export function byUrgency(all: Series[]): Series[] {
-  const rank = (series: Series) => {
+export function byUrgency(all: Test[]): Test[] {
+  const rank = (series: Test) => {
     const index = LEVELS.indexOf(latest(series).interpretation?.level ?? "");
     return index < 0 ? LEVELS.length : index;
   };
@@ -34,7 +36,7 @@ export function byUrgency(all: Series[]): Series[] {
 }
 
 const pointValue = (point: SeriesPoint, renderFlag = flag): TemplateResult =>
-  html`<bdi class="value ${levelClass(point.interpretation)}">${point.text}</bdi>${renderFlag(point.interpretation)}${badges(point.warnings)}`;
+  html`<bdi class="value ${levelClass(point.interpretation)}">${point.readable}</bdi>${renderFlag(point.interpretation)}${badges(point.warnings)}`;
 
 const rangeCell = ({ referenceRange }: SeriesPoint): TemplateResult =>
   html`<td class="range" data-label=${referenceRange ? t("chart.range") : nothing}><bdi>${referenceRange}</bdi></td>`;
@@ -45,7 +47,7 @@ const header = (columns: string[]): TemplateResult =>
 class ResultsTable extends Part {
   static override properties = { context: { attribute: false }, series: { attribute: false } };
   declare context: ChartContext;
-  declare series: Series[];
+  declare series: Test[];
 
   /** The keys of the expanded rows. */
   #expanded = new Set<string>();
@@ -63,7 +65,7 @@ class ResultsTable extends Part {
     return html`<button class="expand" aria-expanded=${this.#expanded.has(key)} @click=${toggle}>${label}</button>`;
   }
 
-  #test(series: Series): TemplateResult {
+  #test(series: Test): TemplateResult {
     const point = latest(series);
     const previous = series.points.at(-2);
     return html`<tr data-record=${point.recordId}><th scope="row">${this.#toggle(series.key, html`<bdi>${series.title}</bdi>`)}</th>
@@ -73,22 +75,21 @@ class ResultsTable extends Part {
       ${this.#expanded.has(series.key) ? html`<tr class="expanded"><td colspan=${COLUMNS.length}>${this.#history(series)}</td></tr>` : nothing}`;
   }
 
-  #history(series: Series): TemplateResult {
-    const together = this.series.filter((other) => other.group === series.group && other.unit === series.unit && other.plottable);
-    return html`<div class="history">${series.plottable && series.points.length > 1 ? html`<cs-trend .series=${together}></cs-trend>` : nothing}
+  #history(series: Test): TemplateResult {
+    return html`<div class="history">${series.plots.length ? html`<cs-trend .series=${series.plots}></cs-trend>` : nothing}
       <table class="results values" aria-label=${series.title}>${header(HISTORY_COLUMNS)}
-        <tbody>${series.points.map((point) => this.#point(`${series.key} ${point.recordId}`, point))}</tbody></table></div>`;
+        <tbody>${series.points.toReversed().map((point) => this.#point(`${series.key} ${point.recordId}`, point))}</tbody></table></div>`;
   }
 
   #point(key: string, point: SeriesPoint): TemplateResult {
     const { context } = this;
-    const entry = this.#expanded.has(key) ? context.chart.entry(point.recordId) : undefined;
-    return html`<tr data-record=${point.recordId}><th scope="row">${this.#toggle(key, dateTime(point.date))}</th>
+    const entries = this.#expanded.has(key) ? [point.recordId, point.pairedRecordId ?? ""].flatMap((id) => context.chart.entry(id) ?? []) : [];
+    return html`<tr data-record=${point.recordId} data-paired-record=${point.pairedRecordId ?? nothing}><th scope="row">${this.#toggle(key, dateTime(point.date))}</th>
         <td class="latest">${pointValue(point)}</td>${rangeCell(point)}<td class="source"><bdi>${context.sourceName(point.source)}</bdi></td></tr>
-      ${entry ? html`<tr class="expanded"><td colspan=${HISTORY_COLUMNS.length}><div class="details">${entryDetails(context, entry, true)}</div></td></tr>` : nothing}`;
+      ${entries.map((entry) => html`<tr class="expanded"><td colspan=${HISTORY_COLUMNS.length}><div class="details">${entryDetails(context, entry, true)}</div></td></tr>`)}`;
   }
 }
 customElements.define("cs-results", ResultsTable);
 
-export const resultsTable = (context: ChartContext, series: Series[]): Markup =>
+export const resultsTable = (context: ChartContext, series: Test[]): Markup =>
   (series.length ? html`<cs-results .context=${context} .series=${series}></cs-results>` : nothing);

@@ -34,9 +34,9 @@ const ofCategory = ({ chart }: ChartContext, category: Category): PortalEntry[] 
 const optionalCard = (context: ChartContext, key: string, entries: PortalEntry[]): Markup =>
   (entries.length ? card(context, key, entryList(context, entries)) : nothing);
 
-/** Returns documents, and reports that have a file. */
+/** Returns documents, and reports that have a file. A day's readings are listed with the results. */
 const documents = ({ chart }: ChartContext): PortalEntry[] =>
-  chart.entries.filter((entry) => !entry.nested && (entry.category === "documents" || entry.attachments.length));
+  chart.entries.filter((entry) => !entry.nested && (entry.category === "documents" || (entry.attachments.length && entry.category !== "vitals")));
 
 const completeList = (context: ChartContext, kind: Category, entries: PortalEntry[], hasDays = false): TemplateResult =>
   html`${entryList(context, entries, hasDays)}${availability(context, kind, !entries.length)}`;
@@ -96,7 +96,7 @@ export function summary(context: ChartContext, openTab: OpenTab): TemplateResult
 function results(context: ChartContext): TemplateResult {
   const { chart } = context;
   const [tests, vitals] = [byUrgency(confirmedSeries(chart, "results")), confirmedSeries(chart, "vitals")];
-  const tabulated = new Set([...tests, ...vitals].flatMap((series) => series.points.map((point) => point.recordId)));
+  const tabulated = new Set([...tests, ...vitals].flatMap((series) => series.points.flatMap((point) => [point.recordId, point.pairedRecordId])));
   const entries = chart.entries.filter((entry) => entry.category === "results" || entry.category === "vitals");
   const reports = entries.filter((entry) => entry.confirmed && !entry.nested && !tabulated.has(entry.recordId));
   if (!entries.length) return card(context, "results", availability(context, "results", true));

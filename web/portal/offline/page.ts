@@ -12,9 +12,10 @@ import { buildSummary, refreshSummaries } from "./summary.ts";
 import { t } from "./texts.ts";
 
 class OfflinePage extends Page {
-  /** The card without and with sensitive records. */
+  /** The card for each combination of the two choices. */
   #previews: (Summary | null)[] = [];
   #includesSensitive = false;
+  #includesPrescriptions = false;
   #notice = "";
 
   override async load(): Promise<void> {
@@ -22,8 +23,9 @@ class OfflinePage extends Page {
     await source.whenLoaded();
     await refreshSummaries(source, this.home);
     if (findSummary(this.session.identity, this.patient)) return; // A saved card can be removed even if the chart fails to load.
-    this.#previews = await Promise.all([false, true].map((includesSensitive) => buildSummary(source, this.home, includesSensitive)));
-    this.#includesSensitive = false;
+    this.#previews = await Promise.all([false, true].flatMap((includesSensitive) =>
+      [false, true].map((includesPrescriptions) => buildSummary(source, this.home, includesSensitive, includesPrescriptions))));
+    [this.#includesSensitive, this.#includesPrescriptions] = [false, false];
   }
 
   override view(): unknown {
@@ -46,14 +48,19 @@ class OfflinePage extends Page {
   }
 
   #offer(): TemplateResult {
-    const preview = this.#previews[Number(this.#includesSensitive)];
+    const preview = this.#previews.find((summary) =>
+      summary?.includesSensitive === this.#includesSensitive && summary.includesPrescriptions === this.#includesPrescriptions);
     if (!hasServiceWorker()) return html`<p class="told">${t("offline.unsupported")}</p>`;
     if (!preview) return html`<p class="told">${t("offline.noAccess")}</p>`;
     return html`${card(preview)}<p class="told">${t("offline.warning")}</p>${form({
-      fields: this.isOwn ? [{ name: "sensitive", type: "checkbox", label: t("offline.sensitive"), optional: true }] : [],
+      fields: this.isOwn ? [
+        { name: "sensitive", type: "checkbox", label: t("offline.sensitive"), optional: true },
+        { name: "prescriptions", type: "checkbox", label: t("offline.prescriptions"), optional: true },
+      ] : [],
       button: t("offline.save"),
       change: (values) => {
         this.#includesSensitive = values.checked("sensitive");
+        this.#includesPrescriptions = values.checked("prescriptions");
         this.requestUpdate();
       },
       submit: async () => {

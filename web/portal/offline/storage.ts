@@ -5,6 +5,8 @@ export interface Summary {
   owner: string;
   patient: string;
   includesSensitive: boolean;
+  /** Whether it lists prescriptions that only this device has. A card without this field follows `includesSensitive`. */
+  includesPrescriptions?: boolean;
   /** When a representative's appointment ends. The card is deleted then. */
   untilMs: number | null;
   /** The card's texts are stored in this language, because the offline page loads none. */

@@ -5,6 +5,7 @@ import { loadPrescriptions } from "../chart/prescriptions.ts";
 import type { Home } from "../home.js";
 import { day, language } from "../parts/language.js";
 import { speaksFor } from "../parts/speaks-for.js";
+import { standingNotice } from "../records/availability.ts";
 import type { ChartSource } from "../records/source.ts";
 import { findSummary, removeSummary, saveSummary, storedSummaries, type Summary } from "./storage.ts";
 import { t } from "./texts.ts";
@@ -15,29 +16,35 @@ const refreshedFrom = new WeakMap<ChartSource, unknown>();
 const line = ({ title, value, warnings }: PortalItem): string => [title, value, ...warnings.map((warning) => warning.text)].filter(Boolean).join(" · ");
 
 /** Returns the card for a loaded chart, or null if the reader has no access. Throws if the chart is incomplete. */
-export async function buildSummary(source: ChartSource, home: Home, includesSensitive: boolean): Promise<Summary | null> {
+export async function buildSummary(source: ChartSource, home: Home, includesSensitive: boolean, includesPrescriptions: boolean): Promise<Summary | null> {
   const { session, patient } = source;
   if (source.failure) throw source.failure;
   if (source.access !== "open") return null;
   const isOwn = patient === session.identity;
-  // Prescriptions have no sensitivity category, so a card without sensitive records must not list them.
-  const prescriptions = (await loadPrescriptions(session, home.thingsOf(patient))).records;
-  const { chart } = contextOf(source, [...source.records, ...(includesSensitive ? prescriptions : [])], !includesSensitive);
+  // A prescription has a sensitivity category only in the chart, so the device's copies need a choice of their own.
+  const prescriptions = includesPrescriptions ? (await loadPrescriptions(session, home.thingsOf(patient))).records : [];
+  const { chart } = contextOf(source, [...source.records, ...prescriptions], !includesSensitive);
   const { banner, allergies, medications, problems } = chart;
   const representatives: { identity: string; not_after: number }[] = isOwn ? [] : (await session.state("account", patient))?.representatives ?? [];
-  const section = (name: string, items: PortalItem[]) => ({ heading: t(`offline.${name}`), lines: items.length ? items.map(line) : [t("offline.nothing")] });
   const denials = allergies.current.length || allergies.unconfirmed.length ? [] : allergies.negated;
   // The note does not depend on whether sensitive records exist, because it would reveal them.
   const mayLack = !includesSensitive || source.scope?.sensitive !== "all";
+  const section = (name: string, items: PortalItem[], notes = mayLack && !items.length ? [`${t("availability.noneShown")} ${t("offline.sensitiveLeftOut")}`] : []) => {
+    const lines = [...items.map(line), ...notes];
+    return { heading: t(`offline.${name}`), lines: lines.length ? lines : [t("offline.nothing")] };
+  };
+  const medicationNotes = [
+    mayLack && t("offline.sensitiveLeftOut"), !includesPrescriptions && t("offline.prescriptionsLeftOut"), standingNotice("medications"),
+  ].filter((note) => note !== false).join(" ");
   return {
-    owner: session.identity, patient, includesSensitive, language: language(),
+    owner: session.identity, patient, includesSensitive, includesPrescriptions, language: language(),
     untilMs: isOwn ? null : Number(representatives.find((one) => one.identity === session.identity)?.not_after ?? 0),
     name: banner.name || (isOwn && session.wallet.label) || t("offline.nameless"),
     notes: [banner.birthDate && t("offline.born", { date: banner.birthDate.day }), t("offline.asOf", { date: day(new Date()) }), mayLack && t("offline.mayLack")]
       .filter((note) => typeof note === "string"),
     sections: [
       section("allergies", [...allergies.current, ...allergies.unconfirmed, ...denials]),
-      section("medications", [...medications.current, ...medications.unconfirmed]),
+      section("medications", [...medications.current, ...medications.unconfirmed], [medicationNotes]),
       section("problems", [...problems.current, ...problems.unconfirmed]),
       ...(banner.flags.length || banner.devices.length ? [section("alerts", [...banner.flags, ...banner.devices])] : []),
     ],
@@ -56,9 +63,10 @@ export async function refreshSummaries(source: ChartSource, home: Home): Promise
   const saved = findSummary(owner, patient);
   if (!saved) return;
   const isErased = await session.state("erased_patient", patient);
-  const fresh = isErased ? null : await buildSummary(source, home, saved.includesSensitive);
+  const fresh = isErased ? null : await buildSummary(source, home, saved.includesSensitive, saved.includesPrescriptions ?? saved.includesSensitive);
   // The patient may have changed or removed the card meanwhile, or the chart may have changed again.
-  if (findSummary(owner, patient)?.includesSensitive !== saved.includesSensitive || source.records !== records) return;
+  const latest = findSummary(owner, patient);
+  if (latest?.includesSensitive !== saved.includesSensitive || latest.includesPrescriptions !== saved.includesPrescriptions || source.records !== records) return;
   if (fresh) saveSummary(fresh);
   else removeSummary(owner, patient);
 }

@@ -1,5 +1,5 @@
-// <cs-availability .source kind="allergies" .empty> says why a list is empty or may be incomplete. It renders nothing for a
-// complete list with entries. Only a complete list says "None recorded".
+// <cs-availability .source kind="allergies" .empty> says why a list is empty or may be incomplete. Only a list that is certainly
+// complete says "None recorded", or nothing if it has entries.
 
 import { html, nothing } from "lit";
 import type { Category } from "../../clinical/index.ts";
@@ -7,12 +7,20 @@ import { t } from "../parts/language.js";
 import { SourceElement } from "./source-element.ts";
 import type { ChartSource } from "./source.ts";
 
-/** Returns the sentence for a list, or "" if it needs none. */
+/** A patient can keep entries out of these lists, so each always has the same notice, which reveals nobody's choice. */
+const DECLINABLE: ReadonlySet<Category> = new Set(["medications", "immunizations", "encounters", "appointments", "other"]);
+
+/** Returns the notice that a kind of list always carries, or "". `formats/clinical/reconcile.py` has the same text. */
+export const standingNotice = (kind: Category): string => (DECLINABLE.has(kind) ? t("availability.notice") : "");
+
+/** Returns the sentences for a list, or "" if it needs none. */
 export function availabilityText(source: ChartSource, kind: Category, isEmpty: boolean): string {
-  const state = source.availability(kind);
-  if (state === "complete") return isEmpty ? t("availability.none") : "";
+  const [state, notice] = [source.availability(kind), standingNotice(kind)];
   if (state === "loading") return t("availability.loading");
-  return t(`availability.${state}.${isEmpty ? "empty" : "some"}`);
+  const emptyText = isEmpty ? t(notice ? "availability.noneShown" : "availability.none") : "";
+  const sentences = state === "complete" ? [emptyText]
+    : state === "partial" && notice ? [emptyText, t("availability.partial.some")] : [t(`availability.${state}.${isEmpty ? "empty" : "some"}`)];
+  return [...sentences, notice].filter(Boolean).join(" ");
 }
 
 class AvailabilityElement extends SourceElement {

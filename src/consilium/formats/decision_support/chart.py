@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
-from datetime import date
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import UTC, date, datetime, time
 from functools import cached_property
 from typing import Final, NamedTuple
 
+from consilium.formats.clinical.medications import MedicationGroup, group_medications, read_medications
+from consilium.formats.clinical.order_links import OrderLinks
+from consilium.formats.clinical.records import Finder, Record
 from consilium.formats.decision_support.cards import ChartRecord
 from consilium.formats.decision_support.phenotypes import GeneResult, read_diagnosis, read_result
 from consilium.formats.decision_support.rules import Rules
@@ -22,6 +25,7 @@ from consilium.formats.decision_support.substances import (
 )
 from consilium.formats.decision_support.vocabulary import vocabulary, words
 from consilium.formats.fhir import values
+from consilium.formats.fhir.display import ClinicalDate
 from consilium.formats.fhir.partly_converted import unconverted_text
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import ICD_10, MEDICATIONS, SNOMED, Code, Concept, Fact, References, Truth
@@ -70,12 +74,16 @@ class Allergy(NamedTuple):
 
 
 class Medication(NamedTuple):
-    """A draft order, or a medication that the patient takes. `record` is None for a draft order."""
+    """A draft order, or a medication that the patient takes. `record` is None for a draft order.
+
+    `orders` are the record's own order and the refills that followed it.
+    """
 
     resource: Resource
     drug: IdentifiedDrug
     record: ChartRecord | None = None
     is_certain: bool = True
+    orders: tuple[Resource, ...] = ()
 
     @property
     def records(self) -> tuple[ChartRecord, ...]:
@@ -124,15 +132,51 @@ class Chart:
 
     @cached_property
     def medications(self) -> list[Medication]:
-        """The medications that the patient takes or may be taking, newest record first."""
-        references = References(record.resource for record in self.of_types("Medication"))
-        medications = []
-        for record in sorted(self.of_types(*MEDICATIONS), key=lambda record: -record.recorded_ms):
-            if (certainty := is_current(_without_conversion_mark(record), self.today)) is not Truth.NO:
+        """The medication list, and what the patient may be taking besides, newest record first."""
+        references = References(
+            record.resource for record in self.of_types("Medication", "MedicationRequest")
+        )
+        now = ClinicalDate(self.today.isoformat(), datetime.combine(self.today, time(), UTC))
+
+        def find(url: str) -> Resource | None:
+            return references.resolve({"reference": url}, {})
+
+        records = read_medications(self.of_types(*MEDICATIONS), find, now)
+        links = OrderLinks(records, find)
+        medications: list[Medication] = []
+        drugs_by_order: dict[Record[ChartRecord], IdentifiedDrug] = {}
+        for group, own_links in _groups(records, find, now):
+            drugs: list[IdentifiedDrug] = []
+            for record, is_certain in self._taken_records(group, own_links):
                 drug = identify_medication(product_fact(record.resource, references, self.rules.tables))
-                is_certain = certainty is Truth.YES and record.is_confirmed
-                medications.append(Medication(record.resource, drug, record, is_certain))
-        return medications
+                ordered_drug = drugs_by_order.get(links.order_of(record))
+                is_listed = record in group.shown and ordered_drug is None
+                if is_listed or _adds_substance(drug, [*drugs, ordered_drug] if ordered_drug else drugs):
+                    drugs.append(drug)
+                    drugs_by_order.setdefault(links.order_of(record), drug)
+                    orders = tuple(order.resource for order in links.orders_since(record))
+                    is_confirmed = is_certain and record.entry.is_confirmed
+                    medications.append(Medication(record.resource, drug, record.entry, is_confirmed, orders))
+        return sorted(medications, key=lambda medication: -medication.records[0].recorded_ms)
+
+    def _taken_records(
+        self, group: MedicationGroup[ChartRecord], links: OrderLinks[ChartRecord]
+    ) -> Iterator[tuple[Record[ChartRecord], bool]]:
+        """Yield a medication's current records with their certainty, and then those that may still have an effect.
+
+        An example of the latter is a supply that ran out last week.
+        """
+        current_records = dict.fromkeys((*group.shown, *group.current))
+        for record in current_records:
+            is_paused = record.has("on-hold")
+            yield record, not is_paused and occurred(_without_conversion_mark(record.entry)) is Truth.YES
+        for record in group.records:
+            if record in current_records or (
+                record.type == "MedicationRequest" and links.is_refilled(record)
+            ):
+                continue
+            if (certainty := is_current(_without_conversion_mark(record.entry), self.today)) is not Truth.NO:
+                yield record, certainty is Truth.YES and record.type == "MedicationAdministration"
 
     @cached_property
     def gene_results(self) -> list[GeneResult]:
@@ -158,6 +202,23 @@ class Chart:
                 fact = max(fact, product_fact(order, chart_references, self.rules.tables), key=_is_resolved)
             draft_medications.append(Medication(order, identify_medication(fact)))
         return draft_medications
+
+
+def _groups(
+    records: Sequence[Record[ChartRecord]], find: Finder, now: ClinicalDate
+) -> Iterator[tuple[MedicationGroup[ChartRecord], OrderLinks[ChartRecord]]]:
+    """Group the confirmed records and then the others, because an unconfirmed record must not replace an order."""
+    for is_confirmed in (True, False):
+        selected_records = [record for record in records if record.entry.is_confirmed == is_confirmed]
+        links = OrderLinks(selected_records, find)
+        yield from ((group, links) for group in group_medications(selected_records, links, now))
+
+
+def _adds_substance(drug: IdentifiedDrug, known_drugs: Sequence[IdentifiedDrug]) -> bool:
+    """Return whether a record names something that its medication's other records do not, as a substitute can."""
+    return not known_drugs or not drug.substances <= {
+        substance for known_drug in known_drugs for substance in known_drug.substances
+    }
 
 
 def _is_resolved(fact: Fact) -> bool:

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
 from consilium.formats.decision_support import medication_rules as medications
 from consilium.formats.decision_support.cards import INDICATORS, Card, ChartRecord, Rule
 from consilium.formats.decision_support.chart import Chart, Medication
@@ -25,8 +26,8 @@ CARDS_MAX: Final = 100
 LISTED_MAX: Final = 10
 NOTICE: Final = (
     "Only coded records that you may read were checked. Others may exist, such as sensitive medications and "
-    "genetic results. Doses and excipients were not checked. This is not a certified medical device, and the "
-    "decision is yours."
+    f"genetic results. The checks used the chart's medication list. {INCOMPLETE_NOTICE} Doses and excipients were "
+    "not checked. This is not a certified medical device, and the decision is yours."
 )
 """The disclaimer about what decision support did not check. It is the same for every patient, so that it does not
 reveal whether a record is withheld.

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from consilium.formats.clinical.order_links import identifiers_of
 from consilium.formats.decision_support.cards import NAME_CHARS_MAX, Card, ChartRecord, Indicator, one_line
 from consilium.formats.decision_support.chart import Allergy, Chart, Medication
 from consilium.formats.decision_support.substances import IdentifiedDrug, display
@@ -173,32 +174,21 @@ def interaction_cards(
 
 
 def is_replaced_by(medication: Medication, order: Resource) -> bool:
-    """Return whether a record is an earlier copy of a draft order, or the prescription that the order replaces."""
-    if medication.resource.get("resourceType") != "MedicationRequest":
-        return False
+    """Return whether a draft order copies or replaces a record's order, or one of its refills."""
     prior_prescription = next(iter(values.parts(order.get("priorPrescription"))), {})
-    reference = f"MedicationRequest/{medication.resource.get('id')}"
-    is_referenced = reference in (
-        prior_prescription.get("reference"),
-        f"MedicationRequest/{order.get('id') or ''}",
-    )
-    return is_referenced or not _identifiers(medication.resource).isdisjoint(
-        _identifiers(order) | _identifiers(prior_prescription)
+    references = (prior_prescription.get("reference"), f"MedicationRequest/{order.get('id') or ''}")
+    identifiers = {*identifiers_of(order), *identifiers_of(prior_prescription)}
+    return any(
+        f"MedicationRequest/{earlier_order.get('id')}" in references
+        or not identifiers.isdisjoint(identifiers_of(earlier_order))
+        for earlier_order in medication.orders
+        if earlier_order.get("resourceType") == "MedicationRequest"
     )
 
 
 def distinct(records: Iterable[ChartRecord]) -> tuple[ChartRecord, ...]:
     """Return the first SOURCES_MAX distinct records."""
     return tuple(dict.fromkeys(records))[:SOURCES_MAX]
-
-
-def _identifiers(element: Resource) -> set[tuple[str, str]]:
-    identifiers = values.parts(element.get("identifier"))
-    pairs = {
-        (values.text(identifier.get("system")), values.text(identifier.get("value")))
-        for identifier in identifiers
-    }
-    return set(filter(all, pairs))
 
 
 def _duplication_reason(drug: IdentifiedDrug, other_drug: IdentifiedDrug) -> str:

@@ -3,7 +3,10 @@
 export default {
   "offline.intro": "Eine Notfallkarte nennt Allergien, Medikamente und Erkrankungen. Wenn Sie sie auf diesem Gerät speichern, öffnet sie sich ohne Anmeldung und ohne Verbindung.",
   "offline.warning": "Wer dieses Gerät benutzen kann, kann auch die Karte lesen. Speichern Sie sie nicht auf einem gemeinsam genutzten Computer.",
-  "offline.sensitive": "Auch sensible Einträge und meine digitalen Rezepte aufnehmen",
+  "offline.sensitive": "Auch sensible Einträge aufnehmen",
+  "offline.prescriptions": "Auch Rezepte aufnehmen, die nicht in meiner Akte stehen, selbst wenn sie eine sensible Erkrankung verraten",
+  "offline.sensitiveLeftOut": "Etwaige sensible Einträge sind nicht aufgeführt.",
+  "offline.prescriptionsLeftOut": "Etwaige Rezepte, die nicht in der Akte stehen, sind nicht aufgeführt.",
   "offline.save": "Auf diesem Gerät speichern",
   "offline.saved": "Die Karte ist auf diesem Gerät gespeichert.",
   "offline.current": "Die Karte wird aktualisiert, sobald Sie diese Akte auf diesem Gerät öffnen.",

@@ -3,7 +3,10 @@
 export default {
   "offline.intro": "An emergency card lists allergies, medicines and conditions. If you save it on this device, it opens without a login and without a connection.",
   "offline.warning": "Anyone who can use this device can read the card. Do not save it on a shared computer.",
-  "offline.sensitive": "Also include sensitive records and my digital prescriptions",
+  "offline.sensitive": "Also include sensitive records",
+  "offline.prescriptions": "Also include prescriptions that are not in my records, even if they reveal a sensitive condition",
+  "offline.sensitiveLeftOut": "Any sensitive entries are left out.",
+  "offline.prescriptionsLeftOut": "Any prescriptions that are not in the chart are left out.",
   "offline.save": "Save on this device",
   "offline.saved": "The card is saved on this device.",
   "offline.current": "The card is updated whenever you open these records on this device.",

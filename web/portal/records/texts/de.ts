@@ -1,5 +1,7 @@
 export default {
   "availability.none": "Nichts dokumentiert.",
+  "availability.noneShown": "Es werden keine Einträge angezeigt.",
+  "availability.notice": "Diese Liste ist möglicherweise unvollständig. Neue Einträge erscheinen mitunter erst nach einigen Minuten, und jede Person kann Einträge in ihrer Akte ablehnen.",
   "availability.loading": "Wird geladen …",
   "availability.partial.empty": "In den allgemeinen Unterlagen ist nichts eingetragen. Etwaige geschützte oder sensible Einträge werden zurückgehalten.",
   "availability.partial.some": "Etwaige geschützte oder sensible Einträge werden zurückgehalten.",

@@ -1,5 +1,7 @@
 export default {
   "availability.none": "None recorded.",
+  "availability.noneShown": "No entries are shown.",
+  "availability.notice": "This list may be incomplete. New entries can take some minutes to appear, and patients can keep entries out of their chart.",
   "availability.loading": "Loading …",
   "availability.partial.empty": "None recorded in the general records. Any restricted or sensitive entries are withheld.",
   "availability.partial.some": "Any restricted or sensitive entries are withheld.",

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
+from consilium.formats.clinical.records import fold
 from consilium.formats.fhir.display import concept_text, join, qualified, recorded_name, select
 from consilium.formats.fhir.values import Resource, code, parts, text
-from consilium.gateway.bulk.summary.records import fold
 
 _CONSENT_CODES: Final = ("adr", "acd", "dnr", "hcd", "polst", "75320-2", "42348-3")
 """The scope and the categories of a Consent that is an advance directive."""

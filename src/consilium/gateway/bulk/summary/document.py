@@ -19,6 +19,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names, instant
+from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
 from consilium.formats.fhir.builders import coded
 from consilium.formats.fhir.values import references
 from consilium.formats.terminology import Tables
@@ -33,6 +34,8 @@ from consilium.gateway.rest.bundles import raw
 PROFILES: Final = "http://hl7.org/fhir/uv/ips/StructureDefinition/"
 SECTION_SYSTEM: Final = "urn:consilium:summary-section"
 """The code system of the non-IPS sections: `silence` (the incompleteness warning), `related` and `unconfirmed`."""
+_DECLINABLE_SECTIONS: Final = ("10160-0", "11369-6")
+"""The sections for medications and immunizations, which lack the entries that a patient has declined."""
 
 _LOINC: Final = "http://loinc.org"
 _XHTML: Final = "http://www.w3.org/1999/xhtml"
@@ -159,6 +162,8 @@ def _section(
         f"<p><b>Contradiction:</b> {_escaped(contradiction)}</p>"
         for contradiction in populated_section.contradictions
     )
+    if section.code in _DECLINABLE_SECTIONS:
+        notes += f"<p>{INCOMPLETE_NOTICE}</p>"
     if not populated_section.entries:
         narrative = _narrative(
             "generated", f"{notes}<p>{_escaped(partial_results.NO_INFORMATION['text'])}</p>"

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
+from consilium.formats.clinical.courses import may_have_ended
+from consilium.formats.clinical.records import dosage_steps, modifier_urls, status_text
 from consilium.formats.fhir.display import (
     ClinicalDate,
     concept_text,
@@ -17,9 +19,8 @@ from consilium.formats.fhir.display import (
 from consilium.formats.fhir.dosage import dosage_text
 from consilium.formats.fhir.partly_converted import PARTLY_CONVERTED, unconverted_text, warning_text
 from consilium.formats.fhir.values import Resource, code, parts, text
-from consilium.gateway.bulk.summary.courses import may_have_ended
 from consilium.gateway.bulk.summary.directives import provisions_text
-from consilium.gateway.bulk.summary.records import Record, dosage_steps, modifier_urls, resolve, status_text
+from consilium.gateway.bulk.summary.records import Record, resolve
 from consilium.gateway.bulk.summary.results import (
     SEVERE,
     flag_text,

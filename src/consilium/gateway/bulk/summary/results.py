@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any, Final
 
+from consilium.formats.clinical.records import fold
 from consilium.formats.fhir import display
 from consilium.formats.fhir.display import concept_text, join, mapping, qualified, recorded_name, select
 from consilium.formats.fhir.values import Resource, code, codings, parts, text
-from consilium.gateway.bulk.summary.records import fold
 
 SEVERE: Final = 3
 """The rank of a severe reaction. Anaphylaxis ranks one higher, whatever severity was recorded."""

@@ -11,17 +11,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
+from consilium.formats.clinical.medications import reconcile_medications
+from consilium.formats.clinical.reconcile import Reconciled, absence_scope, has_no_information, is_in_effect
+from consilium.formats.clinical.records import Finder, fold, newest_first, read_record
 from consilium.formats.fhir.display import ClinicalDate, date_at
 from consilium.formats.fhir.values import code
-from consilium.formats.terminology import Tables
+from consilium.formats.terminology import MEDICATIONS, Tables
 from consilium.gateway.bulk.summary import reconciliation
 from consilium.gateway.bulk.summary.directives import is_directive
-from consilium.gateway.bulk.summary.reconciliation import Reconciled, is_in_effect, is_past_problem
-from consilium.gateway.bulk.summary.records import Record, fold, read_record, resolve
-from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.bulk.summary.reconciliation import is_past_problem
+from consilium.gateway.bulk.summary.records import Record, find_resource, resolve
+from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.charts.ingredients import ingredients_by_entry
+
+Reconcile = Callable[[Sequence[Record], ClinicalDate, Finder], Reconciled[Entry]]
 
 SHOWN_MAX: Final = 100
 """The default limit of entries per section. Allergies, medications, problems and alerts are never truncated."""
@@ -52,11 +58,8 @@ _PREGNANCY: Final = frozenset(
     for loinc_code in ("82810-3", "11778-8", "11779-6", "11780-4", "11636-8", "11640-0")
 )
 """Pregnancy status, expected dates of delivery, and numbers of births."""
-_MEDICATION_TYPES: Final = (
-    *("MedicationRequest", "MedicationStatement", "MedicationDispense", "MedicationAdministration"),
-)
 _TYPES: Final = (
-    *_MEDICATION_TYPES,
+    *MEDICATIONS,
     *(
         "AllergyIntolerance",
         "CarePlan",
@@ -84,7 +87,7 @@ class Section:
     required: bool = False
     newest_only: bool = False
     shown_max: int | None = SHOWN_MAX
-    reconcile: Callable[[Sequence[Record], ClinicalDate], Reconciled] | None = None
+    reconcile: Reconcile | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +176,7 @@ def _required_section(
     loinc: str,
     title: str,
     types: Sequence[str],
-    reconcile: Callable[[Sequence[Record], ClinicalDate], Reconciled],
+    reconcile: Reconcile,
 ) -> Section:
     return Section(loinc, title, _type_filter(*types), required=True, shown_max=None, reconcile=reconcile)
 
@@ -183,7 +186,7 @@ _ALLERGIES: Final = _required_section(
 )
 SECTIONS: Final = (
     _ALLERGIES,
-    _required_section("10160-0", "Medicines", _MEDICATION_TYPES, reconciliation.medications),
+    _required_section("10160-0", "Medicines", MEDICATIONS, reconcile_medications),
     _required_section("11450-4", "Problems", ["Condition"], reconciliation.problems),
     Section("104605-1", "Alerts", _is_alert, shown_max=None),
     Section("42348-3", "Advance directives", _is_directive, shown_max=None),
@@ -208,21 +211,11 @@ def populate_sections(
     chart: OpenChart, now_ms: int, tables: Tables | None = None
 ) -> tuple[list[PopulatedSection], PopulatedSection]:
     """Return the populated sections, and a separate section of unconfirmed entries."""
-    now = date_at(now_ms)
+    now, find = date_at(now_ms), partial(find_resource, chart)
     ingredients = ingredients_by_entry(chart, tables)
-    records = [read_record(entry, chart, now, ingredients.get(entry, ())) for entry in chart.of_types(_TYPES)]
-    records = [
-        record
-        for record in records
-        if not record.has("entered-in-error") and not reconciliation.has_no_information(record)
-    ]
-    records.sort(
-        key=lambda record: (
-            -record.date.start.timestamp(),
-            -record.entry.recorded_ms,
-            record.entry.type,
-            record.entry.id,
-        )
+    records = [read_record(entry, find, now, ingredients.get(entry, ())) for entry in chart.of_types(_TYPES)]
+    records = newest_first(
+        record for record in records if not record.has("entered-in-error") and not has_no_information(record)
     )
     # A confirmed statement says whether its device is still in use.
     statements = (
@@ -237,17 +230,19 @@ def populate_sections(
         if record.entry.confirmed and id(record.resource) not in stated_device_ids
     ]
     unconfirmed_records = [record for record in records if not record.entry.confirmed]
-    return [_populate_section(section, confirmed_records, now) for section in SECTIONS], _populate_section(
-        _UNCONFIRMED_SECTION, unconfirmed_records, now
-    )
+    return [
+        _populate_section(section, confirmed_records, now, find) for section in SECTIONS
+    ], _populate_section(_UNCONFIRMED_SECTION, unconfirmed_records, now, find)
 
 
-def _populate_section(section: Section, records: Sequence[Record], now: ClinicalDate) -> PopulatedSection:
+def _populate_section(
+    section: Section, records: Sequence[Record], now: ClinicalDate, find: Finder
+) -> PopulatedSection:
     accepted_records = list(filter(section.accepts, records))
     section_records = [record for record in accepted_records if not record.has("refuted")]
     contradictions: Sequence[str] = ()
     if section.reconcile is not None:
-        reconciled = section.reconcile(accepted_records, now)
+        reconciled = section.reconcile(accepted_records, now, find)
         current_records = [record for group in reconciled.lines for record in group]
         # A past allergy stays in its section with its status, because its reaction may be the worst.
         past_allergies = [
@@ -256,7 +251,7 @@ def _populate_section(section: Section, records: Sequence[Record], now: Clinical
         section_records = [
             *current_records,
             *reconciled.absences,
-            *(record for record in past_allergies if not reconciliation.absence_scope(record)),
+            *(record for record in past_allergies if not absence_scope(record)),
         ]
         contradictions = reconciled.contradictions
     if section.newest_only:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
+from consilium.formats.clinical.records import AnyRecord, dosage_steps, fold
 from consilium.formats.fhir.display import ClinicalDate, mapping, number, select
 from consilium.formats.fhir.dosage import time_unit
 from consilium.formats.fhir.values import text
-from consilium.gateway.bulk.summary.records import Record, dosage_steps, fold
 
 _DAY_S: Final = 86_400
 _DAYS_PER_UNIT: Final = {"s": 1 / _DAY_S, "min": 1 / 1440, "h": 1 / 24, "d": 1, "wk": 7, "mo": 30, "a": 365}
@@ -28,7 +28,7 @@ def days_of(duration: Any) -> float | None:
     return float(value) * _DAYS_PER_UNIT[unit] if value is not None and unit else None
 
 
-def may_have_ended(record: Record, now: ClinicalDate) -> bool:
+def may_have_ended(record: AnyRecord, now: ClinicalDate) -> bool:
     """Return whether a course would be over if the patient began it on the date of its record."""
     if record.ended_on or record.starts_on or record.is_prohibition or not record.has("active", "unknown"):
         return False

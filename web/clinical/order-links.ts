@@ -1,0 +1,99 @@
+// Connects medication orders with their dispenses and refills. `formats/clinical/order_links.py` follows the same rules.
+
+import { recordedName } from "./datatypes.ts";
+import type { Described } from "./describe.ts";
+import { fold, list, object, objects, text } from "./elements.ts";
+import { DisjointSets, hasCode } from "./reconcile.ts";
+import type { References } from "./references.ts";
+import { identityKeys } from "./titles.ts";
+
+/** Salts, dose forms and release durations, which do not distinguish substances. */
+const NOT_SUBSTANCE = /^\d+ hr |\b(hydrochloride?|hcl|(?<=\w )(sodium|potassium|calcium|natrium)|oral|tablets?|tabletten?|capsules?)\b/g;
+const NEVER_IN_EFFECT = ["cancelled", "draft", "proposal", "option"];
+
+/** Returns the part of a name that precedes its strength or brand: "warfarin" for "Warfarin Sodium 5 MG Oral Tablet". */
+export const substanceOf = ({ title }: Described): string =>
+  (title.concepts.some(recordedName) ? fold(fold(title.text).replace(NOT_SUBSTANCE, "").split(/(?:^| )[\d(]/)[0]) : "");
+
+/** Drug tables are not consulted, because a patient's device has none and must show the same list. */
+function isSameMedication(first: Described, second: Described): boolean {
+  const keys = identityKeys(first.title);
+  return identityKeys(second.title).some((key) => keys.includes(key)) || (substanceOf(first) !== "" && substanceOf(first) === substanceOf(second));
+}
+
+/** Returns each complete identifier of a resource or a Reference. */
+const identifiersOf = (element: unknown): string[] => objects(object(element).identifier)
+  .filter(({ system, value }) => text(system) && text(value)).map(({ system, value }) => JSON.stringify([text(system), text(value)]));
+
+/** The references between medication records. Orders for one medication that share an identifier are copies, and the first stands for all. */
+export class OrderLinks<T extends Described> {
+  /** The pairs of records that are about one medication because of a reference. */
+  readonly pairs: [T, T][] = [];
+  /** Each order whose `priorPrescription` is for another medication, with that earlier order. */
+  readonly switches: [T, T][] = [];
+
+  readonly #references: References;
+  readonly #byResource = new Map<unknown, T>();
+  readonly #byIdentifier = new Map<string, Set<T>>();
+  readonly #orderOf = new Map<T, T>();
+  readonly #refilled = new Set<T>();
+
+  /** The records are given newest first. */
+  constructor(records: readonly T[], references: References) {
+    this.#references = references;
+    const orders = records.filter(({ entry }) => entry.type === "MedicationRequest" && !entry.negated);
+    for (const order of orders) this.#addOrder(order);
+    const chains = new DisjointSets<T>();
+    for (const order of orders) this.#linkPrior(order, chains);
+    for (const dispense of records.filter(({ entry }) => entry.type === "MedicationDispense")) {
+      const order = this.#target(dispense, "authorizingPrescription");
+      if (!order) continue;
+      this.#orderOf.set(dispense, order);
+      this.pairs.push([dispense, order]);
+    }
+  }
+
+  /** Returns the order that a record dispenses or copies, or else the record itself. */
+  orderOf(record: T): T {
+    return this.#orderOf.get(record) ?? record;
+  }
+
+  /** Returns whether a refill has replaced a record's order. */
+  isRefilled(record: T): boolean {
+    return this.#refilled.has(this.orderOf(record));
+  }
+
+  #withIdentifier(element: unknown): T[] {
+    return identifiersOf(element).flatMap((key) => [...(this.#byIdentifier.get(key) ?? [])]);
+  }
+
+  #addOrder(order: T): void {
+    const original = this.#withIdentifier(order.resource).find((other) => isSameMedication(order, other)) ?? order;
+    this.#orderOf.set(order, original);
+    this.#byResource.set(order.resource, original);
+    for (const key of identifiersOf(order.resource)) this.#byIdentifier.set(key, (this.#byIdentifier.get(key) ?? new Set<T>()).add(original));
+    if (original !== order) this.pairs.push([order, original]);
+  }
+
+  #linkPrior(order: T, chains: DisjointSets<T>): void {
+    const prior = this.#target(order, "priorPrescription");
+    if (!prior || hasCode(order, ...NEVER_IN_EFFECT)) return;
+    if (!isSameMedication(order, prior)) {
+      this.switches.push([order, prior]);
+      return;
+    }
+    this.pairs.push([order, prior]);
+    const hasStarted = !order.standing.warnings.some(({ code }) => code === "not-started");
+    // Orders that name each other must not remove each other from the list.
+    if (hasStarted && chains.join(this.orderOf(order), prior)) this.#refilled.add(prior);
+  }
+
+  /** Returns the order that an element names. Of several, one for the same medication is preferred. */
+  #target(record: T, element: string): T | undefined {
+    const targets = list(record.resource[element]).flatMap((reference) => {
+      const target = this.#byResource.get(this.#references.resolve(record.entry.record, reference)?.resource);
+      return [...(target ? [target] : []), ...this.#withIdentifier(reference)];
+    }).filter((target) => target !== this.orderOf(record));
+    return targets.find((target) => isSameMedication(record, target)) ?? targets[0];
+  }
+}
