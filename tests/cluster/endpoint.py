@@ -104,6 +104,7 @@ async def endpoint_of(
     of `[login]` and `[gateway]`."""
     node = cluster.nodes[index]
     environment = clock_environment(cluster.folder, node.config())
+    settings = {"filing_delay_s": "0", **settings}
     environment |= {f"CONSILIUM_GATEWAY_{name.upper()}": value for name, value in settings.items()}
     environment |= {f"CONSILIUM_LOGIN_{name.upper()}": value for name, value in (login or {}).items()}
     async with endpoint_at(node.path, practitioner, environment) as endpoint:

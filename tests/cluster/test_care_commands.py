@@ -118,6 +118,15 @@ async def test_patient_representatives_can_be_managed_through_the_cli(tmp_path: 
         prefer = ("preferences", "set", "--emergency-deny")
         assert (await run(*prefer, *desk.by("ada")))["emergency_deny"] is True
         assert (await run("preferences", "show", "--node", node, "--patient", ada))["opt_out"] is False
+        filing = (
+            "preferences",
+            "filing",
+            *desk.by("ada"),
+            "--institution",
+            cluster.session(WARD).identity.hex(),
+        )
+        await run(*filing, "--decline", "visits", "--decline", "medications")
+        assert (await run(*filing, "--allow", "visits"))["declined"] == ["medications"]
         await run("representation", "dismiss", eve, *desk.by("ada"))
         # A second key, and the first one's end.
         await run("keys", "create", "--out", desk.file("phone.wallet"), "--role", "patient")

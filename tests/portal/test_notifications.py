@@ -9,6 +9,7 @@ from playwright.async_api import expect
 
 from consilium import sdk
 from consilium.client.notifications import notify
+from consilium.client.operations.consent import filing
 from consilium.client.operations.records.records import HeaderFields, Payload
 from consilium.client.wallet import Wallet
 from consilium.ingest.importer import open_chart
@@ -74,4 +75,18 @@ async def test_a_patient_is_notified_by_push_and_email(visitor, tmp_path):
         await expect(page.locator("h2 .status-tag")).to_have_text(["Off", "On"])
         await page.get_by_role("button", name="Turn off emails").click()
         await expect(page.locator("h2 .status-tag")).to_have_text(["Off", "Off"])
+
+        # Her choice about chart entries takes the same way to each institution.
+        await visitor.turn_to("filing")
+        prescriptions = page.get_by_role("group", name="Leave out my prescriptions at").get_by_role(
+            "checkbox"
+        )
+        await prescriptions.first.check()
+        await page.get_by_role("button", name="Save my choices").click()
+        await page.get_by_text("Your choices are saved.").wait_for()
+        await expect(prescriptions.first).to_be_checked()
+        await visitor.look("filing")
+        session = cluster.session(0, ada)
+        choices = [await filing.declined(session, member.identity) for member in (hospital, other)]
+        assert sorted(choices) == [[], ["medications"]]
         await page.close()

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from consilium.appkit import plugins
-from consilium.appkit.patient_calls import PatientRequest
+from consilium.appkit.patient_calls import PatientCall, PatientRequest
+from consilium.client.operations.consent import filing
 from consilium.client.rpc.disclosure_log import StaffRead
 from consilium.client.rpc.patient_call_format import Call
 from consilium.contracts.network import rules
@@ -19,7 +20,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 
 if TYPE_CHECKING:
-    from consilium.database import Database
+    from consilium.database import Database, StoreSchema
 
 PURPOSE: Final = "PATRQT"
 """The purpose under which a representative also reads the chart, so that both appear as one opening."""
@@ -33,15 +34,14 @@ def run(
     Raises Refused `rpc.unknown_method`, `rpc.invalid_params`, `identity.*`, `representation.not_appointed`,
     `records.not_a_patient`, `erasure.erased`, `death.in_effect`, `database.*`, and the handler's errors.
     """
-    is_active = any(contract.name == call.application for contract in rules.in_force(state(), time_ms))
-    declared_call = plugins.patient_calls(call.application).get(call.name) if is_active else None
+    declared_call, schemas = _declaration(call, state(), time_ms)
     if declared_call is None:
         raise Refused("rpc.unknown_method", f"no active application has {call.application}.{call.name}")
     try:
         arguments = msgspec.json.decode(call.arguments, type=declared_call.arguments)
     except msgspec.DecodeError as error:
         raise Refused("rpc.invalid_params", str(error)) from None
-    for schema in plugins.schemas_of(call.application):
+    for schema in schemas:
         database.prepare(schema)
     with database.write() if declared_call.is_write else database.read() as transaction:
         # This check holds the write lock, so that no row can follow the deletion of an erased patient's rows.
@@ -68,6 +68,20 @@ def run(
     if is_representative_read and declared_call.has_patient_data(handler_result):
         _log_read(database, call, time_ms)
     return handler_result if isinstance(handler_result, bytes) else msgspec.json.encode(handler_result)
+
+
+def _declaration(
+    call: Call, state: StateReader, time_ms: int
+) -> tuple[PatientCall | None, Sequence[StoreSchema]]:
+    """Return a call's declaration, or None if it is unknown, and the stores that its handler uses."""
+    if call.application == filing.SERVICE:
+        from consilium.node.services.patient_data import filing_choices
+
+        return filing_choices.CALLS.get(call.name), filing_choices.SCHEMAS
+    if all(contract.name != call.application for contract in rules.in_force(state, time_ms)):
+        return None, ()
+    declared_call = plugins.patient_calls(call.application).get(call.name)
+    return declared_call, () if declared_call is None else plugins.schemas_of(call.application)
 
 
 def _log_read(database: Database, call: Call, time_ms: int) -> None:

@@ -353,6 +353,7 @@ class PatientDataService:
 
 
 def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:
+    from consilium.database import chart_entries
     from consilium.ingest.review import correction_requests
     from consilium.node.services.notifications import store as notifications
     from consilium.node.services.patient_data import deposits
@@ -368,6 +369,8 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
         yield DataItem("notifications", section, json_value(value))
     for request in correction_requests.requests_of(transaction, patient):
         yield DataItem("corrections", "requests", json_value(request))
+    for section, value in chart_entries.export(transaction, patient):
+        yield DataItem("filing", section, json_value(value))
     for application, hooks in plugins.privacy_hooks().items():
         for section, value in hooks.export(transaction, patient):
             yield DataItem(application, section, json_value(value))

@@ -43,7 +43,7 @@ WAITING: Final = SCHEMA.table(
     sa.Column("filed_ms", sa.BigInteger, nullable=False),
     sa.Column("value", sa.LargeBinary, nullable=False),
 )
-"""The versions that the ingestion queue has not accepted yet."""
+"""The versions that the ingestion queue has not accepted yet. `is_batched` is cleared when their batch starts."""
 CHOICES: Final = SCHEMA.table(
     "choices", patient_column(primary_key=True), sa.Column("value", sa.LargeBinary, nullable=False)
 )
@@ -88,6 +88,19 @@ class WaitingEntry(msgspec.Struct, frozen=True):
     problem: str = ""
 
 
+class Choice(msgspec.Struct, frozen=True):
+    """The topics that a patient has declined herself and through staff, and the number of changes so far."""
+
+    own: tuple[str, ...] = ()
+    recorded_by_staff: tuple[str, ...] = ()
+    revision: int = 0
+
+    @property
+    def topics(self) -> list[str]:
+        """All declined topics."""
+        return sorted({*self.own, *self.recorded_by_staff})
+
+
 def resource_key(database: Database, resource_type: str, chart_id: str) -> bytes:
     """Return the keyed hash of a resource's type and its id in the chart."""
     return database.lookup("writes.resource", resource_type, chart_id)
@@ -107,7 +120,7 @@ def add(transaction: DatabaseTransaction, name: Name, content: bytes, problem: s
     even after the patient has declined, because a stopped order must not appear to be active.
     """
     database, digest, newest = transaction.database, hashlib.sha256(content).digest(), find(transaction, name)
-    if newest is None and TOPICS.get(name.resource_type) in declined_topics(transaction, name.patient):
+    if newest is None and TOPICS.get(name.resource_type) in choice_of(transaction, name.patient).topics:
         return None
     if newest is not None and (newest.is_erased or newest.digest == digest):
         return None if newest.is_erased else newest.first_record
@@ -148,18 +161,24 @@ def remove(transaction: DatabaseTransaction, entry: WaitingEntry) -> bool:
     return bool(transaction.execute(statement).rowcount)
 
 
-def declined_topics(transaction: DatabaseTransaction, patient: bytes) -> list[str]:
-    """Return the topics that a patient has declined."""
+def choice_of(transaction: DatabaseTransaction, patient: bytes) -> Choice:
+    """Return what a patient has declined."""
     query = sa.select(CHOICES.c.value).where(CHOICES.c.patient == transaction.database.patient_ref(patient))
     value = transaction.execute(query).scalar()
-    return [] if value is None else transaction.unpack(value, list[str])
+    return Choice() if value is None else transaction.unpack(value, Choice)
 
 
-def decline(transaction: DatabaseTransaction, patient: bytes, topics: Collection[str]) -> None:
-    """Replace a patient's declined topics, and delete those topics' resources of which no version has been released."""
-    database = transaction.database
-    owner = database.patient_ref(patient)
-    transaction.upsert(CHOICES, {"patient": owner, "value": transaction.pack(owner, sorted(set(topics)))})
+def decline(
+    transaction: DatabaseTransaction, patient: bytes, topics: Collection[str], *, is_by_staff: bool = False
+) -> None:
+    """Replace a patient's declined topics, and delete those topics' resources of which no version has been released.
+
+    Staff replace only what staff have recorded.
+    """
+    database, previous = transaction.database, choice_of(transaction, patient)
+    own, recorded = (previous.own, tuple(topics)) if is_by_staff else (tuple(topics), ())
+    owner, choice = database.patient_ref(patient), Choice(own, recorded, previous.revision + 1)
+    transaction.upsert(CHOICES, {"patient": owner, "value": transaction.pack(owner, choice)})
     entries = [
         entry for entry in waiting_for(transaction, patient) if TOPICS.get(entry.name.resource_type) in topics
     ]
@@ -184,6 +203,14 @@ def erase_copies(
     for entry in waiting_for(transaction, patient):
         if entry.first_record in erased_ids:
             remove(transaction, entry)
+
+
+def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
+    """Yield a patient's choice and waiting entries for their export."""
+    if topics := choice_of(transaction, patient).topics:
+        yield "declined", {"topics": topics}
+    for entry in waiting_for(transaction, patient):
+        yield "waiting", {"filed_ms": entry.filed_ms, "resource": entry.content.decode()}
 
 
 def _resources_of(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[bytes, FiledResource]]:

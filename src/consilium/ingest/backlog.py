@@ -9,6 +9,7 @@ import sqlalchemy as sa
 
 from consilium.config.loader import Config
 from consilium.database.backends import Backend
+from consilium.database.chart_entries import WAITING
 from consilium.database.opening import backends_of
 from consilium.ingest.queue.tables import BATCHES, PARTS
 from consilium.ingest.review.store import Totals, open_totals
@@ -17,11 +18,13 @@ from consilium.runtime.clock import wall_ms
 
 STUCK_AFTER_MS: Final = 10 * 60 * 1000
 """A pending write counts as stuck once it has waited this long for the ledger."""
+FILED_STUCK_AFTER_MS: Final = 15 * 60 * 1000
+"""The same limit for an entry that an application has filed, and that no gateway has queued."""
 
 
 @dataclass(frozen=True, slots=True)
 class Backlog:
-    """The open review items, and the pending writes: one for each patient of each batch in the ingestion queue."""
+    """The open review items, and the pending writes: the filed entries, and each patient's part of a batch."""
 
     review: Totals = field(default_factory=lambda: Totals({}, 0, None))
     pending: int = 0
@@ -42,10 +45,13 @@ def backlog_in(backend: Backend) -> Backlog:
     pending_query = sa.select(sa.func.count()).select_from(PARTS)
     arrived_ms = sa.select(BATCHES.c.at_ms).where(BATCHES.c.key == PARTS.c.batch).scalar_subquery()
     stuck_query = pending_query.where(arrived_ms < wall_ms() - STUCK_AFTER_MS)
+    filed_query, has_filed = sa.select(sa.func.count()).select_from(WAITING), backend.has_table(WAITING.name)
+    overdue_query = filed_query.where(WAITING.c.filed_ms < wall_ms() - FILED_STUCK_AFTER_MS)
     with backend.transaction(write=False) as connection:
         counts = [
-            connection.execute(query).scalar_one() if has_queue else 0
-            for query in (pending_query, stuck_query)
+            (connection.execute(queued).scalar_one() if has_queue else 0)
+            + (connection.execute(filed).scalar_one() if has_filed else 0)
+            for queued, filed in ((pending_query, filed_query), (stuck_query, overdue_query))
         ]
         return Backlog(open_totals(connection) if has_review else Backlog().review, *counts)
 

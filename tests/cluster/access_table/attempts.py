@@ -5,9 +5,12 @@ import uuid
 from functools import partial
 
 from consilium import sdk
+from consilium.appkit import filing
 from consilium.applications.vaccination import client as vaccination
 from consilium.client import is_erased
 from consilium.client.operations.charts import patient_data
+from consilium.client.operations.consent import filing as filing_choices
+from consilium.client.patient_calls import PatientChannel
 from consilium.client.patient_requests import send
 from consilium.client.rpc import patient_requests as calls
 from consilium.client.rpc.disclosure_log import RetainedData
@@ -15,6 +18,7 @@ from consilium.client.session import new_id
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database import open_database
 from consilium.ledger.errors import Refused
 from tests.cluster.access_table.hospital import ASTHMA, HIV_INFECTION, QUESTION, condition
 from tests.cluster.access_table.page import STAFF
@@ -120,6 +124,44 @@ ATTEMPTS |= {
     "List one's colleagues": page_at("/staff/people"),
     "Read the gateway's capabilities": page_at("/fhir/metadata"),
 }
+
+
+async def file_prescriptions(hospital):
+    """Return each patient's reference. The results are the same if a batch happens to start during the row."""
+    request = {"resourceType": "MedicationRequest", "id": "rx", "status": "active", "intent": "order"}
+    request |= {"medicationCodeableConcept": {"text": "Tablets"}, "reasonCode": [concept(HIV_INFECTION)]}
+    patients, config = hospital.patients.values(), hospital.cluster.nodes[0].config()
+    with await asyncio.to_thread(open_database, config, hospital.institution.wallet) as database:
+        references = await filing.file(
+            database, "prescription", *(request | {"subject": subject(patient)} for patient in patients)
+        )
+    return {patient.id: reference for patient, reference in zip(patients, references, strict=True)}
+
+
+@attempt("Read an HIV prescription that waits for its batch")
+async def read_filed(hospital, actor, patient):
+    reference = (await once(hospital, "filed", partial(file_prescriptions, hospital)))[patient.id]
+    reply = accepted(await actor.http.get(f"/fhir/MedicationRequest?patient={patient.id}"))
+    if actor.name == "clinician" and reference and reference in reply.text:
+        opened = accepted(await actor.http.post(f"/staff/charts/{patient.id}", {"automated": True}))
+        assert reference.partition("/")[2] in opened.json["sensitive"], opened.text
+    return reference and reference in reply.text
+
+
+@attempt("Decline chart entries")
+async def decline_entries(hospital, actor, patient):
+    session = hospital.session(actor.session.wallet, node=1)
+    channel = await PatientChannel.open(
+        session, filing_choices.SERVICE, hospital.institution.identity, patient.identity
+    )
+    await channel.call("set", filing_choices.Choice(["visits"], 0))
+    # A relaying node could repeat an earlier call, which names an earlier revision.
+    return b"visits" in await channel.call("set", filing_choices.Choice([], 0))
+
+
+@attempt("Record that the patient declines chart entries")
+async def record_declining(hospital, actor, patient):
+    return accepted(await actor.http.put(f"/staff/filing/{patient.id}", {"declined": ["visits"]}))
 
 
 @attempt("Get an allergy alert")

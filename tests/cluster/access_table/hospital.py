@@ -285,7 +285,7 @@ async def running_hospital():
             await cluster.wait_level()
             await sdk.death.attest(institution, hospital.patients["dead"].identity)
         await cluster.pass_time(seconds=(VETO_MS - SETUP_MS) // 1000)
-        hospital.gateway = gateway = await enter(gateway_of(cluster, 0))
+        hospital.gateway = gateway = await enter(gateway_of(cluster, 0, filing_delay_s="900"))
         await gateway.command(
             "clients", "add", "diary", "--name", "Diary", "--redirect", REDIRECT, "--for-patients"
         )

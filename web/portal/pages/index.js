@@ -12,6 +12,7 @@ export const pages = [
   { name: "family", group: "privacy", element: "cs-family", load: () => import("../family/page.ts") },
   { name: "links", group: "privacy", element: "cs-links", load: () => import("./links.js") },
   { name: "apps", group: "privacy", element: "cs-apps", load: () => import("../apps/page.ts"), isOwn: true },
+  { name: "filing", group: "privacy", element: "cs-filing", load: () => import("../filing/page.ts"), isOwn: true },
   { name: "access", group: "privacy", element: "cs-access", load: () => import("./access.js") },
   { name: "notices", group: "privacy", element: "cs-notices", load: () => import("./notices.js") },
   { name: "wallet", group: "settings", element: "cs-wallet", load: () => import("./wallet.js"), isOwn: true },

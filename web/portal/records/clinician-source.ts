@@ -22,6 +22,8 @@ interface OpenedChart {
   write_basis: boolean;
   incomplete: boolean;
   lost?: boolean;
+  /** Whether the chart is closed except for entries that wait for the ledger. Polls then report no mark. */
+  closed?: boolean;
   linked?: string[];
   role_purpose?: string;
   sensitive: string[];
@@ -115,9 +117,9 @@ export class ClinicianSource extends ChartSource {
     }
   }
 
-  #applyStatus({ scope, mark, releasable, write_basis: hasWriteBasis }: OpenedChart): void {
+  #applyStatus({ scope, mark, closed, releasable, write_basis: hasWriteBasis }: OpenedChart): void {
     this.setScope(scope);
-    [this.#reportedMark, this.#releasable, this.hasWriteBasis] = [mark, new Set(releasable), hasWriteBasis];
+    [this.#reportedMark, this.#releasable, this.hasWriteBasis] = [closed ? "" : mark, new Set(releasable), hasWriteBasis];
     // Remove revoked records at once, even if the reload then fails.
     const isPermitted = (record: SourceRecord) => scope[record.categories.length > 0 ? "sensitive" : "general"] !== "none";
     this.#keepOnly((record) => record.source === this.shift.institution || isPermitted(record));

@@ -421,6 +421,8 @@ export default {
   "uploads.mark": "Patientenangabe",
   "corrections.nav": "Berichtigungen",
   "corrections.title": "Berichtigungen",
+  "filing.nav": "Was eingetragen wird",
+  "filing.title": "Rezepte und Besuche in meiner Akte",
   "notifications.nav": "Benachrichtigungen",
   "notifications.title": "Benachrichtigungen",
   "offline.nav": "Notfallkarte",

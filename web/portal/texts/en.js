@@ -421,6 +421,8 @@ export default {
   "uploads.mark": "Patient-supplied",
   "corrections.nav": "Corrections",
   "corrections.title": "Corrections",
+  "filing.nav": "What is recorded",
+  "filing.title": "Prescriptions and visits in my records",
   "notifications.nav": "Notifications",
   "notifications.title": "Notifications",
   "offline.nav": "Emergency card",

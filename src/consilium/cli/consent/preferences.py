@@ -1,18 +1,21 @@
-"""`consilium preferences`: a patient's choices that apply to all institutions."""
+"""`consilium preferences`: a patient's choices about emergencies, defaults and chart entries."""
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from enum import StrEnum
+from typing import Annotated, Any, cast
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, example, sheet
 from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import committed, person, signed, unsigned
-from consilium.client.operations.consent import preferences
+from consilium.client.operations.consent import filing, preferences
 from consilium.client.session import Session
 from consilium.contracts.people.preferences import DEFAULTS, PREFERENCES, Preferences
+from consilium.ledger.errors import Refused
 
 app = group()
 
@@ -62,6 +65,44 @@ async def show(session: Session, patient: options.Patient) -> Answer:
     await require_known(session.rpc, patient)
     patient_preferences = await session.state(PREFERENCES, patient) or DEFAULTS
     return _answer({"patient": patient.hex(), **_value(patient_preferences)})
+
+
+class Topic(StrEnum):
+    """The kinds of chart entry that a patient can decline."""
+
+    MEDICATIONS = "medications"
+    VISITS = "visits"
+
+
+@app.command(
+    "filing",
+    epilog=example(
+        "consilium preferences filing --node demo/node-0 --wallet ada.wallet --institution 7e1a… --decline medications"
+    ),
+)
+@signed(by=person)
+async def filing_(
+    session: Session,
+    institution: Annotated[
+        bytes, option("--institution ID", "The hospital or pharmacy.", parser=identity_id)
+    ],
+    decline: Annotated[
+        list[Topic] | None, option("--decline", "Leave these entries out. Repeatable.")
+    ] = None,
+    allow: Annotated[list[Topic] | None, option("--allow", "File these entries again. Repeatable.")] = None,
+) -> Answer:
+    """Show or change which prescriptions and visits an institution leaves out of your chart. Nobody else sees this."""
+    to_decline, to_allow = (
+        [cast("filing.Topic", topic.value) for topic in topics or ()] for topics in (decline, allow)
+    )
+    if set(to_decline) & set(to_allow):
+        raise Refused("cli.bad_value", "--decline and --allow name the same entries")
+    if to_decline or to_allow:
+        declined = await filing.change(session, institution, decline=to_decline, allow=to_allow)
+    else:
+        declined = await filing.declined(session, institution)
+    text = f"the institution leaves out: {', '.join(declined) or 'nothing'}"
+    return Answer({"institution": institution.hex(), "declined": declined}, text)
 
 
 def _value(patient_preferences: Preferences) -> dict[str, Any]:

@@ -38,7 +38,11 @@ TODAY: Final = "today"
 PROGRAM: Final = (*processes.CONSILIUM, "gateway", "start")
 LOG_FILE: Final = "endpoint.log"
 START_TIMEOUT_S: Final = 60.0
-GATEWAY_SETTINGS: Final = {"login.demo": "true", "gateway.recorder_process": "false"}
+GATEWAY_SETTINGS: Final = {
+    "login.demo": "true",
+    "gateway.recorder_process": "false",
+    "gateway.filing_delay_s": "2",
+}
 
 
 async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: Wallet) -> None:

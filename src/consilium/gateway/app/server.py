@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -23,7 +24,8 @@ from consilium.gateway import us_core
 from consilium.gateway.app.health import GatewayHealth
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
 from consilium.gateway.app.stores import EndpointStores
-from consilium.gateway.applications.context import Services
+from consilium.gateway.applications.categories import withheld_categories
+from consilium.gateway.applications.context import ApplicationContext, Services
 from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.applications.wiring import ApplicationRoutes
 from consilium.gateway.audit.feed import AuditFeed
@@ -62,12 +64,16 @@ from consilium.gateway.search.projection import subset_for_read
 from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.wiring import Smart
-from consilium.gateway.staff import actions as desks, chart_status, deaths
+from consilium.gateway.staff import actions as desks, chart_status, deaths, filing_choices
 from consilium.gateway.staff.patient_search import StaffPatientSearch
 from consilium.gateway.staff.routes import StaffWorkspace
 from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
-from consilium.gateway.writes import routes as writing, validate_routes
+from consilium.gateway.writes import filed_entries, routes as writing, validate_routes
+from consilium.gateway.writes.filed_policy import FiledEntryPolicy
+from consilium.ingest.classification.institution_table import table_of
+from consilium.ingest.intake_classifier import ImportClassifier
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.api import IngestionQueue
 from consilium.runtime.periodic import periodically
 
@@ -221,6 +227,8 @@ async def serve(
         hospital.names,
         context.portal_url,
     )
+    stores.senders.writes.filed_policy = await asyncio.to_thread(_filed_policy, services, exchange.journal)
+    release_filed = partial(stores.senders.writes.filed_entries.release_due, settings.filing_delay_s)
     applications = await asyncio.to_thread(
         ApplicationRoutes, with_built_in(context.applications), services, token_resolver, BUILT_IN
     )
@@ -307,6 +315,7 @@ async def serve(
         else (),
         patient_search.routes(smart.at_portal) if smart else (),
         deaths.routes(smart.at_portal, session) if smart else (),
+        filing_choices.routes(smart.at_portal, session, database) if smart else (),
         exchange.routes(token_resolver),
         stores.bulk.routes(token_resolver, stores.charts, exchange.directory.describe),
         decision_support.routes(),
@@ -352,6 +361,7 @@ async def serve(
         asyncio.create_task(upkeep(RENEW_EVERY_S, exports.renew), name="gateway.export_leases"),
         asyncio.create_task(upkeep(EXPIRY_INTERVAL_S, stores.sweep), name="gateway.expiry"),
         asyncio.create_task(upkeep(EXPIRY_INTERVAL_S, audit_log.sweep), name="gateway.audit_log"),
+        asyncio.create_task(upkeep(filed_entries.POLL_INTERVAL_S, release_filed), name="gateway.filing"),
         asyncio.create_task(applications.run_jobs(context.url), name="gateway.applications"),
     ]
     try:
@@ -383,6 +393,14 @@ async def serve(
         await health.close()
         await exports.close()
         await foreign_charts.close()
+
+
+def _filed_policy(services: Services, journal: IntakeJournal) -> FiledEntryPolicy:
+    context = ApplicationContext(services, "", fhir_url="", settings=None, state={})
+    classifier = ImportClassifier(services.session, journal, table_of(services.database.config))
+    return FiledEntryPolicy(
+        classifier, partial(withheld_categories, context, services.gate, resource_type=None)
+    )
 
 
 async def _sweep(charts: OpenCharts) -> None:

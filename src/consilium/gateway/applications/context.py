@@ -8,13 +8,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from consilium.appkit import filing
 from consilium.appkit.route_context import Caller
 from consilium.appkit.staff_actions import Desk
 from consilium.client.rpc import Committed
 from consilium.client.session import Keep, Session
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.contracts.kernel.classes import GENERAL
-from consilium.database import Database
+from consilium.database import Database, chart_entries
 from consilium.formats.fhir.patient_details import name_of
 from consilium.gateway.applications import categories
 from consilium.gateway.applications.idempotency import Attempt
@@ -36,6 +37,7 @@ from consilium.gateway.search.public import search_public
 from consilium.gateway.smart.patients import NAME_CHARS_MAX, Patients
 from consilium.gateway.writes.requests import Writer, WriteRequest
 from consilium.gateway.writes.sender_ids import SenderIds
+from consilium.gateway.writes.store import application_client
 from consilium.ledger.errors import Refused
 
 APPS: Final = "/apps"
@@ -240,13 +242,18 @@ class RouteContext(ApplicationContext):
         )
 
     async def file(self, *resources: Mapping[str, Any]) -> list[str]:
-        """Write resources to their charts as updates, under ids that belong to the application."""
+        """File resources in their charts, under ids that belong to the application."""
         if self._requester.is_patient_app:
             raise Refused(
                 "gateway.out_of_scope", "a patient's application can only read the patient's records"
             )
-        # A space keeps this name apart from the id of any SMART client.
-        sender = f"application {self.application}"
+        if any(resource["resourceType"] in chart_entries.TOPICS for resource in resources):
+            patients = {filing.patient_of(resource) for resource in resources}
+            for patient in patients:
+                require_patient(self._requester, patient)
+            request_facts.report(patients=patients)
+            return await filing.file(self.database, self.application, *resources)
+        sender = application_client(self.application)
         requester = replace(self._requester, scopes=UnrestrictedScopes(), client=sender)
         requests = await asyncio.to_thread(_updates, resources)
         results = await self.services.writer.write(requester, requests, self.fhir_url) if requests else []

@@ -67,6 +67,7 @@ _ROUTES_BY_CLASS: Final[Mapping[OperationClass, tuple[str, ...]]] = {
         "POST /fhir/Consent",
         "PUT /fhir/Group/{id}",
         "PUT /fhir/List/{id}",
+        "/staff/filing/{patient}",
     ),
     OperationClass.DELETE: (
         "DELETE /fhir/{type}",

@@ -32,6 +32,10 @@ class OwnWrites(Charts, Protocol):
         """Return the chart with the requester's own queued writes added."""
         ...
 
+    async def with_filed(self, requester: FhirRequester, chart: OpenChart) -> OpenChart:
+        """Return the chart with the entries added that applications have filed, and that the ledger lacks."""
+        ...
+
     async def own_newest(self, requester: FhirRequester, resource_type: str, identifier: str) -> Entry | None:
         """Return the requester's version of a resource if it is the newest and is still queued."""
         ...

@@ -21,10 +21,12 @@ from aiohttp import web
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.charts.scope import Scope, scope_of
 from consilium.client.session import Session
+from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.people import identity
 from consilium.contracts.writing import reasons
 from consilium.database.terminology import TableCache
 from consilium.formats.terminology import Tables
+from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.ingredients import ingredients_by_entry
@@ -32,8 +34,11 @@ from consilium.gateway.charts.links import readable_links
 from consilium.gateway.charts.records import ReadChart
 from consilium.gateway.charts.scoped_views import scoped
 from consilium.gateway.charts.shared import SharedCharts, opened_anywhere
+from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.gate.token_limits import covers_patient
 from consilium.gateway.rest.authentication import TokenResolver
+from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.releasable import releasable_documents
 from consilium.gateway.staff.routes import ROOT, person
@@ -73,6 +78,8 @@ def routes(
             ),
             None,
         )
+        if displayed_chart is not None and (senders := request.app.get(SENDERS)) is not None:
+            displayed_chart = await senders.writes.with_filed(requester, displayed_chart)
         return private_json_response(
             {
                 "mark": chart_fingerprint(displayed_chart) if displayed_chart else "",
@@ -111,6 +118,8 @@ def routes(
         if chart_read is not None and is_limited:
             chart_read = await _within_roles(chart_read, requester)
         linked_accounts = await readable_links(requester, chart_read.chart) if chart_read else []
+        is_closed = chart_read is None
+        chart_read = await _with_filed(request, requester, patient, chart_read)
         drug_tables = await tables.current() if tables else None
         return private_json_response(
             {
@@ -122,6 +131,7 @@ def routes(
                 "incomplete": is_unreachable
                 or (chart_read is not None and (chart_read.is_behind or bool(chart_read.failed))),
                 **({"lost": True} if chart_read is not None and chart_read.chart.has_lost_records else {}),
+                **({"closed": True} if is_closed and chart_read is not None else {}),
                 "linked": [account.hex() for account in linked_accounts],
                 **({"role_purpose": requester.purpose} if is_limited else {}),
                 "write_basis": await _has_write_basis(session, institution, patient),
@@ -191,6 +201,27 @@ async def _within_roles(chart_read: ReadChart, requester: FhirRequester) -> Read
     chart = await scoped(chart_read.chart, requester.scopes)
     sensitive_ids = chart_read.sensitive.intersection(entry.record for entry in chart)
     return replace(chart_read, chart=chart, sensitive=sensitive_ids, large=())
+
+
+async def _with_filed(
+    request: web.Request, requester: FhirRequester, patient: bytes, chart_read: ReadChart | None
+) -> ReadChart | None:
+    """Add the entries that wait for their batch. The institution sees them even if the rest of the chart is closed."""
+    if (senders := request.app.get(SENDERS)) is None or not covers_patient(requester, patient):
+        return chart_read
+    recorded_chart = chart_read.chart if chart_read else OpenChart(patient, [placeholder_patient(patient)], 0)
+    chart = await senders.writes.with_filed(requester, recorded_chart)
+    recorded_ids = {entry.record for entry in recorded_chart}
+    filed_entries = [entry for entry in chart if entry.record not in recorded_ids]
+    if not filed_entries:
+        return chart_read
+    sensitive_ids = frozenset(
+        entry.record for entry in filed_entries if (entry.categories or {GENERAL}) != {GENERAL}
+    )
+    if chart_read is None:
+        request_facts.report_chart(patient, has_general_records=False)
+        return ReadChart(chart, (), sensitive=sensitive_ids)
+    return replace(chart_read, chart=chart, sensitive=chart_read.sensitive | sensitive_ids)
 
 
 def _coverage(scope: Scope, compartments: Sequence[bytes], is_limited_by_roles: bool) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from collections.abc import Callable
 from typing import Final
 
 import sqlalchemy as sa
@@ -43,18 +44,20 @@ def batch_start_ms(now_ms: int, delay_s: float) -> int:
 class FiledEntries:
     """Releases waiting entries. Several gateways may do so at once, because a repeated release has no effect."""
 
-    def __init__(self, store: WriteStore, queue: IngestionQueue) -> None:
+    def __init__(self, store: WriteStore, queue: IngestionQueue, clock_ms: Callable[[], int]) -> None:
         self._store = store
         self._database = store.database
         self._queue = queue
+        self._clock_ms = clock_ms
+        self._last_batch_ms: int | None = None
 
     async def release_due(self, delay_s: float) -> None:
-        """Release the entries that need no batch, and those that were filed before the latest batch's time.
+        """Start a batch if its time has come, and release the entries that do not wait for a later one.
 
         Raises Refused after a transient error. The remaining entries then keep waiting.
         """
-        is_due = ~WAITING.c.is_batched | (WAITING.c.filed_ms <= batch_start_ms(wall_ms(), delay_s))
-        owners = await self._database.query(self._owners, is_due)
+        is_due = ~WAITING.c.is_batched
+        owners = await self._database.run(self._due_owners, delay_s)
         secrets.SystemRandom().shuffle(owners)
         for start in range(0, len(owners), PATIENTS_AT_ONCE_MAX):
             releases = [
@@ -71,11 +74,23 @@ class FiledEntries:
             WAITING.c.resource == chart_entries.resource_key(self._database, resource_type, chart_id)
         )
 
-    def _owners(self, condition: sa.ColumnElement[bool]) -> list[bytes]:
+    def _due_owners(self, delay_s: float) -> list[bytes]:
+        now_ms = self._clock_ms()
+        batch_ms, last_batch_ms = batch_start_ms(now_ms, delay_s), self._last_batch_ms
         with self._database.read() as transaction:
-            return list(
-                transaction.execute(sa.select(WAITING.c.patient).where(condition).distinct()).scalars()
-            )
+            oldest_ms = transaction.execute(sa.select(sa.func.min(WAITING.c.filed_ms))).scalar()
+        if oldest_ms is not None:
+            if last_batch_ms is None:  # A batch's time may have passed while no gateway was running.
+                last_batch_ms = batch_start_ms(now_ms - (wall_ms() - oldest_ms), delay_s)
+            if batch_ms != last_batch_ms or not delay_s:
+                with self._database.write() as transaction:
+                    transaction.execute(WAITING.update().where(WAITING.c.is_batched).values(is_batched=False))
+        self._last_batch_ms = batch_ms
+        if oldest_ms is None:
+            return []
+        with self._database.read() as transaction:
+            query = sa.select(WAITING.c.patient).where(~WAITING.c.is_batched).distinct()
+            return list(transaction.execute(query).scalars())
 
     def _entries(self, *conditions: sa.ColumnElement[bool]) -> list[WaitingEntry]:
         with self._database.read() as transaction:

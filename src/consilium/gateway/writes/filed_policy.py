@@ -19,6 +19,10 @@ from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.queue.patients import document, minimal_patient
 from consilium.ingest.validation.bundle import Entry
 from consilium.ingest.validation.sender_addresses import sender_base
+from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_transient_error
+
+_CLASSIFIED: Final = "classified filed entries"
 
 DeniedCategories = Callable[[FhirRequester, Collection[bytes]], Awaitable[dict[bytes, frozenset[int]]]]
 """Returns the categories that each patient has denied to a requester."""
@@ -34,7 +38,7 @@ class FiledEntryPolicy:
     async def readable(
         self, requester: FhirRequester, chart: OpenChart, versions: Sequence[AcceptedVersion]
     ) -> list[AcceptedVersion]:
-        """Return the versions that the patient has not denied, with the categories that the reader's roles need.
+        """Return the versions that the patient has not denied, each with its categories.
 
         Raises:
             Refused: `gateway.unreachable` or `rpc.*`.
@@ -42,8 +46,21 @@ class FiledEntryPolicy:
         denied = (await self._denied_categories(requester, [chart.patient])).get(chart.patient, frozenset())
         if GENERAL in denied:
             return []
-        if not denied and requester.access.is_unlimited:
-            return list(versions)
+        key = tuple(version.record for version in versions)
+        cached_key, classified = chart.index.get(_CLASSIFIED, (None, ()))
+        if cached_key != key:
+            try:
+                classified = await self._classify(chart, versions)
+            except Refused as refusal:
+                if denied or not requester.access.is_unlimited or not is_transient_error(refusal):
+                    raise
+                return list(
+                    versions
+                )  # No category is hidden from this reader, so an outage need not hide them.
+            chart.index[_CLASSIFIED] = key, classified
+        return [version for version in classified if denied.isdisjoint(version.categories)]
+
+    async def _classify(self, chart: OpenChart, versions: Sequence[AcceptedVersion]) -> list[AcceptedVersion]:
         entries = [
             Entry(
                 index,
@@ -64,5 +81,4 @@ class FiledEntryPolicy:
         return [
             msgspec.structs.replace(version, categories=classification.classes)
             for version, classification in zip(versions, prepared.classified, strict=True)
-            if denied.isdisjoint(classification.classes)
         ]

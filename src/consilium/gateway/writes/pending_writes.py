@@ -74,7 +74,7 @@ class PendingWrites:
         self.charts: Final = charts
         self.institution: Final = institution
         self.clock_ms: Final = clock_ms
-        self.filed_entries: Final = FiledEntries(store, queue)
+        self.filed_entries: Final = FiledEntries(store, queue, clock_ms)
         self.filed_policy: FiledEntryPolicy | None = None
         """Without a policy, nobody sees a filed entry before the ledger has it."""
         self._database = store.database
@@ -123,10 +123,19 @@ class PendingWrites:
         return self.charts.opened(requester)
 
     async def with_writes(self, requester: FhirRequester, chart: OpenChart) -> OpenChart:
-        """Return a chart with the requester's accepted writes, or the same chart if it lacks none."""
+        """Return a chart with the requester's writes and the filed entries, or the same chart if it lacks none."""
+        return await self._with_versions(requester, chart, requester.session.identity)
+
+    async def with_filed(self, requester: FhirRequester, chart: OpenChart) -> OpenChart:
+        """Return a chart with the entries that applications have filed, or the same chart if it lacks none."""
+        return await self._with_versions(requester, chart, None)
+
+    async def _with_versions(
+        self, requester: FhirRequester, chart: OpenChart, writer: bytes | None
+    ) -> OpenChart:
         accepted_versions = await self._database.query(self.store.versions_in, chart.patient)
         missing_versions = await self._missing_versions(
-            chart, [version for version in accepted_versions if version.writer == requester.session.identity]
+            chart, [version for version in accepted_versions if version.writer == writer]
         )
         if self.filed_policy is not None and not requester.is_patient_app:
             filed_versions = [version for version in accepted_versions if version.is_filed]
@@ -141,7 +150,7 @@ class PendingWrites:
             ]
         if not missing_versions:
             return chart
-        key = ("accepted", requester.session.identity)
+        key = ("accepted", writer)
         cache_entry = chart.index.get(key)
         if cache_entry is None or cache_entry[0] != missing_versions:
             cache_entry = chart.index[key] = (

@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import replace
+from functools import partial
 from unittest import mock
 
 import pytest
@@ -105,11 +106,20 @@ async def test_an_entry_keeps_its_id_and_versions_from_filing_to_the_ledger(clin
 
 
 async def test_entries_wait_for_the_next_batch_unless_their_type_needs_none(clinic):
-    with mock.patch.object(chart_entries, "wall_ms", return_value=840_001):
-        await clinic.file(clinic.order(), clinic.desk.pulse(80, id="pulse"))
-    for now_ms, waiting_types in ((1_679_999, ["MedicationRequest"]), (1_680_000, [])):
-        with mock.patch.object(filed_entries, "wall_ms", return_value=now_ms):
-            await clinic.desk.writes.filed_entries.release_due(900)
+    writes, clock = clinic.desk.writes, mock.Mock()
+    running = filed_entries.FiledEntries(writes.store, writes.queue, clock)
+    restarted = filed_entries.FiledEntries(writes.store, writes.queue, clock)
+    for gateway, now_ms, order_id, waiting_types in (
+        (running, 840_000, "rx-1", ["MedicationRequest"]),
+        (running, 1_679_999, "rx-1", ["MedicationRequest"]),
+        (running, 1_680_000, "rx-1", []),
+        (restarted, 1_680_001, "rx-2", []),
+    ):
+        with mock.patch.object(chart_entries, "wall_ms", return_value=840_000):
+            await clinic.file(clinic.order(order_id), clinic.desk.pulse(80, id="pulse"))
+        clock.return_value = now_ms
+        with mock.patch.object(filed_entries, "wall_ms", clock):
+            await gateway.release_due(900)
         assert [
             entry.name.resource_type for entry in clinic.transact(chart_entries.waiting_for)
         ] == waiting_types
@@ -159,6 +169,7 @@ async def test_declining_removes_waiting_entries_but_keeps_recorded_ones_current
     await clinic.record()
     await clinic.file(clinic.order("rx-2"), clinic.order(status="on-hold"), clinic.appointment())
     clinic.transact(chart_entries.decline, ["medications"])
+    clinic.transact(partial(chart_entries.decline, is_by_staff=True), [])
     assert await clinic.file(clinic.order("rx-2"), clinic.order(status="stopped")) == ["", order]
     await clinic.record()
     assert await clinic.shown() == [(order, "3", "stopped")]
