@@ -23,11 +23,20 @@ from datetime import date
 from typing import Final
 from weakref import WeakKeyDictionary
 
+import msgspec
+
 from consilium.applications.claims import contract
 from consilium.applications.claims.contract import CLAIMS, COVERAGES, LINES, PAYMENTS, SETTLED, Claim
 from consilium.applications.claims.errors import NOT_SIGNED, UNKNOWN_CARD
 from consilium.applications.claims.model import private_data
 from consilium.applications.claims.model.cards import Card, PresentedCard, ProviderView
+from consilium.applications.claims.model.drafts import (
+    BillingStatus,
+    CardChoice,
+    Payment,
+    PaymentChoice,
+    UnbilledVisit,
+)
 from consilium.applications.claims.model.outbox import Unfinished as Unfinished
 from consilium.applications.claims.model.private_data import (
     AppealText,
@@ -45,6 +54,7 @@ from consilium.client import (
     Disclosure,
     Outbox,
     OutboxStore,
+    PatientChannel,
     Registry,
     Remembering,
     Session,
@@ -215,6 +225,68 @@ async def payer_of(session: Session, look: bytes) -> PresentedCard:
         raise UNKNOWN_CARD("no institution in this network has issued this card")
     # Any institution that has seen the code could write a coverage under the same name, but only after the payer.
     return PresentedCard(min(issuers)[1], look)
+
+
+async def billing_status(session: Session, provider: bytes, patient: bytes | None = None) -> BillingStatus:
+    """Ask a provider which of a patient's member cards it has, and which visits it has not billed yet.
+
+    Args:
+        provider: The institution's id.
+        patient: The patient whom the session represents. The default is the session's own identity.
+
+    Returns:
+        The cards and visits. A guardian sees no sensitive visit, and a delegate sees no visit.
+
+    Raises:
+        Refused: `representation.not_appointed`, `institutions.unreached`, `erasure.erased`.
+    """
+    channel = await PatientChannel.open(session, "claims", provider, patient)
+    return msgspec.json.decode(await channel.call("status"), type=BillingStatus)
+
+
+async def share_card(
+    session: Session,
+    provider: bytes,
+    card: PresentedCard,
+    patient: bytes | None = None,
+    *,
+    is_shared: bool = True,
+) -> None:
+    """Let a provider bill a patient's visits with a member card. Nothing reaches the ledger or the payer.
+
+    Args:
+        provider: The institution's id.
+        card: The part of the card that is for providers.
+        patient: The patient whom the session represents. The default is the session's own identity.
+        is_shared: False withdraws the card.
+
+    Raises:
+        Refused: `claims.draft_changed`, `death.in_effect`, and as `billing_status`.
+    """
+    card_statuses = (await billing_status(session, provider, patient)).cards
+    version = next(
+        (status.version for status in card_statuses if status.reference == card.reference.hex()), 0
+    )
+    channel = await PatientChannel.open(session, "claims", provider, patient)
+    await channel.call("share_card", CardChoice(card.code, is_shared, version))
+
+
+async def choose_payment(
+    session: Session, provider: bytes, visit: UnbilledVisit, payment: Payment, patient: bytes | None = None
+) -> None:
+    """Tell a provider who pays for a visit.
+
+    Args:
+        provider: The institution's id.
+        visit: One of the visits from `billing_status`.
+        payment: `self` keeps the visit from the insurer. `insurer` lets the provider bill it, even if it is sensitive.
+        patient: The patient whose guardian the session is. The default is the session's own identity.
+
+    Raises:
+        Refused: `claims.unknown_claim`, and as `share_card`.
+    """
+    channel = await PatientChannel.open(session, "claims", provider, patient)
+    await channel.call("choose_payment", PaymentChoice(visit.id, payment, visit.version))
 
 
 async def point_of(session: Session, provider: bytes, claim: bytes | None = None) -> bytes:

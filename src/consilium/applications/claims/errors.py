@@ -75,6 +75,16 @@ CARD_REPLACED: Final = Refusal(
     "This member card has been replaced and is no longer valid.",
     "Ask the patient for the new card, and register it.",
 )
+DRAFT_CHANGED: Final = Refusal(
+    "claims.draft_changed",
+    "The draft claim or the patient's choice has changed since you read it.",
+    "Read it again, check it, and repeat your request.",
+)
+DRAFT_INCOMPLETE: Final = Refusal(
+    "claims.draft_incomplete",
+    "The draft claim is not ready for submission.",
+    "Open the draft, and resolve the problems that it lists.",
+)
 FORGED_MARK: Final = Refusal(
     "claims.forged_mark",
     "The claim's lines do not match the duplicate-billing markers (nullifiers) that the provider put on the "
@@ -251,6 +261,8 @@ REFUSALS: Final = declared(
     BAD_X12,
     BOOK_UNUSABLE,
     CARD_REPLACED,
+    DRAFT_CHANGED,
+    DRAFT_INCOMPLETE,
     FORGED_MARK,
     FOR_THE_FUTURE,
     MISSING_DETAILS,

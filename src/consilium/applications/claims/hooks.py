@@ -1,12 +1,13 @@
-"""The hooks that estimate a patient's share of a price, and name the claims that a restore has lost."""
+"""The hooks that draft a visit's claim, estimate a patient's share of a price, and name the lost claims."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import date
 from typing import TYPE_CHECKING, Final
 
 from consilium.appkit import Estimate, hooks
+from consilium.applications.claims.model.drafts import Code, Visit
 from consilium.applications.claims.model.plan_terms import Plan
 from consilium.applications.claims.workflows.lost_claims import missing_submissions
 from consilium.applications.claims.workflows.published_plans import Plans
@@ -14,7 +15,7 @@ from consilium.client import Session
 from consilium.ledger.api import StateReader
 
 if TYPE_CHECKING:
-    from consilium.database import CommittedOperation, DatabaseTransaction
+    from consilium.database import CommittedOperation, Database, DatabaseTransaction
 
 CLAIM_ADVICE: Final = (
     "Run `consilium claims list`, which fetches it from the nodes. If it stays missing, its member card was lost too: "
@@ -24,6 +25,33 @@ CARD_ADVICE: Final = (
     "Compare the coverages of that time with your enrolment system. If a member's card is unknown here, run "
     "`consilium claims cover` and give them the new card."
 )
+
+
+@hooks.ENCOUNTER_RECEIVER.implement
+def encounter_receiver(database: Database) -> Callable[[DatabaseTransaction, hooks.FinishedEncounter], None]:
+    """Return the function that creates the draft claim of a finished Encounter, or updates it after a correction."""
+    from consilium.applications.claims.database.drafts import DraftTables
+    from consilium.applications.claims.database.schema import SCHEMA
+
+    database.prepare(SCHEMA)
+    return lambda transaction, encounter: DraftTables(transaction).receive(encounter.id, _visit_of(encounter))
+
+
+def _visit_of(encounter: hooks.FinishedEncounter) -> Visit:
+    return Visit(
+        patient=encounter.patient,
+        patient_name=encounter.patient_name,
+        birth_date=encounter.birth_date,
+        clinician_name=encounter.clinician_name,
+        day=encounter.day,
+        is_video=encounter.is_video,
+        diagnoses=tuple(Code(*diagnosis) for diagnosis in encounter.diagnoses),
+        service=Code(*encounter.service),
+        price=encounter.price,
+        currency=encounter.currency,
+        is_self_paid=encounter.is_self_paid,
+        is_cancelled=encounter.is_cancelled,
+    )
 
 
 @hooks.LOSSES.implement

@@ -13,9 +13,10 @@ APPLICATION = Application(
         Store("claims.sqlite", "Member cards, claim documents and adjudications.", schema="database.schema"),
     ),
     hooks="hooks",
-    provides=(hooks.ESTIMATE, hooks.LOSSES),
+    provides=(hooks.ENCOUNTER_RECEIVER, hooks.ESTIMATE, hooks.LOSSES),
     uses=(hooks.CURRENCY, hooks.PAYMENTS),
     routes="routes",
+    patient_calls="workflows.calls",
     converter="formats.converter",
     privacy="privacy",
     unlinked="The nodes' copies of claims and remittances from before protocol version 5, which the payer's wallet "

@@ -10,13 +10,18 @@ from msgspec.structs import asdict
 from consilium.appkit import PrivacyHooks
 from consilium.applications.claims.client import disclosure_of
 from consilium.applications.claims.database.tables import ClaimsTables
+from consilium.applications.claims.model.cards import PresentedCard
 from consilium.client import Disclosure
 from consilium.database import DatabaseTransaction
 
 
 def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
-    """Yield the patient's coverages, claims and imported histories, without the secrets of the member cards."""
+    """Yield the patient's drafts, coverages, claims and imported histories, without the secrets of the member cards."""
     tables = ClaimsTables(transaction)
+    for draft, _ in tables.drafts.of_patient(patient):
+        yield "draft claims", draft
+    for card in tables.drafts.cards_of(patient):
+        yield "shared cards", {"card": PresentedCard(b"", card.look).reference, "is_shared": card.is_shared}
     for cover in tables.covers_of(patient):
         yield "coverages", {"payer": cover.view.payer, "coverage": _with_text(cover.text.cover)}
         for history in tables.imported_histories(cover.view.look):

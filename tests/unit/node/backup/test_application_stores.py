@@ -6,7 +6,12 @@ import pytest
 
 from consilium.appkit.cli.idempotency_entry import Kept
 from consilium.appkit.cli.idempotency_table import EntryRow
-from consilium.applications.claims.database.schema import INTERCHANGES, QUEUE
+from consilium.applications.claims.database.schema import (
+    DRAFTS as DRAFT_CLAIMS,
+    INTERCHANGES,
+    QUEUE,
+    SHARED_CARDS,
+)
 from consilium.applications.claims.tests import store_fixtures as claims
 from consilium.applications.prescription.database.schema import DRAFTS
 from consilium.applications.prescription.model import slip as slips
@@ -44,6 +49,8 @@ def fill(database):
         transaction.insert(
             QUEUE, row | {"sequence": 1, "coverage": b"c", "is_rejected": False, "entry": value}
         )
+        transaction.insert(DRAFT_CLAIMS, row | {"sequence": 1, "is_open": True, "draft": value})
+        transaction.insert(SHARED_CARDS, row | {"is_pending": True, "card": value})
         transaction.insert(INTERCHANGES, {"key": b"key", "control_number": 1, "time_ms": 1})
         transaction.insert(DRAFTS, row | {"waits_for": b"doctor", "until_ms": 1, "draft": value})
 

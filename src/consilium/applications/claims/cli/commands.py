@@ -11,7 +11,7 @@ MODULES: Final = {
     "payer": ("plan", "cover", "answer", "pay"),
     "cards": ("replace-card",),
     "queries": ("list", "show", "remittance", "clear"),
-    "patient": ("mine", "slip"),
+    "patient": ("mine", "share", "slip"),
     "payer_transfer": ("ask-move", "hand-over", "take-over", "authorised", "keep", "check-copy"),
     "figures": ("figures", "check-figures"),
 }

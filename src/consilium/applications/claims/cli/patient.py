@@ -1,4 +1,4 @@
-"""The `consilium claims mine` and `slip` commands for patients, who do not need to be enrolled."""
+"""The `consilium claims mine`, `share` and `slip` commands for patients. Only `share` needs an account."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ from consilium.appkit import (
     one_line,
     option,
     options,
+    person,
+    signed,
     unsigned,
+    variant,
 )
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import context, parsers
@@ -129,6 +132,28 @@ def _statement_bundle(claims: Sequence[PatientClaim]) -> bytes:
     ]
     entries = [{"resource": msgspec.Raw(statement)} for statement in statements]
     return encoded({"resourceType": "Bundle", "type": "collection", "entry": entries})
+
+
+@app.command(
+    "share",
+    epilog=example("consilium claims share ada.html --with node-0 --wallet ada.wallet --node demo/node-0"),
+)
+@signed(by=person)
+async def share(
+    session: Session,
+    provider: Annotated[bytes, option("--with WHO", "The provider that treats you.", parser=identity_id)],
+    card: OwnCard = None,
+    stop: Annotated[bool, option("--stop", "Withdraw the card from the provider.")] = False,
+    patient: Annotated[bytes | None, variant(options.Patient, "The patient whom you represent.")] = None,
+) -> Answer:
+    """Let a provider bill your visits with your member card. Your private code is not sent."""
+    member_card = await _load_card(session, card)
+    await client.share_card(session, provider, member_card.shown, patient, is_shared=not stop)
+    effect = "can no longer" if stop else "can now"
+    return Answer(
+        {"provider": provider.hex(), "is_shared": not stop},
+        f"{_display_name(provider)} {effect} bill your visits with this card.",
+    )
 
 
 @app.command(

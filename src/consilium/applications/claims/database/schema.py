@@ -169,6 +169,27 @@ INTERCHANGES: Final = SCHEMA.table(
     unowned=Unowned("A row holds only a control number.", days=KEPT_MS // DAY_MS, column="time_ms"),
 )
 """The control number and time of each X12 interchange that was written, so that a repeated one is identical."""
+DRAFTS: Final = SCHEMA.table(
+    "drafts",
+    _key(),
+    patient_column(),
+    _number("sequence"),
+    _flag("is_open"),
+    _bytes("draft"),
+    sa.Index("ix_claims_drafts_order", "is_open", "sequence"),
+    retainable=False,
+)
+"""The draft claim of each finished visit. A retention rule keeps only the claims that were submitted."""
+SHARED_CARDS: Final = SCHEMA.table(
+    "shared_cards",
+    _key(),
+    patient_column(),
+    _flag("is_pending"),
+    _bytes("card"),
+    sa.Index("ix_claims_shared_cards_pending", "is_pending"),
+    retainable=False,
+)
+"""The member cards that patients have shared with this provider or withdrawn."""
 
 
 @SCHEMA.migration
@@ -181,6 +202,12 @@ def _add_queue_and_member_index(operations: object, transaction: DatabaseTransac
 @SCHEMA.migration
 def _give_rows_to_the_patients_of_their_claims(operations: object, transaction: DatabaseTransaction) -> None:
     import_module(f"{__package__}.tables").ClaimsTables(transaction).adopt_earlier_rows()
+
+
+@SCHEMA.migration
+def _add_drafts(operations: object, transaction: DatabaseTransaction) -> None:
+    DRAFTS.create(transaction.connection, checkfirst=True)
+    SHARED_CARDS.create(transaction.connection, checkfirst=True)
 
 
 SKIPPED_CONTROL_NUMBERS: Final = 1_000_000

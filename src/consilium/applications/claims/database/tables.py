@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar
 import sqlalchemy as sa
 from msgspec.structs import replace
 
+from consilium.applications.claims.database.drafts import DraftTables
 from consilium.applications.claims.database.queue import QueueTables
 from consilium.applications.claims.database.schema import (
     CLAIMS,
@@ -133,6 +134,7 @@ class ClaimsTables:
         self._transaction = transaction
         self._database = transaction.database
         self.queue = QueueTables(transaction, self._patient_of_cover)
+        self.drafts = DraftTables(transaction)
 
     # --- settings -----------------------------------------------------------------------------------------------------
 

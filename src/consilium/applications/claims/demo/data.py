@@ -17,7 +17,9 @@ from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.formats.fhir_parties import institution_reference
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Cover
+from consilium.applications.claims.model.drafts import Code, Visit
 from consilium.applications.claims.routes.desk.claim_form import ClaimForm, FormLine, Header, bill_of
+from consilium.applications.claims.workflows.draft_content import CPT, ICD_10_CM
 from consilium.client import published_documents as documents
 from consilium.formats import coded, encode_document as encoded
 
@@ -30,8 +32,8 @@ ROLES: Final = (
         staff_roles=("claims.billing-clerk",),
         title={"en": "Billing clerk", "de": "Abrechnung"},
         description={
-            "en": "Scan an insurance card, submit a claim, and follow up denials.",
-            "de": "Scannen Sie eine Versichertenkarte, rechnen Sie ab und klären Sie Ablehnungen.",
+            "en": "Submit the draft claims of finished visits, and follow up denials.",
+            "de": "Rechnen Sie abgeschlossene Besuche ab und klären Sie Ablehnungen.",
         },
     ),
     DemoRole(
@@ -90,6 +92,11 @@ _CASES: Final = (
     _Case(6, 22, "M54.50", (_Service("72148", "MRI of the lower back", "1240"),), "appealed"),
     _Case(7, 2, "J45.909", (_VISIT, _Service("94010", "Lung function test", "72")), "submitted"),
 )
+_UNBILLED_VISITS: Final = {
+    4: (Code(ICD_10_CM, "J02.9", "Acute pharyngitis"), 150_00),
+    6: (Code(ICD_10_CM, "M54.50", "Low back pain"), None),
+}
+"""The diagnosis and price of yesterday's visit, by the patient's index. One draft is ready, and one has no charge."""
 
 
 async def seed(demo: DemoNetwork) -> None:
@@ -115,6 +122,9 @@ async def seed(demo: DemoNetwork) -> None:
                         provider, payer, known_cover, case, f"RH-{20481 + 7 * case_index}"
                     )
                     ids_to_pay.update([claim_id] if case.stage == "paid" else [])
+            if index in _UNBILLED_VISITS:
+                visit = _visit(patient, provider.today, *_UNBILLED_VISITS[index])
+                await hospital_database.change(lambda tables: tables.drafts.receive(patient.account, visit))
             return card
 
         first_card, *_ = await asyncio.gather(*(bill_patient(*pair) for pair in enumerate(demo.patients)))
@@ -139,6 +149,21 @@ async def seed(demo: DemoNetwork) -> None:
     name = demo.patients[0].name
     label = {"en": f"Insurance card of {name}", "de": f"Versichertenkarte von {name}"}
     demo.show_code("billing-clerk", label, first_card.shown.code)
+
+
+def _visit(patient: DemoPatient, today: date, diagnosis: Code, price: int | None) -> Visit:
+    return Visit(
+        patient=patient.account,
+        patient_name=patient.name,
+        birth_date=patient.born.isoformat(),
+        clinician_name="Dr. Priya Raman",
+        day=today - timedelta(days=1),
+        is_video=False,
+        diagnoses=(diagnosis,),
+        service=Code(CPT, _VISIT.code, _VISIT.description),
+        price=price,
+        currency="USD" if price else "",
+    )
 
 
 def _address(street: str) -> dict[str, str]:

@@ -6,7 +6,7 @@ from typing import Final
 
 from consilium.applications.claims.formats.fhir_resource import Resource, day_in, resource_in, words
 from consilium.applications.claims.model.documents import Bill, Cover
-from consilium.formats import bounded
+from consilium.formats import bounded, parts
 from consilium.ledger.api import Refused
 
 ORDER_MAX: Final = 99
@@ -40,6 +40,22 @@ def cover_of(resource: Resource) -> Cover:
         cancelled=resource.is_cancelled(),
         plan=bounded(plan_names) or resource.referred(*elements["contract"]),
     )
+
+
+def is_dependant(cover: Cover) -> bool:
+    """Return whether a coverage says that somebody other than the patient holds the policy."""
+    resource = resource_in(cover.document, "Coverage", cover.names)
+    if resource is None:
+        return False
+    coverage = resource.entry.value
+    relationships = {
+        coding.get("code")
+        for concept in parts(coverage.get("relationship"))
+        for coding in parts(concept.get("coding"))
+    }
+    if relationships:
+        return "self" not in relationships
+    return "subscriber" in coverage and coverage["subscriber"] != coverage.get("beneficiary")
 
 
 def written_member_ids(cover: Cover) -> list[str]:

@@ -14,6 +14,7 @@ const reviewer = page("adjudication", "adjudicate");
 
 export const pages: Listed[] = [
   clerk("claims", () => import("./staff/claims-page.ts")),
+  clerk("drafts", () => import("./staff/drafts-page.ts")),
   clerk("denials", () => import("./staff/claims-page.ts")),
   clerk("new-claim", () => import("./staff/claim-form-page.ts")),
   clerk("eligibility", () => import("./staff/members-page.ts")),

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from consilium.appkit import Routes
-from consilium.applications.claims.routes import fhir, payer, provider, x12_routes
+from consilium.applications.claims.routes import balance, fhir, payer, provider, x12_routes
 from consilium.applications.claims.routes.access import PERMISSIONS, ROLES
-from consilium.applications.claims.routes.desk import routes as desk_routes
+from consilium.applications.claims.routes.desk import drafts, routes as desk_routes
 from consilium.applications.claims.routes.edi.parties import Settings
 
 ROUTES: Final = Routes(
@@ -23,6 +23,8 @@ ROUTES: Final = Routes(
         "claims.answered_before": 409,
         "claims.billed_before": 409,
         "claims.billed_to_another_payer": 409,
+        "claims.draft_changed": 409,
+        "claims.draft_incomplete": 409,
         "claims.paid_before": 409,
         "claims.replaced_before": 409,
         "claims.sent_before": 409,
@@ -30,7 +32,9 @@ ROUTES: Final = Routes(
     },
     routes=(
         *fhir.ROUTES,
+        *balance.ROUTES,
         *provider.ROUTES,
+        *drafts.ROUTES,
         *payer.ROUTES,
         *desk_routes.ROUTES,
         *x12_routes.ROUTES,

@@ -14,7 +14,7 @@ COVER: Final = "cover"
 
 PERMISSIONS: Final = {
     READ: "Read claims, their status, explanations of benefit and remittances.",
-    BILL: "Register member cards, check eligibility, and submit, void and appeal claims.",
+    BILL: "Register member cards, check eligibility, work on drafts, and submit, void and appeal claims.",
     ADJUDICATE: "Decide claims, prior authorisations and appeals.",
     PAY: "Pay claims, or record payments that were made elsewhere.",
     COVER: "Publish plans, cover patients, and issue member cards.",

@@ -92,6 +92,8 @@ async def register_card(context: Context, request: Request) -> Response:
         name if "|" in name else f"Coverage|{name.removeprefix('Coverage/')}" for name in request.value.called
     )
     known_cover = await office.billing.register_card(presented_card, coverage_names)
+    if stored_cover is None:
+        await office.book.change(lambda tables: tables.drafts.reopen_all(known_cover.text.person))
     cover = known_cover.text.cover
     card = RegisteredCard(
         id=known_cover.view.reference.hex(),

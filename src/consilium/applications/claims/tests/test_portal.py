@@ -95,6 +95,7 @@ async def test_the_clerk_the_reviewer_and_a_patient_complete_their_portal_workfl
     windows = Windows(demo, visitor)
     for story in (
         a_claim_is_entered_decided_and_paid,
+        drafts_are_completed_and_submitted,
         denials_are_corrected_and_appealed,
         the_clerk_uploads_an_837,
         the_reviewer_decides_an_authorisation_and_a_duplicate,
@@ -151,6 +152,23 @@ async def a_claim_is_entered_decided_and_paid(demo: Demo, windows: Windows) -> N
     await expect(row(page, "4711")).to_contain_text("US$130.00")
     await visitor.look("remittance")
     assert re.search(r"CLP\*4711\*1\*180(\.00)?\*130", await downloaded(page, "Download the 835"))
+
+
+async def drafts_are_completed_and_submitted(demo: Demo, windows: Windows) -> None:
+    clean, incomplete = (demo.network.patients[index].name for index in (4, 6))
+    visitor, page = await windows.switch(CLERK, "drafts")
+    await expect(row(page, incomplete)).to_contain_text("The charge is missing.")
+    await visitor.look("drafts")
+    await press(page, f"Submit claim: {clean}")
+    await confirmed(page, "has been sent to Oak Hill")
+    await expect(row(page, clean)).to_have_count(0)
+    await follow(visitor, "Complete", "Change the draft")
+    await visitor.look("draft")
+    await page.get_by_label("Total charge").fill("140")
+    await press(page, "Save draft")
+    await confirmed(page, "The draft has been saved.")
+    await press(page, "Submit claim")
+    await expect(page.get_by_text("No finished visit is waiting to be billed.")).to_be_visible()
 
 
 async def denials_are_corrected_and_appealed(demo: Demo, windows: Windows) -> None:
@@ -217,6 +235,9 @@ async def a_patient_reads_her_bills_and_keeps_them_after_losing_her_card(
         re.compile(r"charged US\$198\.00\..* paid US\$143\.20\. You owe US\$24\.80\.")
     )
     await expect(bill).to_contain_text("You do not pay the remaining US$30.00.")
+    await expect(page.locator("cs-bills")).to_contain_text(
+        re.compile(r"Your total\s*US\$296\.80|US\$296\.80\s*Your total")
+    )
     await visitor.look("bills")
     await follow(visitor, "Office visit", "(the copay)")
     await visitor.look("bill")
@@ -225,6 +246,9 @@ async def a_patient_reads_her_bills_and_keeps_them_after_losing_her_card(
         re.compile(f"{patient}.*OH730114200.*{lost}", re.S)
     )
     await visitor.look("insurance")
+    await press(page, "Stop sharing: Riverside")
+    await press(page, "Share card: Riverside")
+    await expect(page.get_by_text("Riverside can bill visits with this card.")).to_be_visible()
 
     visitor, page = await windows.switch(REVIEWER, "members")
     await visitor.look("members")

@@ -9,10 +9,14 @@ import pytest
 import pytest_asyncio
 
 from consilium import sdk
+from consilium.applications.claims.model import cards
+from consilium.applications.claims.tests.draft_fixtures import finish_encounter
 from consilium.applications.claims.tests.gateways import APP, ok, partners_on
 from consilium.applications.claims.tests.routes_fhir_fixtures import NUMBERS, SUBMIT, claim, item
 from consilium.applications.claims.tests.x12_messages import DAY, TODAY, Person
+from consilium.client.operations.charts.patient_data import staff_reads_of
 from consilium.contracts.kernel.classes import HIV
+from consilium.database import open_database
 from consilium.ingest.validation.structure import check_resource
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL
@@ -218,3 +222,62 @@ async def test_a_denied_category_hides_the_claims_in_it(partners):
     assert (await clerk.get(f"{APP}/desk/claims/F-8")).status == 404
     ok(await clerk.get(f"{APP}/desk/claims/F-9"))
     ok(await partners.clinic.get(f"{APP}/claims/F-8"))
+
+
+async def test_a_finished_visit_becomes_one_claim_and_then_the_patients_balance(partners):
+    card, cluster = await partners.insure(Person("F10", "Ada"), shows_card=False), partners.cluster
+    patient, provider = cluster.session(0, card["wallet"]), cluster.session(0).identity
+    clerk, config = await partners.gateway.person("Kim", "claims.billing-clerk"), cluster.nodes[0].config()
+    with open_database(config, cluster.institution(0)) as database:
+        await asyncio.to_thread(finish_encounter, database, patient.identity, DAY, price=None, currency="")
+    (draft,) = ok(await clerk.get(f"{APP}/drafts")).json["drafts"]
+    path = f"{APP}/drafts/{draft['id']}"
+
+    async def post(route, draft, **changes):
+        return await clerk.post(f"{path}/{route}", {"version": draft["version"], **changes})
+
+    assert draft["problems"] == ["coverage", "charge"]
+    assert (await post("submit", draft)).code == "claims.draft_incomplete"
+    presented_card = await sdk.claims.payer_of(patient, cards.read(card["code"]))
+    await sdk.claims.share_card(patient, provider, presented_card)
+    assert (await post("discard", draft)).code == "claims.draft_changed"
+    draft = ok(await post("discard", ok(await clerk.get(path)).json)).json
+    assert (draft["status"], ok(await clerk.get(f"{APP}/drafts")).json["drafts"]) == ("discarded", [])
+    assert (await post("changes", draft, diagnoses=["a cold"])).status == 422
+    assert (await post("changes", draft, coverage="unknown")).status == 422
+
+    draft = ok(await post("changes", draft, lines=[{"code": "99213", "charge": "150"}])).json
+    (visit,) = (await sdk.claims.billing_status(patient, provider)).visits
+    await sdk.claims.choose_payment(patient, provider, visit, "self")
+    assert (await post("submit", draft)).code == "claims.draft_changed"
+    assert (await post("changes", ok(await clerk.get(path)).json, is_self_paid=False)).status == 403
+    (visit,) = (await sdk.claims.billing_status(patient, provider)).visits
+    await sdk.claims.choose_payment(patient, provider, visit, "insurer")
+    (draft,) = ok(await clerk.get(f"{APP}/drafts")).json["drafts"]
+    for reply in await asyncio.gather(post("submit", draft), post("submit", draft)):
+        assert [claim["number"] for claim in ok(reply).json["claims"]] == [draft["id"]]
+
+    await cluster.wait_level()
+    assert "HI*ABK:J069" in ok(await partners.payer.get(f"{APP}/claims/{draft['id']}/837")).text
+    await partners.decide(draft["id"])
+    assert ok(await clerk.get(f"{APP}/drafts")).json["drafts"] == []
+    assert valid(await clerk.get(f"/fhir/Patient/{card['account']}/$balance"))["parameter"] == [
+        {"name": "owed", "valueMoney": {"value": 20, "currency": "USD"}},
+        {"name": "undetermined", "valueInteger": 0},
+    ]
+
+    async def readers():
+        reads_by_institution = (await staff_reads_of(patient)).items
+        return {
+            read.reader
+            for reads in reads_by_institution.values()
+            for read in reads
+            if read.source == "claims"
+        }
+
+    expected_readers = {clerk.wallet.identity.hex(), partners.payer.wallet.identity.hex()}
+    assert await LOCAL_POLL.poll(readers, expected_readers.issubset) >= expected_readers
+    await sdk.consent.grant(
+        patient, clerk.wallet.identity, ["TREAT", "HPAYMT"], not_after_ms=sdk.consent.FOREVER, effect="deny"
+    )
+    assert (await LOCAL_POLL.poll(lambda: clerk.get(path), lambda reply: reply.status != 200)).status == 403

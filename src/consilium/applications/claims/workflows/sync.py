@@ -18,6 +18,8 @@ from consilium.applications.claims import client
 from consilium.applications.claims.contract import CHANGED, PAYMENTS, Changed, Claim
 from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim, KnownPayment
 from consilium.applications.claims.errors import UNKNOWN_CLAIM
+from consilium.applications.claims.model.drafts import draft_number_in
+from consilium.applications.claims.workflows import shared_cards
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
 from consilium.client import Bookmark, EventCursor, Session, in_parts
@@ -37,6 +39,7 @@ class SyncResult:
 async def catch_up(session: Session, database: ClaimsDatabase) -> SyncResult:
     """Bring an institution's claims database up to date. Raises Refused `rpc.*`."""
     await Billing(session, database).recover_claims()
+    await shared_cards.register_pending(Billing(session, database))
     bookmark = await Bookmark.resume(session.rpc, await database.cursor())
     cursor = EventCursor(session.rpc, (CHANGED.name,), session.identity, after=bookmark.position)
     changed_claims: dict[bytes, None] = {}
@@ -98,6 +101,9 @@ async def _read(
         sync_result.came.append(known_claim)
     if known_claim is None and state.reply is not None and await database.waiting(claim_id):
         raise UNKNOWN_CLAIM(f"the submission of {claim_id.hex()} has not finished")  # The next run reads it.
+    is_provider = state.provider == billing.session.identity
+    if known_claim and is_provider and (draft_number := draft_number_in(known_claim.text.bill)):
+        await database.change(lambda tables: tables.drafts.reopen(draft_number))
     if known_claim is None or state.reply is None or await database.reply_seen(claim_id) == state.reply:
         return
     answered_claim = await billing.read_reply(known_claim)

@@ -47,3 +47,15 @@ export function toBills(claims: PatientClaim[]): Bill[] {
     return { ...found, status, isAuthorisation, isDecided, isPassedOn, insurerPays, patientShare: isDecided && !isPassedOn ? totalShare(found) : null };
   });
 }
+
+/** Returns what the patient owes in each currency, and how many bills have no amount yet. It agrees with routes/balance.py. */
+export function balanceOf(bills: Bill[]): { owed: Map<string, number>; undeterminedCount: number } {
+  const owed = new Map<string, number>();
+  let undeterminedCount = 0;
+  for (const { claim, status, isAuthorisation, isPassedOn, patientShare } of bills) {
+    if (isAuthorisation || isPassedOn || ["cancelled", "failed", "replaced"].includes(status)) continue;
+    if (claim && patientShare !== null) owed.set(claim.currency, (owed.get(claim.currency) ?? 0) + patientShare);
+    else undeterminedCount += 1;
+  }
+  return { owed, undeterminedCount };
+}

@@ -8,7 +8,7 @@ import { Page } from "consilium-web/portal/parts/page.js";
 import { backLink, keyFigures, summaryList } from "consilium-web/portal/parts/summary.ts";
 import { tag, type Tone } from "consilium-web/portal/parts/tag.ts";
 import { money, reasonText } from "../words.ts";
-import { type Bill, type BillStatus, lineShare, toBills } from "./bill.ts";
+import { balanceOf, type Bill, type BillStatus, lineShare, toBills } from "./bill.ts";
 import type { Claim, ClaimLine } from "./documents.ts";
 import { loadClaims } from "./lookup.ts";
 import { loadSavedCards } from "./saved-cards.ts";
@@ -47,7 +47,15 @@ class BillsPage extends Page {
     const addCard = html`<a href="#/insurance">${t("bills.addCard")}</a>`;
     if (!this.#hasCards) return html`<p>${t("bills.noCard")} ${addCard}</p>`;
     return html`${this.#hasLostCard ? html`<p class="told">${t("bills.lostCard")} ${addCard}</p>` : nothing}
+      ${this.#total()}
       ${this.#bills.length ? html`<ul class="rows bills">${this.#bills.map((bill) => this.#row(bill))}</ul>` : html`<p class="soft">${t("bills.none")}</p>`}`;
+  }
+
+  #total(): TemplateResult {
+    const { owed, undeterminedCount } = balanceOf(this.#bills);
+    const figures = [...owed].map(([currency, amount]) => ({ label: t("bills.total"), value: money(amount, currency) }));
+    return html`${figures.length ? html`${keyFigures(figures)}<p class="soft">${t("bills.total.hint")}</p>` : nothing}
+      ${figures.length && undeterminedCount ? html`<p class="soft">${t("bills.total.open", { count: undeterminedCount })}</p>` : nothing}`;
   }
 
   #parties({ state }: Bill): { provider: string; payer: string } {

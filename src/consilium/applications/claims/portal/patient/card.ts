@@ -70,6 +70,13 @@ export class Card {
     return writeCode(COVERAGE_CODE, this.coverage.secret);
   }
 
+  /** The name by which a provider lists the card. It decrypts nothing. */
+  get reference(): string {
+    const reference = shortDigest("coverage-reference", this.coverage.secret);
+    reference[0] |= PRIVATE_BIT;
+    return toHex(reference);
+  }
+
   at(providerPoint: string): ProviderView {
     const point = fromHex(providerPoint);
     const shared = shortDigest("provider", this.coverage.secret, multiply(hashToScalar("consilium/claims/card-scalar/1", this.#secret), point));

@@ -43,7 +43,7 @@ class ClaimFormPage extends WorkPage {
 
   override view(): unknown {
     if (this.#coverage) return this.#form(this.#coverage);
-    return this.#members ? html`${cardScan(this.api, "new-claim")}${memberList(this.api, this.#members, "provider", "new-claim")}` : nothing;
+    return this.#members ? html`<p><a href="#/drafts">${t("new-claim.drafts")}</a></p>${cardScan(this.api, "new-claim")}${memberList(this.api, this.#members, "provider", "new-claim")}` : nothing;
   }
 
   #form(coverage: Eligibility): TemplateResult {

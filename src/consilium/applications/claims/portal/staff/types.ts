@@ -135,3 +135,38 @@ export interface Payments {
   made: Payment[];
   is_truncated: boolean;
 }
+
+export interface DraftLine {
+  code: string;
+  description: string;
+  units: string;
+  charge: string;
+  modifiers: string[];
+}
+
+/** The draft claim of a finished visit (routes/desk/drafts.py). */
+export interface Draft {
+  id: string;
+  version: string;
+  status: "billed" | "cancelled" | "discarded" | "incomplete" | "ready" | "self-paid";
+  action: "correct" | "secondary" | "submit" | "void" | null;
+  problems: string[];
+  patient: string;
+  birth_date: string;
+  clinician: string;
+  day: string;
+  recorded_diagnoses: { code: string; display: string }[];
+  diagnoses: string[];
+  lines: DraftLine[];
+  authorisation: string;
+  currency: string;
+  charged: number | null;
+  coverage: Member | null;
+  coverages: Member[];
+  claims: Claim[];
+}
+
+export interface DraftPage {
+  drafts: Draft[];
+  next_before: number | null;
+}

@@ -1,6 +1,7 @@
 // The texts that patients and staff share: the member card, and the reasons of model/reasons.py.
 
 export default {
+  "refused.claims.draft_changed": "Jemand hat dies inzwischen geändert. Prüfen Sie den aktuellen Stand und versuchen Sie es erneut.",
   "refused.claims.bad_code": "Das ist nicht der Code einer Versichertenkarte. Bitte prüfen Sie jedes Zeichen.",
   "refused.claims.unknown_card": "Keine Versicherung in diesem Netzwerk hat diese Karte ausgestellt.",
   "refused.claims.card_replaced": "Diese Karte wurde ersetzt. Verwenden Sie den Code der neuen Karte.",

@@ -1,6 +1,7 @@
 // The texts that patients and staff share: the member card, and the reasons of model/reasons.py.
 
 export default {
+  "refused.claims.draft_changed": "Somebody has changed this in the meantime. Check the current version, and try again.",
   "refused.claims.bad_code": "This is not the code of an insurance card. Check each letter and digit.",
   "refused.claims.unknown_card": "No insurer in this network has issued this card.",
   "refused.claims.card_replaced": "This card has been replaced. Use the code of the new card.",

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import re
 from codecs import BOM_UTF8
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import date
 from decimal import Decimal
@@ -26,12 +27,11 @@ from consilium.applications.claims.formats.fhir_parties import institution_refer
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model.adjudication import Plan, day_of, listed_price
 from consilium.applications.claims.model.documents import Bill, Line, Word
+from consilium.applications.claims.model.drafts import MODIFIERS_MAX
+from consilium.applications.claims.workflows.draft_content import CPT, ICD_10_CM
 from consilium.formats import Json, coded, encode_document as encoded, lean, money, parts
 from consilium.ledger.api import Refused
 
-CPT: Final = "http://www.ama-assn.org/go/cpt"
-ICD_10_CM: Final = "http://hl7.org/fhir/sid/icd-10-cm"
-MODIFIERS_MAX: Final = 4
 DIAGNOSES_MAX: Final = 25
 
 _CODE_SYSTEMS: Final = (
@@ -71,11 +71,12 @@ class ClaimForm(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only
 
 
 class Header(NamedTuple):
-    """The parts of a claim that the server supplies."""
+    """The parts of a claim that the server supplies. `item_elements` are added to every service line."""
 
     provider: bytes
     number: str
     today: date
+    item_elements: Json | None = None
 
 
 def bill_of(
@@ -97,9 +98,25 @@ def bill_of(
     for insurance in parts(claim.get("insurance")):
         if insurance.get("focal") is not False:
             insurance["preAuthRef"] = [number.strip() for number in form.authorisation.split(",")]
-    claim["item"] = _items(form, plan, original_bill, parts(claim.get("item")))
+    items = _items(form, plan, original_bill, parts(claim.get("item")))
+    claim["item"] = [item | (header.item_elements or {}) for item in items]
     (bill,) = read_bills(encoded(lean(document)))
     return bill
+
+
+def normalised_diagnoses(codes: Sequence[str]) -> tuple[str, ...]:
+    """Return ICD-10 codes in their standard spelling. Raises a RouteError for the field `diagnoses`."""
+    normalised_codes = []
+    for code in codes:
+        if (match := _DIAGNOSIS.fullmatch(code.upper())) is None:
+            raise _invalid("diagnoses", f"{code!r} is not an ICD-10 code such as J06.9")
+        normalised_codes.append(".".join(filter(None, match.groups())))
+    return tuple(normalised_codes)
+
+
+def require_lines(lines: tuple[FormLine, ...], plan: Plan | None) -> None:
+    """Check new service lines. Raises a RouteError that names the invalid field."""
+    _items(ClaimForm(lines=lines), plan, None, [])
 
 
 def is_correctable(bill: Bill) -> bool:
@@ -161,13 +178,10 @@ def _correction(original_bill: Bill) -> tuple[Json, Json]:
 
 
 def _set_diagnoses(claim: Json, codes: tuple[str, ...]) -> None:
-    claim["diagnosis"] = []
-    for sequence, code in enumerate(codes, 1):
-        match = _DIAGNOSIS.fullmatch(code.upper())
-        if match is None:
-            raise _invalid("diagnoses", f"{code!r} is not an ICD-10 code such as J06.9")
-        concept = coded(ICD_10_CM, ".".join(filter(None, match.groups())))
-        claim["diagnosis"].append({"sequence": sequence, "diagnosisCodeableConcept": concept})
+    claim["diagnosis"] = [
+        {"sequence": sequence, "diagnosisCodeableConcept": coded(ICD_10_CM, code)}
+        for sequence, code in enumerate(normalised_diagnoses(codes), 1)
+    ]
     for item in parts(claim.get("item")):  # The old positions would point to other diagnoses.
         item.pop("diagnosisSequence", None)
 
