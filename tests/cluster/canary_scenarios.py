@@ -412,7 +412,7 @@ async def visit(journey):
     await journey.at(CLINIC, "visit", "form", form["digest"])
     await journey.at(CLINIC, "visit", "offer", "5m", "--practitioner", "lee.wallet")
     booking = ("--name", journey.word("booking name"), "--region", "DE-BY", "--yes")
-    booking += ("--wallet", journey.wallet_file)
+    booking += ("--wallet", journey.wallet_file, "--file-in-chart")
     await journey.at(PAYER, "visit", "book", CLINIC, "next", *booking)
     assert journey.word("booking name") in json.dumps(await journey.at(CLINIC, "visit", "list", "--names"))
     yield

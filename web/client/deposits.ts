@@ -1,8 +1,8 @@
 // Stores a patient's text in one institution's database, where the patient's erasure reaches it (client/deposits.py).
 
 import { fromHex, packed, toHex } from "../msgpack.js";
-import { toBase64 } from "./base64.js";
-import { sealTo } from "./boxes.js";
+import { fromBase64, toBase64 } from "./base64.js";
+import { openSealed, sealTo } from "./boxes.js";
 import { tagged } from "./hash.js";
 import { nodesOf } from "./institutions.js";
 import { Refused } from "./refused.js";
@@ -10,6 +10,7 @@ import type { Session } from "./session.js";
 import { sodium } from "./sodium.js";
 
 const TICKET_BYTES = 16;
+const POINTER = /^consilium:deposit\/([0-9a-f]{32})$/;
 const UNSUPPORTED = new Set(["readings.not_yours", "rpc.unknown_method"]);
 
 /** A text about the application's object `reference`. It replaces the earlier one, and an empty text deletes that. */
@@ -44,4 +45,16 @@ export async function deposit(session: Session, institution: string, given: Depo
     throw error;
   }
   return `consilium:deposit/${toHex(ticket)}`;
+}
+
+/** Returns the deposited text if `text` is a pointer, and otherwise `text`. Returns null if the deposit is gone. */
+export async function resolveDeposit(session: Session, institution: string, text: string): Promise<string | null> {
+  const ticket = POINTER.exec(text)?.[1];
+  if (!ticket) return text;
+  const [recipient, nodes] = await Promise.all([session.state("identity", institution), nodesOf(session, [institution])]);
+  const [node] = nodes.values();
+  const reply = sodium.crypto_box_keypair();
+  const request = sealTo(fromHex(recipient.encryption_key), packed([fromHex(ticket), reply.publicKey]));
+  const { sealed } = await node.call("patients.deposited", { sealed: toBase64(request) });
+  return sealed ? new TextDecoder().decode(openSealed(reply, fromBase64(sealed))) : null;
 }

@@ -1,1 +1,1 @@
-"""Video visits: booking, joining and settlement signed by both sides."""
+"""Appointments in person or by video, from booking to a finished Encounter."""

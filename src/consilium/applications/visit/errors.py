@@ -1,4 +1,4 @@
-"""Client-side errors of the video visit application."""
+"""Client-side errors of the visit application."""
 
 from __future__ import annotations
 
@@ -6,6 +6,11 @@ from typing import Final
 
 from consilium.contracts.api import Refusal, declared
 
+BAD_APPOINTMENT: Final = Refusal(
+    "visit.bad_appointment",
+    "The appointment's patient, service, place or time is missing or does not fit.",
+    "Correct what the message names, and try again.",
+)
 BAD_CODE: Final = Refusal(
     "visit.bad_code",
     "This is not a valid booking code for a visit.",
@@ -16,6 +21,11 @@ BAD_LETTER: Final = Refusal(
     "visit.bad_letter",
     "The booking details are too long, do not match the booking, or cannot be decrypted with this key.",
     "Shorten the reason for the visit. If the clinic cannot read the details, it should ask the patient.",
+)
+NOT_CHECKED_IN: Final = Refusal(
+    "visit.not_checked_in",
+    "The patient has not been checked in for this appointment, so it has no Encounter.",
+    "Check the patient in first.",
 )
 NOT_PAID: Final = Refusal(
     "visit.not_paid",
@@ -28,4 +38,4 @@ NO_SUCH_TIME: Final = Refusal(
     "`consilium visit offers` lists the free times in your time zone.",
 )
 
-REFUSALS: Final = declared(BAD_CODE, BAD_LETTER, NOT_PAID, NO_SUCH_TIME)
+REFUSALS: Final = declared(BAD_APPOINTMENT, BAD_CODE, BAD_LETTER, NOT_CHECKED_IN, NOT_PAID, NO_SUCH_TIME)

@@ -1,18 +1,23 @@
-"""The hooks that let other applications find slots and reward visits (`appkit.hooks`)."""
+"""The hooks that let other applications find slots and open Encounters, and reward visits (`appkit.hooks`)."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from consilium.appkit import PATIENT, FreeSlot, hooks
+from consilium.appkit import PATIENT, FreeSlot, hooks, utc_now
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.client import queries
 from consilium.applications.visit.model import booking_token
 from consilium.client import CertifiedState, Session, Wallet, credentials, named_file, published_documents
 from consilium.contracts.api import DAY_MS, credentials as licences
+from consilium.formats import dates
 from consilium.ledger.api import SigningKey, StateReader
+
+if TYPE_CHECKING:
+    from consilium.database import Database
 
 _BOOKING_CODE: Final = re.compile(rf"(?:^|[#/=])\s*{booking_token.WORD}[^#/=.]*$", re.IGNORECASE)
 """Matches a booking code only in the last part of a link, because file and host names may also contain the code's
@@ -59,6 +64,31 @@ async def free_slots(session: Session, institution: bytes, until_ms: int, region
 def _may_treat(offer: contract.Offered, region: str, time_ms: int, state: StateReader) -> bool:
     problem = licences.problem_of(state, offer.licence, offer.practitioner, licences.LICENCE, time_ms)
     return problem is None and (not region or contract.may_see(state, offer.practitioner, region, time_ms))
+
+
+@hooks.OPEN_ENCOUNTER.implement
+async def open_encounter(database: Database, patient: bytes, clinician: bytes) -> Mapping[str, object] | None:
+    """Return the Reference to the open Encounter, if the patient is checked in and the Encounter is in the chart."""
+    # Commands load this module for other hooks, and must not pay for importing the database.
+    from consilium.applications.visit import database as store
+    from consilium.applications.visit.workflows import appointments, encounters
+
+    candidates = await appointments.read(database, lambda transaction: store.of_patient(transaction, patient))
+    appointment = encounters.find_open(candidates, clinician, dates.to_ms(utc_now()))
+    return {"reference": appointment.encounter} if appointment and appointment.encounter else None
+
+
+losses = hooks.LOSSES.implement(
+    hooks.losses_after_journal(
+        {
+            "visit.book": (
+                "appointment",
+                "The slot stays booked. Choose the patient at check-in, which links the appointment to the chart.",
+            )
+        }
+    )
+)
+"""The hook that names what a restore may have lost."""
 
 
 @hooks.DEMO_SLOTS.implement

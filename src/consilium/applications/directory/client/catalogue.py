@@ -66,18 +66,27 @@ async def listings(session: Session) -> list[Listing]:
     )
 
 
-async def _load_listing(
-    session: Session, time_ms: int, institution_and_listing: tuple[bytes, contract.Listed]
-) -> Listing:
-    institution, listing_state = institution_and_listing
+async def load_resources(
+    session: Session, listing_state: contract.Listed, time_ms: int
+) -> tuple[Resources, str]:
+    """Return the resources of a listing that are in use, or else no resources and the reason why it is unreadable."""
     try:
         _, raw = await published_documents.fetch(session.rpc, listing_state.document)
         resources = await asyncio.to_thread(listing.read, raw)
     except Refused as refusal:
         if refusal.code not in _UNREADABLE:
             raise
-        return Listing(institution, listing_state, {}, [], refusal.words)
-    resources = listing.in_use(resources, dates.format_instant(time_ms).partition("T")[0])
+        return {}, refusal.words
+    return listing.in_use(resources, dates.format_instant(time_ms).partition("T")[0]), ""
+
+
+async def _load_listing(
+    session: Session, time_ms: int, institution_and_listing: tuple[bytes, contract.Listed]
+) -> Listing:
+    institution, listing_state = institution_and_listing
+    resources, problem = await load_resources(session, listing_state, time_ms)
+    if problem:
+        return Listing(institution, listing_state, {}, [], problem)
     slots_by_region: dict[str, list[FreeSlot]] = {}
     for region in sorted({"", *map(listing.region_of, of_type(resources, "Location"))}):
         slots_by_region[region] = []
@@ -104,13 +113,16 @@ async def _load_listing(
     for role in of_type(resources, "PractitionerRole"):
         if not linked(resources, role, "practitioner"):
             del resources[listing.reference_to(role)]
-    return Listing(institution, listing_state, resources, _build_schedules(resources, slots_by_region))
+    return Listing(institution, listing_state, resources, build_schedules(resources, slots_by_region))
 
 
-def _build_schedules(resources: Resources, slots_by_region: dict[str, list[FreeSlot]]) -> list[Schedule]:
+def build_schedules(resources: Resources, slots_by_region: dict[str, list[FreeSlot]]) -> list[Schedule]:
+    """Return a schedule for each combination of a service, a clinician and a location."""
     schedules_by_key: dict[tuple[str, ...], Schedule] = {}
     for role in of_type(resources, "PractitionerRole"):
-        (practitioner,) = linked(resources, role, "practitioner")
+        if not (practitioners := linked(resources, role, "practitioner")):
+            continue
+        practitioner = practitioners[0]
         practitioner_id, role_locations = (
             listing.identity_of(practitioner),
             linked(resources, role, "location"),

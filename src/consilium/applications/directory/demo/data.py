@@ -1,4 +1,4 @@
-"""The directory's data in `consilium demo`: the hospital lists two services, and a dermatologist has free slots."""
+"""The directory's data in `consilium demo`: the hospital lists three services, and a dermatologist has free slots."""
 
 from __future__ import annotations
 
@@ -33,4 +33,6 @@ async def seed(demo: DemoNetwork) -> None:
         if document.about.name in PLANS
     }
     clinicians = {"skin": dermatologist.identity, "family": demo.staff("doctor").wallet.identity}
-    await client.list(hospital, sample.bundle("Riverside Clinic", clinicians, plan_digests))
+    await client.list(
+        hospital, sample.bundle("Riverside Clinic", clinicians, plan_digests, has_office_visit=True)
+    )

@@ -20,13 +20,21 @@ SERVICES: Final = {
     "family": ("Family doctor by video", "207Q00000X", "Family medicine", "virtual", "99212", 90),
 }
 """Each service's name, specialty code and title, delivery method, billing code and price in dollars."""
+OFFICE_VISIT: Final = ("Family doctor", "207Q00000X", "Family medicine", "physical", "99213", 150)
+"""A further service of the family doctor, which only `consilium demo` lists."""
 CLINICIANS: Final = {
     "skin": ("Dr Elif Demir", ("en", "tr")),
     "family": ("Dr Lee", ("en", "es")),
 }
 
 
-def bundle(clinic_name: str, clinicians: Mapping[str, bytes], plans: Mapping[str, bytes]) -> bytes:
+def bundle(
+    clinic_name: str,
+    clinicians: Mapping[str, bytes],
+    plans: Mapping[str, bytes],
+    *,
+    has_office_visit: bool = False,
+) -> bytes:
     """Return a sample listing with both services.
 
     `clinicians` maps each service to a practitioner's ledger id, and `plans` maps each plan's name to its digest.
@@ -42,8 +50,14 @@ def bundle(clinic_name: str, clinicians: Mapping[str, bytes], plans: Mapping[str
     resources = [
         _resource("Organization", "clinic", active=True, address=[address], **contact),
         _resource("Location", "main", status="active", address=address, **contact),
-        *(_service(name) for name in SERVICES),
+        *(_service(service_id, details) for service_id, details in SERVICES.items()),
     ]
+    if has_office_visit:
+        role = {
+            "practitioner": {"reference": "Practitioner/family"},
+            "healthcareService": [{"reference": "HealthcareService/office"}],
+        }
+        resources += [_service("office", OFFICE_VISIT), _resource("PractitionerRole", "office", **role)]
     for index, (name, digest) in enumerate(plans.items()):
         identifier = [{"system": DOCUMENT_SYSTEM, "value": digest.hex()}]
         resources.append(_resource("InsurancePlan", f"plan-{index}", name=name, identifier=identifier))
@@ -68,8 +82,8 @@ def bundle(clinic_name: str, clinicians: Mapping[str, bytes], plans: Mapping[str
     return msgspec.json.encode({"resourceType": "Bundle", "type": "collection", "entry": entries})
 
 
-def _service(service_id: str) -> Resource:
-    name, specialty, specialty_title, delivery_method, billing_code, dollars = SERVICES[service_id]
+def _service(service_id: str, details: tuple[str, str, str, str, str, int]) -> Resource:
+    name, specialty, specialty_title, delivery_method, billing_code, dollars = details
     delivery = {
         "url": "type",
         "valueCodeableConcept": coded(f"{PLAN_NET}/CodeSystem/DeliveryMethodCS", delivery_method),

@@ -130,8 +130,10 @@ class CarePage extends Page {
       void this.updateComplete.then(() => this.querySelector<HTMLElement>("input")?.focus());
     };
     const reason = `${result.name} (${t(isInPerson ? "care.inPerson" : "care.byVideo")})`;
+    const place = [result.place?.name, result.place?.address].filter(Boolean).join(", ");
+    const service = { id: result.serviceId, name: result.name, clinician: result.clinician?.name ?? "", place };
     return html`<section class="care-booking"><h2>${title(result)}</h2>${this.#facts({ ...result, isInPerson, isVirtual: !isInPerson }, slot)}</section>
-      ${slot.bookingForm({ home: this.home, patient: this.patient, institutionName: result.institutionName, reason, isInPerson, back })}`;
+      ${slot.bookingForm({ home: this.home, patient: this.patient, institutionName: result.institutionName, reason, isInPerson, service, back })}`;
   }
 }
 customElements.define("cs-care", CarePage);

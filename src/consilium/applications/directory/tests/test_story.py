@@ -147,7 +147,13 @@ async def search_and_book(visitor: Visitor) -> str:
     await visitor.look("care-booking")
     assert [one for one in requests if not one.endswith((".js", ".css", ".svg"))] == []
     await page.get_by_role("button", name="Book this time").click()
-    return (await page.locator(".handing .code").inner_text()).rpartition("/")[2]
+    code = (await page.locator(".handing .code").inner_text()).rpartition("/")[2]
+    await page.get_by_role("link", name="To the visit").click()
+    await expect(page.locator("cs-visit")).to_contain_text(
+        re.compile("In person.*Skin check.*Dr Elif Demir.*12 River Road.*Check in at the reception", re.S)
+    )
+    await expect(page.get_by_text("waiting room")).to_have_count(0)
+    return code
 
 
 async def attend(clinic: Session, home: Session, doctor: Wallet, code: str) -> None:

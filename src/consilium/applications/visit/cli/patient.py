@@ -162,6 +162,7 @@ async def book(
             show_default="a new one",
         ),
     ] = None,
+    file_in_chart: options.FileInChart = False,
 ) -> Answer:
     """Book a video visit from home. Keep the booking code that you receive: you need it to join or cancel.
 
@@ -178,12 +179,16 @@ async def book(
     account = (
         session.identity if identity_record is not None and identity_record.kind == identity.PATIENT else None
     )
+    if file_in_chart and account is None:
+        raise Refused("cli.bad_value", "--file-in-chart needs the patient's --wallet")
     token, booking_note = again or booking_token.new(), Letter(name, born, phone, reason, account)
     if again is not None and (details := await _find_visit(session, token)) is not None:
         await client.write_again(session, details, booking_note, token)
         return await _booking_confirmation(session, token)
     await parsers.warn_of_clocks(session, report)
     listing, slot = await parsers.find_free_slot(session, clinic, begins, who, region)
+    if file_in_chart:
+        await client.register(session, clinic, token, booking_note)
     report.note(
         f"Your booking code is {token.code}. If the connection fails, run the same command again with --slip"
     )

@@ -36,7 +36,8 @@ from consilium.applications.visit.client.queries import (
 )
 from consilium.applications.visit.errors import BAD_LETTER, NOT_PAID
 from consilium.applications.visit.model import booking_note, booking_token
-from consilium.applications.visit.model.booking_note import Letter as Letter
+from consilium.applications.visit.model.appointment import Registration
+from consilium.applications.visit.model.booking_note import Choice as Choice, Letter as Letter
 from consilium.applications.visit.model.booking_token import BookingToken as BookingToken
 from consilium.applications.visit.model.session_key import derive_session_key as derive_session_key
 from consilium.client import (
@@ -44,6 +45,7 @@ from consilium.client import (
     Carried,
     CertifiedState,
     Committed,
+    PatientChannel,
     Session,
     Wallet,
     as_one,
@@ -285,6 +287,25 @@ async def book(
     return token
 
 
+async def register(
+    session: Session, clinic: bytes, token: BookingToken, note: Letter, choice: Choice | None = None
+) -> None:
+    """Ask a clinic to file a visit in the patient's chart. Call it before `book`, as the patient or a representative.
+
+    Args:
+        clinic: The clinic's id.
+        token: The token with which the visit will be booked.
+        note: The booking note, which must name the patient's account.
+        choice: The kind of visit and its service. None means a video visit.
+
+    Raises:
+        Refused: `institutions.unreached`, `representation.not_appointed`, `erasure.erased`, `rpc.*`.
+    """
+    channel = await PatientChannel.open(session, "visit", clinic, note.patient)
+    details = (note.name, note.born, note.contact, note.reason)
+    await channel.call("register", Registration(token.visit.hex(), *details, choice or Choice()))
+
+
 async def write_again(session: Session, found: VisitDetails, written: Letter, own: BookingToken) -> None:
     """Resend the booking note of a visit after an interrupted booking.
 
@@ -363,6 +384,10 @@ async def read_letter(session: Session, found: VisitDetails, own: BookingToken |
     Raises:
         Refused: `letters.*` or `visit.bad_letter`.
     """
+    return booking_note.split_choice(await _fetch_note(session, found, own))[0]
+
+
+async def _fetch_note(session: Session, found: VisitDetails, own: BookingToken | None) -> Letter:
     signing_key = None if own is None else own.signing
     encrypted_note = await private_data.fetch(
         await _with_network_clock(session),
@@ -399,19 +424,37 @@ async def letters_of(
     Raises:
         Refused: `rpc.*`.
     """
+    return {visit_id: note for visit_id, (note, _) in (await notes_with_choices(session, found, own)).items()}
+
+
+async def notes_with_choices(
+    session: Session, found: Sequence[VisitDetails], own: BookingToken | None = None
+) -> dict[bytes, tuple[Letter, Choice]]:
+    """Return booking notes as `letters_of` does, each with the kind of visit and the service that were chosen.
+
+    Args:
+        found: The visits.
+        own: The patient's booking token, or None for the clinic.
+
+    Returns:
+        The readable notes and their choices by visit id.
+
+    Raises:
+        Refused: `rpc.*`.
+    """
     semaphore = asyncio.Semaphore(CONCURRENT_READS_MAX)
 
     async def read(details: VisitDetails) -> tuple[bytes, Letter | None]:
         async with semaphore:
             try:
-                return details.id, await read_letter(session, details, own)
+                return details.id, await _fetch_note(session, details, own)
             except Refused as refusal:
                 if refusal.code.startswith("rpc."):
                     raise
                 return details.id, None
 
     visit_notes = await asyncio.gather(*map(read, found))
-    return {visit_id: note for visit_id, note in visit_notes if note is not None}
+    return {visit_id: booking_note.split_choice(note) for visit_id, note in visit_notes if note is not None}
 
 
 # --- the visit ------------------------------------------------------------------------------------------------------

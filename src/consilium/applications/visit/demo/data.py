@@ -1,19 +1,22 @@
-"""The visit application's data in `consilium demo`: the doctor offers video visits, and three patients have booked."""
+"""The visit application's data in `consilium demo`: three patients have booked by video, and one in person."""
 
 from __future__ import annotations
 
 import asyncio
 from typing import Final
 
+from msgspec.structs import replace
+
 from consilium.appkit import DemoNetwork, DemoPatient, DemoRole, DemoSite
 from consilium.applications.visit import client, contract
-from consilium.applications.visit.client import Letter, ListedOffer
+from consilium.applications.visit.client import Choice, Letter, ListedOffer
+from consilium.applications.visit.model import booking_note, booking_token
 from consilium.client import credentials, published_documents as documents
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
 
 ROLES: Final[tuple[DemoRole, ...]] = ()
-FORM: Final = b"I agree to be seen by video. If the connection fails, the clinic will call me."
+FORM: Final = b"I agree to be treated. If a video connection fails, the clinic will call me."
 COUNTRIES: Final = ("US", "GB", "DE")
 SLOT_MINUTES: Final = 20
 SLOTS: Final = 12
@@ -23,7 +26,17 @@ REASONS: Final = (
     "Sore throat and fever for three days",
     "Blood pressure review",
     "Questions about my lab results",
+    "Yearly check-up",
 )
+IN_PERSON_SLOT: Final = 3
+DIAGNOSES: Final = {
+    "J02.9": "Acute pharyngitis, unspecified",
+    "I10": "Essential (primary) hypertension",
+    "I48.91": "Unspecified atrial fibrillation",
+    "M54.50": "Low back pain, unspecified",
+    "Z00.00": "General adult medical examination",
+}
+"""The ICD-10-CM codes that the doctor can pick without typing."""
 
 
 async def seed(demo: DemoNetwork) -> None:
@@ -35,9 +48,14 @@ async def seed(demo: DemoNetwork) -> None:
     )
     now_ms = await clinic.tip_ms()
     form_digest, _ = await documents.publish(clinic, FORM, "consent.to-video", 1, "text/plain")
+    diagnoses = [
+        {"system": "http://hl7.org/fhir/sid/icd-10-cm", "code": code, "display": title}
+        for code, title in DIAGNOSES.items()
+    ]
     await asyncio.gather(
         client.form(clinic, form_digest),
         demo.grant("doctor", "visit.clinician"),
+        demo.configure(DemoSite.HOSPITAL, {"diagnoses": diagnoses}),
         *(
             client.permit(board, doctor.wallet.identity, country, now_ms + 30 * DAY_MS)
             for country in COUNTRIES
@@ -61,10 +79,14 @@ async def seed(demo: DemoNetwork) -> None:
     demo.keep(
         [{"code": booking_codes[0], "clinic": clinic.identity.hex(), "fromMs": begins_ms, "letter": ""}]
     )
+    if await demo.wait_for("recovery"):  # That application declares the receptionist.
+        await demo.grant("receptionist", "visit.reception")
 
 
 async def _book(patient: DemoPatient, offer: ListedOffer, slot: int, reason: str) -> str:
-    booking_note = Letter(
-        patient.name, patient.born.isoformat(), f"+1 217 555 01{slot:02}", reason, patient.account
-    )
-    return (await client.book(patient.session, offer, slot, booking_note, region="US-IL")).code
+    token, choice = booking_token.new(), Choice(is_in_person=slot == IN_PERSON_SLOT)
+    note = Letter(patient.name, patient.born.isoformat(), f"+1 217 555 01{slot:02}", reason, patient.account)
+    await client.register(patient.session, offer.offer.clinic, token, note, choice)
+    note_with_choice = replace(note, reason=booking_note.with_choice(reason, choice))
+    await client.book(patient.session, offer, slot, note_with_choice, region="US-IL", own=token)
+    return token.code

@@ -27,6 +27,7 @@ _EPHEMERAL_KEY: Final = Tag("consilium/visit/letter-box/1")
 _NONCE: Final = Tag("consilium/visit/letter-nonce/1")
 _TICKET: Final = Tag("consilium/visit/letter-ticket/1")
 _TAG: Final = Tag("consilium/visit/letter/1")
+_CHOICE_PREFIX: Final = "\nconsilium:appointment/"
 
 Line = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX)]
 
@@ -43,6 +44,39 @@ class Letter(codec.Wire, frozen=True):
     contact: Line = ""
     reason: Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)] = ""
     patient: codec.Bytes16 | None = None
+
+
+class Choice(msgspec.Struct, frozen=True, kw_only=True):
+    """What the patient chose when booking. The texts are for the patient's own page.
+
+    Attributes:
+        service_id: The id of a service in the clinic's directory listing, or an empty string.
+        place: The name and the address of the service's location.
+        chart: Whether the appointment may be filed in the patient's chart.
+    """
+
+    is_in_person: bool = False
+    service_id: Line = ""
+    service: Line = ""
+    clinician: Line = ""
+    place: Line = ""
+    is_self_paid: bool = False
+    chart: bool = True
+
+
+def with_choice(reason: str, choice: Choice) -> str:
+    """Append a choice to a reason as its last line, so that the note keeps the format that earlier releases read."""
+    return reason + _CHOICE_PREFIX + msgspec.json.encode(choice).decode()
+
+
+def split_choice(note: Letter) -> tuple[Letter, Choice]:
+    """Separate a note from the choice in its reason. A note without a valid choice is for a video visit."""
+    reason, prefix, choice_json = note.reason.rpartition(_CHOICE_PREFIX)
+    try:
+        choice = msgspec.json.decode(choice_json, type=Choice) if prefix else None
+    except (msgspec.DecodeError, RecursionError):
+        choice = None
+    return (note, Choice()) if choice is None else (msgspec.structs.replace(note, reason=reason), choice)
 
 
 def seal(note: Letter, token: BookingToken, clinic_key: bytes) -> bytes:

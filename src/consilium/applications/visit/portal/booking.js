@@ -8,9 +8,10 @@ import { Page } from "consilium-web/portal/parts/page.js";
 import { qr } from "consilium-web/portal/parts/qr.js";
 import { booker } from "./acting.js";
 import { calendarOf } from "./calendar.js";
+import { choiceOf, reasonCharsMax, register, withChoice } from "./choice.ts";
 import { forget, keep } from "./keeping.js";
 import { addressOf, linkOf } from "./keys.js";
-import { LINE_CHARS_MAX, REASON_CHARS_MAX } from "./letter.js";
+import { LINE_CHARS_MAX } from "./letter.js";
 import { DAYS_SHOWN, clinics, formOf, free, hoursOf, isOpen, priceOf } from "./offers.js";
 import { ownCountry, regionFields, regionOf } from "./regions.js";
 import { DAY_MS, byDay, clock, dayAndTime, weekday, zone } from "./times.js";
@@ -21,8 +22,11 @@ const SAVING_MS = 60_000;
 class Booking extends Page {
   static properties = {
     clinic: { state: true }, country: { state: true }, hours: { state: true }, chosen: { state: true }, slip: { state: true },
-    isBusy: { state: true }, isCopied: { state: true }, problem: { state: true },
+    isBusy: { state: true }, isCopied: { state: true }, problem: { state: true }, known: { state: true },
   };
+
+  /** The details and the choice of the booking that is being submitted. @type {{letter: any, choice: import("./choice.ts").Choice}} */
+  #request = null;
 
   constructor() {
     super();
@@ -48,15 +52,27 @@ class Booking extends Page {
     this.isCopied = false;
     /** @type {any} */
     this.problem = null;
+    /** What the patient's chart says about them. */
+    this.known = { name: "", born: this.known.born, contact: "" };
   }
 
   async load() {
     await loadSodium(); // who has no wallet has not needed it yet
+    if (this.home) this.#fillIn().catch(() => {}); // The patient can still type the details.
     if (this.preset) return this.#usePreset();
     const ids = await clinics(this.session);
     this.clinics = await Promise.all(ids.map(async (id) => ({ id, name: calledText(await nameOf(this.session, id)) })));
     this.clinic ||= ids.find((id) => id === this.path[0]) ?? (ids.length === 1 ? ids[0] : "");
     if (this.clinic) await this.#find();
+  }
+
+  async #fillIn() {
+    const { knownDetails } = await import("./known.ts");
+    this.known = await knownDetails(this);
+  }
+
+  get #choice() {
+    return choiceOf(this.preset?.isInPerson, this.preset?.service);
   }
 
   #usePreset() {
@@ -148,25 +164,31 @@ class Booking extends Page {
   /** Without a wallet the address keeps the slip: whoever loads the page anew, or finds it in the history, is at the visit. */
   #keeper(hour) {
     const home = this.storage;
-    if (home) return { keep: (slip, sealed) => keep(home, slip, hour, sealed), drop: (slip) => forget(home, slip.code) };
+    const registerAndKeep = async (slip, sealed) => {
+      const { letter, choice } = this.#request;
+      if (letter.patient) await register(this.session, hour.offered.clinic, slip, letter, choice);
+      await keep(home, slip, hour, sealed, choice);
+    };
+    if (home) return { keep: registerAndKeep, drop: (slip) => forget(home, slip.code) };
     const before = location.href;
     return { keep: (slip) => history.replaceState(null, "", `#/visit/${slip.code}`), drop: () => history.replaceState(null, "", before) };
   }
 
   #form({ hour, price, form }) {
     const freeUntilMs = hour.fromMs - hour.offered.notice_ms;
-    const line = (name, complete, isNeeded = true) => html`<label>${about(this.#isOwn, `booking.${name}`)}<input name=${name} ?required=${isNeeded} maxlength=${LINE_CHARS_MAX} autocomplete=${complete}></label>`;
+    const line = (name, complete, isNeeded = true) => html`<label>${about(this.#isOwn, `booking.${name}`)}<input name=${name} ?required=${isNeeded} maxlength=${LINE_CHARS_MAX} autocomplete=${complete} value=${this.known[name]}></label>`;
     return html`<h2 class="first" tabindex="-1">${dayAndTime(hour.fromMs)}</h2>
       <p>${t("booking.at", { clinic: this.#clinicName, count: hour.offered.minutes })} <span class="soft">${zone(hour.fromMs)}</span></p>
       <form @submit=${(event) => this.#book(event)}>
         ${this.#presetRegion()}
         ${line("name", this.#isOwn ? "name" : "off")}
         ${line("contact", "tel")}${this.preset?.isInPerson ? nothing : html`<p class="hint">${t("booking.contact.why")}</p>`}
-        <label>${t("booking.reason")}<textarea name="reason" rows="3" maxlength=${REASON_CHARS_MAX} .defaultValue=${this.preset?.reason.slice(0, REASON_CHARS_MAX) ?? ""}></textarea></label>
+        <label>${t("booking.reason")}<textarea name="reason" rows="3" maxlength=${reasonCharsMax(this.#choice)} .defaultValue=${this.preset?.reason.slice(0, reasonCharsMax(this.#choice)) ?? ""}></textarea></label>
         ${price ? html`<label>${t("booking.voucher")}<input name="voucher" class="slip" required autocomplete="off" autocapitalize="characters" spellcheck="false"></label>
           <p class="hint">${t("booking.voucher.why", { price: number(price.amount, { style: "currency", currency: price.code }) })}</p>
           <p>${freeUntilMs > Date.now() ? t("booking.notice", { until: dayAndTime(freeUntilMs) }) : t("booking.notice.over")}</p>` : nothing}
-        <details><summary>${t("booking.form")}</summary>${form.text ? html`<pre tabindex="0">${form.text}</pre>` : html`<p><a href=${form.address} download>${t("booking.form.file")}</a></p>`}</details>
+        ${this.home && !price ? html`<label class="check"><input type="checkbox" name="selfPaid"> ${t("booking.selfPaid")}</label>` : nothing}
+        <details><summary>${t(this.preset?.isInPerson ? "booking.form.inPerson" : "booking.form")}</summary>${form.text ? html`<pre tabindex="0">${form.text}</pre>` : html`<p><a href=${form.address} download>${t("booking.form.file")}</a></p>`}</details>
         ${this.home ? html`<label class="check"><input type="checkbox" name="chart" checked> ${about(this.#isOwn, "booking.chart")}</label>` : nothing}
         <p class="soft">${t("booking.shows")}</p>
         <cs-refusal .error=${this.problem}></cs-refusal>
@@ -196,8 +218,10 @@ class Booking extends Page {
     const said = (name) => String(given.get(name) ?? "").trim();
     const { book, form } = this.chosen;
     const letter = { name: said("name"), born: "", contact: said("contact"), reason: said("reason"), patient: given.get("chart") ? this.patient : "" };
+    const choice = { ...this.#choice, is_self_paid: given.has("selfPaid"), chart: !this.home || given.has("chart") };
+    this.#request = { letter, choice };
     return this.#try(async () => {
-      this.slip = await book({ region: this.#region, form: form.document, letter, voucher: said("voucher") });
+      this.slip = await book({ region: this.#region, form: form.document, letter: { ...letter, reason: withChoice(letter.reason, choice) }, voucher: said("voucher") });
       await this.updateComplete;
       /** @type {HTMLElement | null} */ (this.querySelector("h2"))?.focus();
     });
@@ -215,7 +239,7 @@ class Booking extends Page {
   /** @param {import("./keys.js").Slip} slip */
   #save(slip) {
     const { fromMs, untilMs } = this.chosen.hour;
-    const address = URL.createObjectURL(calendarOf({ id: slip.visit, fromMs, untilMs, clinic: this.#clinicName, link: linkOf(slip), isInPerson: this.preset?.isInPerson }));
+    const address = URL.createObjectURL(calendarOf({ id: slip.visit, fromMs, untilMs, clinic: this.#clinicName, link: linkOf(slip), isInPerson: this.preset?.isInPerson, place: this.#choice.place }));
     Object.assign(document.createElement("a"), { href: address, download: "visit.ics" }).click();
     setTimeout(() => URL.revokeObjectURL(address), SAVING_MS);
   }
@@ -224,7 +248,8 @@ class Booking extends Page {
   #done(slip) {
     const link = linkOf(slip);
     return html`<p class="told" role="status">${t("booking.done", { when: dayAndTime(this.chosen.hour.fromMs), clinic: this.#clinicName })}</p>
-      <section class="handing"><div><h2 class="first" tabindex="-1">${t("booking.link")}</h2><p>${t(this.home ? "booking.link.kept" : "booking.link.only")}</p>
+      ${this.preset?.isInPerson ? html`<p>${t("visits.inPerson", { clinic: this.#choice.place || this.#clinicName })}</p>` : nothing}
+      <section class="handing"><div><h2 class="first" tabindex="-1">${t("booking.link")}</h2><p>${t(this.preset?.isInPerson ? "booking.link.inPerson" : this.home ? "booking.link.kept" : "booking.link.only")}</p>
         <p class="code">${link}</p>
         <div class="buttons"><button class="second" @click=${() => this.#copy(link)}>${t("booking.copy")}</button>
           <button class="second" @click=${() => this.#save(slip)}>${t("booking.calendar")}</button>

@@ -1,4 +1,4 @@
 // What the portal shows of visits (web/portal/areas.js).
 
 export default { patient: () => import("./patient.js"), staff: () => import("./staff.js"), everybody: () => import("./everybody.js"),
-  earning: () => import("./earning.js"), scheduling: () => import("./scheduling.ts") };
+  earning: () => import("./earning.js"), scheduling: () => import("./scheduling.ts"), chart: () => import("./chart.ts") };

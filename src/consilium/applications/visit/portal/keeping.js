@@ -9,18 +9,21 @@ const APPLICATION = "visit";
 
 /**
  * `letter` is there for as long as the clinic does not have it.
- * @typedef {{code: string, clinic: string, fromMs: number, letter: string}} Kept
+ * @typedef {{code: string, clinic: string, fromMs: number, letter: string, choice?: import("./choice.ts").Choice}} Kept
  * @typedef {import("consilium-web/portal/home.js").PersonStorage} Home
  */
 
 /** The next one first. @param {Home} home @returns {Kept[]} */
 export const kept = (home) => [...(home.things(APPLICATION) ?? [])].sort((one, other) => one.fromMs - other.fromMs);
 
-/** @param {Home} home @param {import("./keys.js").Slip} slip @param {import("./offers.js").Hour} hour @param {Uint8Array} letter */
-export const keep = (home, slip, { offered, fromMs }, letter) => change(home, slip.code, { code: slip.code, clinic: offered.clinic, fromMs, letter: toBase64(letter) });
+/** @param {Home} home @param {import("./keys.js").Slip} slip @param {import("./offers.js").Hour} hour @param {Uint8Array} letter @param {Kept["choice"]} choice */
+export const keep = (home, slip, { offered, fromMs }, letter, choice) => change(home, slip.code, { code: slip.code, clinic: offered.clinic, fromMs, letter: toBase64(letter), choice });
 
 /** One that came by a link. @param {Home} home @param {import("./keys.js").Slip} slip @param {any} visit */
 export const add = (home, slip, visit) => change(home, slip.code, { code: slip.code, clinic: visit.clinic, fromMs: visit.from_ms, letter: "" });
+
+/** Stores a booking that the clinic's staff made. @param {Home} home @param {string} clinic @param {import("./choice.ts").OwnAppointment} appointment */
+export const addFromClinic = (home, clinic, { code, start_ms: fromMs, choice }) => change(home, code, { code, clinic, fromMs, letter: "", choice });
 
 /** @param {Home} home @param {string} code */
 export const forget = (home, code) => change(home, code, null);

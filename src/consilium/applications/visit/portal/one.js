@@ -12,8 +12,10 @@ import { calledText, nameOf } from "consilium-web/portal/parts/names.js";
 import { Part } from "consilium-web/portal/parts/part.js";
 import { qr } from "consilium-web/portal/parts/qr.js";
 import { sign } from "consilium-web/portal/parts/sign.js";
+import { summaryList } from "consilium-web/portal/parts/summary.ts";
 import { join, say } from "./acting.js";
 import "./call.js";
+import { fetchChoice } from "./choice.ts";
 import { linkOf } from "./keys.js";
 import { formOf, priceOf } from "./offers.js";
 import { doorOf, placeOf } from "./room.js";
@@ -25,12 +27,14 @@ const WORD_MS = 10 * MINUTE_MS;
 
 class OneVisit extends Part {
   static properties = {
-    session: { attribute: false }, slip: { attribute: false }, visit: { state: true }, nowMs: { state: true }, isThere: { state: true },
+    session: { attribute: false }, slip: { attribute: false }, choice: { attribute: false }, status: { attribute: false }, visit: { state: true }, nowMs: { state: true }, isThere: { state: true },
     isAsked: { state: true }, answer: { state: true }, problem: { state: true }, refusal: { state: true },
   };
 
   #timer = 0;
   #isLooking = false;
+  /** The choice in the booking note. It is undefined until the note has been read. @type {import("./choice.ts").Choice | null | undefined} */
+  #noted;
 
   constructor() {
     super();
@@ -38,6 +42,10 @@ class OneVisit extends Part {
     this.session = null;
     /** @type {import("./keys.js").Slip} */
     this.slip = null;
+    /** What the page already knows about the booking. @type {import("./choice.ts").Choice | undefined} */
+    this.choice = undefined;
+    /** The appointment's status at the clinic, which also knows of a check-in at the desk. @type {string | undefined} */
+    this.status = undefined;
     /** As the ledger has it; null where it knows none, undefined until it was asked. @type {any} */
     this.visit = undefined;
     /** By the network's clock: that of a phone may be wrong. */
@@ -78,6 +86,8 @@ class OneVisit extends Part {
     try {
       const [{ clock }, visit] = await Promise.all([this.session.rpc.call("node.status"), this.session.state("visit", this.slip.visit)]);
       if (visit && !this.clinic) await this.#learn(visit);
+      // A video visit must stay possible even if the note cannot be read now.
+      if (visit && !this.choice && this.#noted === undefined) this.#noted = await fetchChoice(this.session, this.slip, visit).catch(() => undefined);
       [this.nowMs, this.visit, this.refusal] = [clock?.time_ms ?? Date.now(), visit, null];
     } catch (error) {
       if (!this.visit || !isAway(error)) this.refusal = error; // who talks is not told that a node is away
@@ -96,10 +106,31 @@ class OneVisit extends Part {
     if (this.refusal) return html`<cs-refusal .error=${this.refusal} .retry=${() => this.#look()}></cs-refusal>`;
     if (visit === undefined) return html`<p class="busy" role="status">${t("shell.loading")}</p>`;
     if (!visit) return html`<p role="status">${t("visits.gone")}</p>`;
+    const choice = this.choice ?? this.#noted;
+    const kind = !choice ? "visits.at" : choice.is_in_person ? "visits.inPerson" : "visits.with";
     return html`<h2 class="first" tabindex="-1">${dayAndTime(visit.from_ms)}</h2>
-      <p>${t("visits.with", { clinic: this.clinic })} <span class="soft">${zone(visit.from_ms)}</span></p>
+      <p>${t(kind, { clinic: this.clinic })} <span class="soft">${zone(visit.from_ms)}</span></p>
+      ${choice?.service || choice?.clinician ? summaryList([[t("appointments.service"), choice.service], [t("appointments.clinician"), choice.clinician], [t("visits.address"), choice.place]]) : nothing}
       ${this.isThere ? this.#room(visit) : nothing}
-      ${this.#standing(visit)}`;
+      ${choice?.is_in_person ? this.#inPerson(visit) : this.#standing(visit)}`;
+  }
+
+  // The ledger does not learn of a check-in at the desk, and the clinic cancels such a visit there once it is over.
+  #inPerson(visit) {
+    const isReleased = visit.state === "cancelled" && visit.closes_ms >= visit.until_ms;
+    if (visit.state !== "booked" && !isReleased) return this.#standing(visit);
+    const status = { arrived: "visits.arrived", finished: "visits.state.kept", "no-show": "visits.noShow" }[this.status];
+    const isOver = this.nowMs >= visit.until_ms;
+    const canSign = this.price && !visit.patient_ms && !isOver && this.nowMs >= visit.opens_ms;
+    return html`<p role="status">${t(status ?? (isOver ? "visits.past" : "visits.desk"))}</p>
+      ${canSign ? html`<div class="buttons first"><button @click=${() => this.#arrive()}>${t("visits.arrive")}</button></div>` : nothing}
+      ${!status && this.nowMs < visit.from_ms ? html`<p><button class="quiet flush" @click=${() => this.#cancel(visit)}>${t("visits.cancel")}</button></p>` : nothing}`;
+  }
+
+  async #arrive() {
+    await sign({ title: t("visits.arrive"), shows: html`<p>${t("visits.arrive.means")}</p>`, button: t("visits.arrive"),
+      act: async () => join(this.session, this.slip.key, this.slip.visit, this.visit, 0, (await formOf(this.session, this.visit.clinic)).document) });
+    this.#look();
   }
 
   // ---- what is to be done now

@@ -11,17 +11,19 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.appkit import Context, Request, Role, Route, RouteError, Routes
+from consilium.appkit import Context, Job, Request, Role, Route, RouteError, Routes
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.client import VisitDetails
 from consilium.applications.visit.errors import BAD_CODE
 from consilium.applications.visit.model import booking_token
 from consilium.applications.visit.model.booking_note import REASON_CHARS_MAX, Letter, Line
 from consilium.applications.visit.model.booking_token import BookingToken
-from consilium.applications.visit.routes import staff
+from consilium.applications.visit.routes import appointments, staff
+from consilium.applications.visit.workflows import appointments as workflow
 from consilium.contracts.api import DAY_MS
-from consilium.formats import secret_codes
 from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, Refused, codec
+
+FOLLOW_INTERVAL_S: Final = 10.0
 
 
 class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -42,16 +44,21 @@ class Slot(msgspec.Struct, frozen=True):
 
 
 class Booking(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A booking for a patient. `region` is where they will be, and a slot with a fee needs the id of a `payer`."""
+    """A booking for a patient. `region` is where they will be, and a slot with a fee needs the id of a `payer`.
+
+    With `chart`, the visit is filed in the chart of `patient`, who is named by id or record number.
+    """
 
     offer: staff.Id
-    place: Annotated[int, msgspec.Meta(ge=0, lt=contract.PLACES_MAX)]
+    place: appointments.Place
     name: Line
-    region: Annotated[str, msgspec.Meta(pattern=r"^[A-Z]{2}(-[A-Z0-9]{1,3})?\Z")]
+    region: appointments.Region
     born: Line = ""
     contact: Line = ""
     reason: Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)] = ""
     payer: staff.Id | None = None
+    patient: Line = ""
+    chart: bool = False
 
 
 class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -100,28 +107,34 @@ async def slots(context: Context, request: Request) -> list[Slot]:
 async def book(context: Context, request: Request) -> Visit:
     """Book a slot. The token is the same in each retry, and the ledger accepts a token only once."""
     session, booking = context.session, request.value
-    offer = await session.state(contract.OFFERS, bytes.fromhex(booking.offer))
-    if offer is None or offer.clinic != session.identity:
-        raise RouteError(contract.UNKNOWN("this clinic has no such offer"), 422, field="offer")
-    token = BookingToken(context.stable_secret("token")[: secret_codes.SECRET_BYTES])
-
-    async def submit() -> None:
-        await client.book(
-            session,
-            client.ListedOffer(bytes.fromhex(booking.offer), offer),
-            booking.place,
-            Letter(booking.name, booking.born, booking.contact, booking.reason),
-            region=booking.region,
-            payer=None if booking.payer is None else bytes.fromhex(booking.payer),
-            own=token,
+    offer, token = await appointments.own_offer(context, booking.offer), appointments.new_token(context)
+    payer = None if booking.payer is None else bytes.fromhex(booking.payer)
+    if booking.chart:
+        patient = await appointments.require_patient(context, booking.patient)
+        known = await appointments.for_patient(context, token.visit, patient)
+        appointment = msgspec.structs.replace(
+            known,
+            name=known.name or booking.name,
+            born=known.born or booking.born,
+            contact=booking.contact,
+            reason=booking.reason,
+            token=token.code,
         )
-
-    try:
-        await submit()
-    except Refused:
-        if await session.state(contract.VISITS, token.visit) is None:
-            raise
-        await submit()  # An earlier attempt has committed meanwhile. This only delivers the booking note.
+        await workflow.book(
+            session,
+            context.database,
+            appointment,
+            offer,
+            booking.place,
+            token,
+            region=booking.region,
+            payer=payer,
+        )
+    else:
+        note = Letter(booking.name, booking.born, booking.contact, booking.reason)
+        await workflow.reserve_slot(
+            session, offer, booking.place, note, token, region=booking.region, payer=payer
+        )
     return msgspec.structs.replace(_visit_response(await client.show(session, token.visit)), token=token.code)
 
 
@@ -199,6 +212,7 @@ async def _advance(
         except Refused:
             if not is_done((await _load(context, request)).visit):
                 raise
+    await workflow.refresh(context.session, context.database, [bytes.fromhex(request.path["id"])])
     return await read(context, request)
 
 
@@ -233,11 +247,14 @@ def _visit_response(details: VisitDetails) -> Visit:
 ROUTES: Final = Routes(
     permissions={
         "book": "List slots, book and cancel visits, and check patients in.",
-        "conduct": "Submit a clinician's signed attendance and outcome.",
+        "conduct": "Submit a clinician's signed attendance and outcome, and finish Encounters.",
     },
     roles={"reception": Role("Reception", ("book",)), "clinician": Role("Clinician", ("book", "conduct"))},
+    settings=appointments.Settings,
     statuses={contract.UNKNOWN.code: 404, contract.NOT_THE_CLINIC.code: 403},
+    jobs=(Job("appointments", FOLLOW_INTERVAL_S, workflow.follow_ledger),),
     routes=(
+        *appointments.ROUTES,
         Route("GET", "slots", slots, "book", "List the free slots.", query=Period, returns=list[Slot]),
         Route("POST", "visits", book, "book", "Book a slot.", body=Booking, returns=Visit, status=201),
         Route("GET", "visits/{id}", read, ("book", "conduct"), "Read a visit.", returns=Visit),

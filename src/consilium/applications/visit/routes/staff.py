@@ -14,13 +14,14 @@ import msgspec
 
 from consilium.appkit import Desk, sensitive_terms, staff_actions
 from consilium.applications.visit import client, contract
+from consilium.applications.visit.model.appointment import Id as Id
+from consilium.applications.visit.workflows import worklist
 from consilium.contracts.api import classes
 from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, codec
 
 NOTES_MAX: Final = contract.PLACES_MAX
 """The maximum number of booking notes in one request."""
 
-Id = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
 Body = Annotated[str, msgspec.Meta(pattern=r"^([0-9a-f]{2})+\Z", max_length=2 * OPERATION_BODY_BYTES_MAX)]
 
 
@@ -124,10 +125,19 @@ async def booking_details(desk: Desk, request: OfVisits) -> list[Comes]:
     return [_note_response(details.id, notes_by_visit.get(details.id)) for details in visits]
 
 
+async def own_appointments(desk: Desk, query: worklist.Query) -> worklist.Worklist:
+    """List the clinician's own appointments. Unlike the route, this needs no role of the application."""
+    if desk.database is None:
+        raise contract.NOT_THE_CLINIC("only a gateway can list appointments")
+    own_query = msgspec.structs.replace(query, clinician=desk.person.hex())
+    return await worklist.search(desk, desk.database, own_query, has_diagnoses=False)
+
+
 ACTS: Final[Mapping[str, staff_actions.Act]] = {
     "offer": staff_actions.Act(Offering, offer, "conduct"),
     "withdraw": staff_actions.Act(OfOffer, withdraw, "conduct"),
     "comes": staff_actions.Act(OfVisits, booking_details, "conduct"),
+    "appointments": staff_actions.Act(worklist.Query, own_appointments, "conduct"),
     "end": staff_actions.Act(Ending, end, "conduct"),
     "cancel": staff_actions.Act(OfVisit, cancel, "conduct"),
 }

@@ -126,7 +126,7 @@ async def own_key(page: Page, wallet: Wallet, folder: Path) -> None:
 async def book(ada: Visitor, code: str) -> None:
     """The first place that is free."""
     page = ada.page
-    await page.get_by_role("link", name="Book a visit").click()
+    await page.get_by_role("link", name="Book a video visit").click()
     await page.get_by_label("Where will you be").select_option("FR")
     await page.get_by_text("may not see patients where you will be").wait_for()  # Dr Lee may see nobody there
     await page.get_by_label("Where will you be").select_option("DE")
@@ -159,7 +159,7 @@ async def attend(doctor: Visitor, lee: Wallet, folder: Path) -> None:
     """Whoever waits there."""
     page = doctor.page
     await doctor.turn_to("appointments")
-    await page.get_by_text("In the waiting room").wait_for()
+    await page.get_by_role("row").filter(has_text="Checked in").wait_for()
     await doctor.look("appointments")
     await page.get_by_role("link", name="Ada Byron").click()
     await page.get_by_text("My knee hurts.").wait_for()
@@ -257,7 +257,7 @@ async def book_by_link(ben: Visitor, cluster: Any, code: str) -> None:
 async def wait_for_nobody(doctor: Visitor) -> None:
     """Nobody is there yet, and the ledger knows how long ten minutes are."""
     page = doctor.page
-    await page.get_by_role("link", name="All visits").click()
+    await page.get_by_role("link", name="All appointments").click()
     await page.get_by_role("link", name="Ben Kurz").click()
     await page.get_by_role("button", name="Join now").click()
     await page.get_by_text("If the patient does not come").wait_for()

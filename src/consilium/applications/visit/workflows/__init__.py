@@ -1,0 +1,1 @@
+"""Tasks that combine the ledger, the appointment store and the chart."""

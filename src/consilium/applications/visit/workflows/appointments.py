@@ -1,0 +1,234 @@
+"""Keep a clinic's appointments, the ledger's visits and the patients' charts in agreement.
+
+A booking is stored as pending before it goes to the ledger, so no crash can leave a slot booked for an unknown patient.
+Every later change stores the appointment and files its FHIR resources in one transaction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from consilium.appkit import JobContext, filing, hooks
+from consilium.applications.visit import client, contract, database as store
+from consilium.applications.visit.client import BookingToken, Letter, ListedOffer, VisitDetails
+from consilium.applications.visit.formats import fhir
+from consilium.applications.visit.model import appointment as model, booking_note
+from consilium.applications.visit.model.appointment import ACTIVE_STATUSES, Appointment
+from consilium.client import EventAt, EventCursor, Session, require_not_erased
+from consilium.contracts.api import DAY_MS, ID_BYTES
+from consilium.database import Database, DatabaseTransaction
+from consilium.ledger.api import Refused, codec
+
+PENDING_MS: Final = contract.HOUR_MS
+"""How long an appointment waits for its visit to appear on the ledger."""
+
+_T = TypeVar("_T")
+
+
+async def read(database: Database, query: Callable[[DatabaseTransaction], _T]) -> _T:
+    """Run a query on the appointment store in a thread."""
+
+    def run() -> _T:
+        database.prepare(store.SCHEMA)
+        with database.read() as transaction:
+            return query(transaction)
+
+    return await database.query(run)
+
+
+async def write(database: Database, change: Callable[[DatabaseTransaction], _T]) -> _T:
+    """Change the appointment store in one transaction, in a thread."""
+
+    def run() -> _T:
+        database.prepare(store.SCHEMA)
+        with database.write() as transaction:
+            return change(transaction)
+
+    return await database.run(run)
+
+
+def resource_id(database: Database, visit_id: bytes, patient: bytes) -> bytes:
+    """Derive the id of an appointment's resources. It does not reveal the visit's id on the ledger."""
+    return database.lookup("visit.resource", visit_id, patient)[:ID_BYTES]
+
+
+def save(transaction: DatabaseTransaction, appointment: Appointment) -> Appointment:
+    """Store an appointment, file it in the chart if that was requested, and return it as stored."""
+    if appointment.status == "pending":
+        store.put(transaction, appointment, appointment.created_ms + DAY_MS)
+        return appointment
+    only_known = not appointment.choice.chart
+    (reference,) = filing.add(
+        transaction, "visit", fhir.appointment_resource(appointment), only_known=only_known
+    )
+    if appointment.arrived_ms is not None:
+        encounter = fhir.encounter_resource(appointment, reference)
+        (encounter_reference,) = filing.add(transaction, "visit", encounter, only_known=only_known)
+        appointment = replace(appointment, encounter=encounter_reference)
+    # An open Encounter is unfinished work, and a finished one that is not in the chart has no other copy.
+    is_kept = appointment.status == "arrived" or (
+        appointment.status == "finished" and not appointment.encounter
+    )
+    last_ms = max(appointment.end_ms, appointment.ended_ms or 0)
+    store.put(transaction, appointment, None if is_kept else last_ms + contract.RETENTION_MS)
+    return appointment
+
+
+async def listed_services(session: Session) -> list[hooks.ListedService]:
+    """Return the services in the clinic's directory listing."""
+    return [service for find in hooks.LISTED_SERVICES.providers() for service in await find(session)]
+
+
+def in_slot(appointment: Appointment, details: VisitDetails) -> Appointment:
+    """Return an appointment as booked in a visit's slot. A visit with a fee starts as self-paid."""
+    return replace(
+        appointment,
+        status="booked",
+        start_ms=details.visit.from_ms,
+        end_ms=details.visit.until_ms,
+        clinician=details.offer.practitioner if details.offer else b"",
+        is_self_paid=appointment.choice.is_self_paid or details.fee > 0,
+    )
+
+
+async def book(
+    session: Session,
+    database: Database,
+    appointment: Appointment,
+    offer: ListedOffer,
+    place: int,
+    token: BookingToken,
+    *,
+    region: str,
+    payer: bytes | None = None,
+) -> None:
+    """Book a slot as staff. A retry with the same token books nothing twice.
+
+    The booking note on the ledger names nobody, because an erasure could not delete it.
+    """
+    await require_not_erased(session, appointment.patient)
+    await write(
+        database, lambda transaction: store.get(transaction, token.visit) or save(transaction, appointment)
+    )
+    kind_of_visit = booking_note.Choice(is_in_person=appointment.choice.is_in_person)
+    note = Letter("", reason=booking_note.with_choice("", kind_of_visit))
+    await reserve_slot(session, offer, place, note, token, region=region, payer=payer)
+    await refresh(session, database, [token.visit])
+
+
+async def reserve_slot(
+    session: Session,
+    offer: ListedOffer,
+    place: int,
+    note: Letter,
+    token: BookingToken,
+    *,
+    region: str,
+    payer: bytes | None,
+) -> None:
+    """Book a slot on the ledger, unless an earlier attempt with this token has done so."""
+    submit = partial(client.book, session, offer, place, note, region=region, payer=payer, own=token)
+    try:
+        await submit()
+    except Refused:
+        if await session.state(contract.VISITS, token.visit) is None:
+            raise
+        await submit()  # An earlier attempt has committed meanwhile. This only delivers the booking note.
+
+
+async def refresh(session: Session, database: Database, visit_ids: Sequence[bytes]) -> list[Appointment]:
+    """Update the appointments of these visits from the ledger, and return those that are not pending."""
+    stored = await read(database, lambda transaction: store.of_visits(transaction, visit_ids))
+    active = [appointment for appointment in stored if appointment.status in ACTIVE_STATUSES]
+    visits = await session.states(contract.VISITS, [entry.visit for entry in active]) if active else []
+    has_changes = False
+    for appointment, visit in zip(active, visits, strict=True):
+        if appointment.status == "pending":
+            has_changes |= await _confirm(session, database, appointment, visit)
+        elif visit is not None and model.following(appointment, visit) != appointment:
+            await _follow(session, database, appointment.visit, visit)
+            has_changes = True
+    if has_changes:
+        stored = await read(database, lambda transaction: store.of_visits(transaction, visit_ids))
+    return [appointment for appointment in stored if appointment.status != "pending"]
+
+
+async def follow_ledger(context: JobContext) -> None:
+    """Confirm pending appointments, apply the ledger's new events, and delete expired appointments once a day.
+
+    The position in the events is only in memory. A gateway that has none compares every active appointment instead.
+    """
+    session, database = context.session, context.database
+    cursor: EventCursor | None = context.state.pop("cursor", None)
+    if await read(database, lambda transaction: store.has_status(transaction, ACTIVE_STATUSES)):
+        statuses = ACTIVE_STATUSES if cursor is None else ("pending",)
+        cursor = cursor or await EventCursor.from_now(session.rpc, [contract.CHANGED.name], session.identity)
+        visit_ids = {_visit_of(event) async for event in cursor.read()}
+        appointments = await read(database, lambda transaction: store.with_status(transaction, statuses))
+        await refresh(session, database, sorted(visit_ids | {entry.visit for entry in appointments}))
+        context.state["cursor"] = cursor
+    if context.state.get("day") != (today := session.clock_ms // DAY_MS):
+        await write(database, lambda transaction: store.expire(transaction, session.clock_ms))
+        context.state["day"] = today
+
+
+def _visit_of(event: EventAt) -> bytes:
+    return codec.decode_trusted(event.event.data, contract.Changed).visit
+
+
+async def _follow(session: Session, database: Database, visit_id: bytes, visit: contract.Visit) -> None:
+    services = await listed_services(session)
+
+    def update(transaction: DatabaseTransaction) -> None:
+        current = store.get(transaction, visit_id)
+        if current is not None and (updated := model.following(current, visit)) != current:
+            save(transaction, model.with_service(updated, services))
+
+    await write(database, update)
+
+
+async def _confirm(
+    session: Session, database: Database, pending: Appointment, visit: contract.Visit | None
+) -> bool:
+    """Book a pending appointment whose visit is on the ledger, or delete one that has failed. Return False to wait."""
+    is_overdue = session.clock_ms > pending.created_ms + PENDING_MS
+    details = None
+    if visit is not None and visit.clinic == session.identity:
+        details = VisitDetails(pending.visit, visit, await session.state(contract.OFFERS, visit.offer))
+    if details is not None and pending.booked_by is not None:
+        # Visit ids are public, so only the booking note shows that the caller did not claim a stranger's visit.
+        note = (await client.letters_of(session, [details])).get(details.id)
+        if note is None or note.patient != pending.patient:
+            details, is_overdue = None, is_overdue or note is not None
+    if details is None and not is_overdue:
+        return False
+    services = [] if details is None else await listed_services(session)
+
+    def update(transaction: DatabaseTransaction) -> None:
+        if store.get(transaction, pending.visit) != pending:
+            return
+        if details is None:
+            store.delete(transaction, pending.visit)
+            return
+        booked = model.with_service(in_slot(pending, details), services)
+        earlier = None if pending.replaces is None else store.get(transaction, pending.replaces)
+        if earlier is not None and earlier.arrived_ms is None:
+            store.delete(transaction, earlier.visit)
+            booked = replace(booked, id=earlier.id)
+        save(transaction, model.following(booked, details.visit))
+
+    await write(database, update)
+    return True
+
+
+async def release_slot(session: Session, visit_id: bytes) -> None:
+    """Cancel a visit on the ledger as its clinic, unless it is closed already."""
+    try:
+        await client.cancel(session, visit_id)
+    except Refused as refusal:
+        if refusal.code != contract.CLOSED.code:
+            raise

@@ -1,0 +1,86 @@
+"""The calls with which patients and their representatives register and list appointments at a clinic's node."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from consilium.appkit import PatientCall, PatientRequest, sensitive_terms
+from consilium.applications.visit import database as store
+from consilium.applications.visit.model.appointment import Appointment, Registration, Status
+from consilium.applications.visit.model.booking_note import Choice
+from consilium.applications.visit.workflows import appointments
+from consilium.database import DatabaseTransaction
+
+PENDING_PER_PATIENT_MAX: Final = 16
+
+
+class OwnAppointment(msgspec.Struct, frozen=True):
+    """An appointment as its patient sees it. `code` is the booking code if staff made the booking."""
+
+    visit: str
+    status: Status
+    start_ms: int
+    choice: Choice
+    code: str
+
+
+def register(transaction: DatabaseTransaction, request: PatientRequest) -> None:
+    """Store a pending appointment for a visit that the caller is about to book."""
+    registration: Registration = request.value
+    visit_id = bytes.fromhex(registration.visit)
+    existing = store.get(transaction, visit_id)
+    if existing is not None and (existing.status, existing.booked_by) != ("pending", request.signer):
+        return
+    pending = [entry for entry in store.of_patient(transaction, request.patient) if entry.status == "pending"]
+    if existing is None and len(pending) >= PENDING_PER_PATIENT_MAX:
+        store.delete(transaction, min(pending, key=lambda entry: entry.created_ms).visit)
+    appointment = Appointment(
+        id=appointments.resource_id(transaction.database, visit_id, request.patient),
+        visit=visit_id,
+        patient=request.patient,
+        created_ms=request.time_ms,
+        booked_by=request.signer,
+        name=registration.name,
+        born=registration.born,
+        contact=registration.contact,
+        reason=registration.reason,
+        choice=registration.choice,
+    )
+    appointments.save(transaction, appointment)
+
+
+def own_appointments(transaction: DatabaseTransaction, request: PatientRequest) -> list[OwnAppointment]:
+    """Return the patient's appointments that the caller may see."""
+    return [
+        OwnAppointment(
+            appointment.visit.hex(),
+            appointment.status,
+            appointment.start_ms,
+            Choice(
+                is_in_person=appointment.choice.is_in_person,
+                service=appointment.service.name,
+                clinician=appointment.clinician_name,
+                place=appointment.service.place,
+            ),
+            appointment.token,
+        )
+        for appointment in store.of_patient(transaction, request.patient)
+        if appointment.status not in ("pending", "entered-in-error") and _may_see(request, appointment)
+    ]
+
+
+def _may_see(request: PatientRequest, appointment: Appointment) -> bool:
+    """A representative sees their own bookings, and the staff's bookings that are in the chart and not sensitive."""
+    if request.signer in (request.patient, appointment.booked_by):
+        return True
+    description = f"{appointment.service.name}. {appointment.service.place}"
+    is_general = not sensitive_terms.categories_in(description)
+    return bool(appointment.token) and appointment.choice.chart and is_general
+
+
+CALLS: Final = {
+    "register": PatientCall(register, Registration, is_write=True),
+    "appointments": PatientCall(own_appointments),
+}
