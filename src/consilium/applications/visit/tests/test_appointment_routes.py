@@ -44,6 +44,10 @@ async def test_an_appointment_goes_from_booking_to_a_finished_encounter(two_hosp
         desk = await gateway.person("Rita", "visit.reception")
         await visit_hooks.demo_slots(clinic, cluster.session(1), lee.wallet, sample.REGION)
         await directory.list(clinic, sample.bundle("North Clinic", {"skin": lee.wallet.identity}, {}))
+        forever = sdk.consent.FOREVER
+        await sdk.consent.grant(
+            ada, clinic.identity, ["TREAT"], not_after_ms=forever, compartments="everything"
+        )
         await cluster.wait_level()
         (offer,) = await client.hours(clinic, clinic.identity, clinic.clock_ms, clinic.clock_ms + DAY_MS)
 
@@ -106,7 +110,14 @@ async def test_an_appointment_goes_from_booking_to_a_finished_encounter(two_hosp
         await post(desk, f"/{other['id']}/check-in", {}, 422)
         assert (await post(desk, f"/{other['id']}/check-in", {"patient": ben.hex()}))["name"] == "Ben Kurz"
 
-        await sdk.consent.deny(ada, desk.wallet.identity, [], not_after_ms=sdk.consent.FOREVER)
+        await sdk.consent.grant(
+            ada,
+            desk.wallet.identity,
+            ["HOPERAT"],
+            not_after_ms=forever,
+            compartments="everything",
+            effect="deny",
+        )
         await cluster.wait_level()
         assert (await desk.get(f"{APPOINTMENTS}{path}")).json["patient"] == ""
         assert (await desk.get(f"{APPOINTMENTS}?patient={own['patient']}")).json["appointments"] == []
