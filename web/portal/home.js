@@ -30,7 +30,7 @@ const NOTHING = new Uint8Array(0);
  * @typedef {{identity: string, label: string, chainId: string, network: string, genesis: string, file: Uint8Array,
  *   locks: Lock[], signed?: Signed[], owes?: boolean, awaits?: "claim" | "recovery", backup?: string,
  *   things?: Record<string, {nonce: Uint8Array, sealed: Uint8Array}>}} Kept
- * @typedef {Pick<Home, "things" | "keepThings">} PersonStorage
+ * @typedef {Pick<Home, "person" | "things" | "keepThings">} PersonStorage
  * @typedef {{id: string, bytes: Uint8Array, timeMs: number}} Signed
  */
 
@@ -154,10 +154,16 @@ export class Home {
     });
   }
 
+  /** The person whom `things` is about. */
+  get person() {
+    return this.kept.identity;
+  }
+
   /** Returns the applications' storage for one person, so that a child's cards never mix with a parent's. @param {string} patient @returns {PersonStorage} */
   thingsOf(patient) {
     if (patient === this.kept.identity) return this;
     return {
+      person: patient,
       things: (application) => this.things(`${application}/${patient}`),
       keepThings: (application, change) => this.keepThings(`${application}/${patient}`, change),
     };

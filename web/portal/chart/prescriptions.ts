@@ -19,9 +19,9 @@ export interface MedicationsModule {
   loadPrescriptions(session: Session, home: PersonStorage): Promise<Prescriptions>;
 }
 
-/** Loads the prescriptions that this device stores for one person, from every application that the network runs. */
+/** Loads the prescriptions of the person whom `home` is about, from every application that the network runs. */
 export async function loadPrescriptions(session: Session, home: PersonStorage): Promise<Prescriptions> {
-  const providers = applications.filter(({ name, areas }) => areas.medications && home.things(name));
+  const providers = applications.filter(({ areas }) => areas.medications);
   const names = providers.length ? await running(session) : new Set();
   const found = await Promise.all(providers.filter(({ name }) => names.has(name)).map(async ({ areas }) =>
     (await areas.medications?.())?.loadPrescriptions(session, home)));

@@ -25,7 +25,7 @@ from consilium.appkit import (
     when,
 )
 from consilium.applications.prescription import client, contract
-from consilium.applications.prescription.cli import printout
+from consilium.applications.prescription.cli import patient_commands, printout
 from consilium.applications.prescription.client import order_marks
 from consilium.applications.prescription.formats import display, fhir, orders, typed_orders
 from consilium.applications.prescription.formats.slip_files import FOLDER
@@ -401,6 +401,7 @@ async def fill(
     ] = None,
     *,
     slips: Slips = None,
+    file_in_chart: options.FileInChart = False,
 ) -> Answer:
     """Dispense a prescription, as a pharmacy: a given quantity, or all that is available now.
 
@@ -408,7 +409,7 @@ async def fill(
     recorded only once.
     """
     dispensing_point, given = (
-        dispensing_point_for(session, chosen, report, slips),
+        dispensing_point_for(session, chosen, report, slips, files_in_chart=file_in_chart),
         given._replace(tables=await terminology_of(chosen, session)),
     )
     if packs:
@@ -513,12 +514,13 @@ async def supply(
     ] = None,
     *,
     slips: Slips = None,
+    file_in_chart: options.FileInChart = False,
 ) -> Answer:
     """Record an emergency supply that your pharmacy made while it was offline.
 
     The supply is accepted even if it exceeds the remaining quantity. The excess is recorded and shown.
     """
-    dispensing_point = dispensing_point_for(session, chosen, report, slips)
+    dispensing_point = dispensing_point_for(session, chosen, report, slips, files_in_chart=file_in_chart)
     given = given._replace(tables=await terminology_of(chosen, session))
     return await dispensing_point.dispense(
         slip, lambda status, keep: given.record(client.supply, dispensing_point, status, keep, at_ms=at)
@@ -649,6 +651,9 @@ async def allow(
     write_new(out, permits.write(permit), SECRET_MODE)
     message = f"{out}: send it to {pharmacy.hex()}, which can claim the prescription until {when(until)}"
     return Answer({"file": str(out), "pharmacy": pharmacy.hex(), "until_ms": until}, message)
+
+
+patient_commands.add_to(app)
 
 
 # --- accreditation and clean-up ---------------------------------------------------------------------------------------

@@ -6,13 +6,14 @@ import asyncio
 from decimal import Decimal
 from typing import Final
 
-from consilium.appkit import DemoNetwork, DemoPatient, DemoRole, DemoSite
+from consilium.appkit import DemoNetwork, DemoPatient, DemoRole, DemoSite, Report
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.demo import alerts as demo_alerts
 from consilium.applications.prescription.formats import orders
 from consilium.applications.prescription.formats.typed_orders import Amount, Order
-from consilium.applications.prescription.model import permits
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
+from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.contracts.api import DAY_MS
 from consilium.formats import strict
 
@@ -21,8 +22,8 @@ ROLES: Final = (
         name="pharmacist",
         title={"en": "Pharmacist", "de": "Apotheker"},
         description={
-            "en": "Scan a prescription and a pack, and dispense the medication.",
-            "de": "Scannen Sie ein Rezept und eine Packung, und geben Sie das Arzneimittel ab.",
+            "en": "Prepare the patients' orders, or scan a prescription and a pack, and dispense.",
+            "de": "Bereiten Sie Bestellungen vor, oder scannen Sie Rezept und Packung, und geben Sie ab.",
         },
         person="Omar Haddad",
         site=DemoSite.PHARMACY,
@@ -45,22 +46,23 @@ PRESCRIPTIONS: Final = (
 async def seed(demo: DemoNetwork) -> None:
     """Issue the sample prescriptions.
 
-    The patient whom the demo's visitor plays keeps her slips. The other patients send theirs to the pharmacy.
+    The patient whom the demo's visitor plays finds hers in the portal. The others send theirs to the pharmacy.
     """
     await asyncio.gather(_accredit(demo), demo_alerts.seed(demo))
     statuses = await asyncio.gather(
         *(_issue(demo, demo.patients[sample[0]], *sample[1:]) for sample in PRESCRIPTIONS)
     )
-    visitor_slips = []
+    hospital_slips = SlipStore(demo.database(DemoSite.HOSPITAL))
+    practice = DispensingPoint(demo.session(DemoSite.HOSPITAL), hospital_slips, Report(as_json=True))
     for (index, medication, *_), status in zip(PRESCRIPTIONS, statuses, strict=True):
+        await practice.save(status)
         if index == 0:
-            visitor_slips.append({"code": status.slip.code, "seen": 0, "medicine": medication})
             name = demo.patients[0].name
             label = {"en": f"Prescription: {medication} for {name}", "de": f"Rezept: {medication} für {name}"}
             demo.show_code("pharmacist", label, status.slip.code)
         else:
-            await _order(demo, status)
-    demo.keep(visitor_slips)
+            await _order(demo, index, status)
+    await demo.request("pharmacist", "POST", "/staff/desk/prescription/held", {})
     if await demo.wait_for("supply"):
         for pack_code in demo.shared.get("supply.packs", ())[:2]:
             label = {"en": "Pack: Amoxicillin 500 mg", "de": "Packung: Amoxicillin 500 mg"}
@@ -86,15 +88,28 @@ async def _issue(
     demo: DemoNetwork, patient: DemoPatient, medication: str, quantity: int, unit: str, directions: str
 ) -> SlipStatus:
     hospital, doctor = demo.session(DemoSite.HOSPITAL), demo.staff("doctor")
-    order = Order(medication, None, Amount(Decimal(quantity), unit), 0, 0, patient.name, directions, True)
+    order = Order(
+        medication,
+        None,
+        Amount(Decimal(quantity), unit),
+        0,
+        0,
+        patient.name,
+        directions,
+        True,
+        patient.account,
+    )
     until_ms = await hospital.tip_ms() + VALID_DAYS * DAY_MS
     with strict.collect():  # The demo has no drug table, and does not need a warning about that.
         ((prescription, limits, _),) = await orders.parse_orders(hospital, order, doctor.name, until_ms, None)
     return await client.issue(hospital, doctor.wallet, prescription, limits)
 
 
-async def _order(demo: DemoNetwork, status: SlipStatus) -> None:
-    """Send the pharmacy a patient's permit, so that the prescription appears on its worklist."""
+async def _order(demo: DemoNetwork, patient_index: int, status: SlipStatus) -> None:
+    """Send a prescription to the pharmacy as its patient. The allergic patient shares the allergy."""
     pharmacy = demo.session(DemoSite.PHARMACY)
-    permit = permits.write(await client.allow(pharmacy, status, pharmacy.identity, status.state.until_ms))
-    await demo.request("pharmacist", "POST", "/staff/desk/prescription/order", {"permit": permit.decode()})
+    status = await client.look(pharmacy, status.slip)
+    permit = await client.allow(pharmacy, status, pharmacy.identity, status.state.until_ms)
+    is_allergic = patient_index == demo_alerts.ALLERGIC_PATIENT
+    allergies = ["Allergy to penicillin · Anaphylaxis"] if is_allergic else None
+    await client.send(demo.patients[patient_index].session, pharmacy.identity, permit, allergies=allergies)

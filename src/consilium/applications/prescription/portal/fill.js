@@ -11,7 +11,8 @@ import { amount } from "./words.js";
 
 /**
  * As staff.py shows it; what `seen` lacks is empty.
- * @typedef {{slip: string, number: number, seen: any, how: string, dosage: any[], is_whole: boolean, is_held: boolean, is_last: boolean}} Shown
+ * @typedef {{slip: string, number: number, seen: any, how: string, dosage: any[], is_whole: boolean, is_held: boolean, is_last: boolean,
+ *   prescriber: string, account: string | null, is_ready: boolean, ordered_ms: number | null, allergies: string[] | null, is_death_reported: boolean}} Shown
  */
 
 class Fill extends Page {
@@ -26,7 +27,7 @@ class Fill extends Page {
     /** @type {any} */
     this.problem = null;
     this.isBusy = false;
-    /** @type {{slip: string, seen: any}[]} */
+    /** @type {{slip: string, seen: any, is_ready: boolean}[]} */
     this.held = [];
   }
 
@@ -57,9 +58,12 @@ class Fill extends Page {
         <cs-refusal .error=${this.problem}></cs-refusal>
         <div class="buttons"><button ?disabled=${this.isBusy}>${t("fill.look")}</button></div>
       </form>
-      ${this.held.length ? html`<h2>${t("fill.held")}</h2><ul class="rows">${this.held.map(({ slip, seen }) => html`<li>
+      <h2>${t("fill.held")}</h2>
+      ${this.held.length ? html`<ul class="rows">${this.held.map(({ slip, seen, is_ready: isReady }) => html`<li>
         <button class="link" @click=${() => this.#open("look", { slip })}>${seen.medicine}</button>
-        <p>${[seen.patient, amount(Number(seen.left), seen.unit ?? "")].filter(Boolean).join(", ")}</p></li>`)}</ul>` : nothing}
+        <p>${[seen.patient, seen.born && t("fill.born", { born: seen.born }), amount(Number(seen.left), seen.unit ?? ""),
+          t(isReady ? "fill.held.ready" : "fill.held.new")].filter(Boolean).join(" · ")}</p></li>`)}</ul>` : html`<p>${t("fill.held.none")}</p>`}
+      <div class="buttons"><button class="second" @click=${() => this.reload()}>${t("fill.refresh")}</button></div>
       <h2>${t("fill.order")}</h2>
       <label>${t("fill.order.file")}<input type="file" accept=".json,application/json" @change=${(event) => this.#ordered(event)}></label>
       <p class="hint">${t("fill.order.how")}</p>`;

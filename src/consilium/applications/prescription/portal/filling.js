@@ -8,7 +8,10 @@ import "consilium-web/portal/parts/refusal.js";
 import { name, sentence } from "consilium-web/portal/parts/sentence.js";
 import { sign } from "consilium-web/portal/parts/sign.js";
 import "./packs.ts";
+import { patientFacts } from "./patient-facts.ts";
 import { amount, dosageText } from "./words.js";
+
+const RETURN_REASONS = ["out-of-stock", "ask-prescriber", "not-collected"];
 
 class Filling extends Part {
   static properties = { session: { attribute: false }, shown: { attribute: false }, act: { attribute: false }, done: { state: true },
@@ -35,7 +38,7 @@ class Filling extends Part {
   #amount = (value) => amount(Number(value), this.shown.seen.unit ?? "");
 
   render() {
-    const { seen, dosage, is_held: isHeld, is_last: isLast, is_whole: isWhole } = this.shown;
+    const { seen, dosage, is_held: isHeld, is_last: isLast, is_whole: isWhole, is_ready: isReady } = this.shown;
     const how = dosageText(dosage);
     const isOpen = seen.state === "issued" ? isWhole : seen.state === "claimed" && isHeld;
     const ready = isOpen ? Number(seen.ready ?? 0) : 0;
@@ -46,7 +49,7 @@ class Filling extends Part {
       <h2 class="medicine">${seen.medicine}</h2>
       ${seen.product ? html`<p>${seen.product}</p>` : nothing}
       <p class="whom">${seen.patient ? t("fill.for", { patient: seen.patient }) : t("fill.unnamed")}</p>
-      ${seen.born ? html`<p>${t("fill.born", { born: seen.born })}</p>` : nothing}
+      ${patientFacts(this.session, this.shown)}
       <p>${how || t("fill.undirected")}</p>
       ${(seen.notes ?? []).map((note) => html`<p>${t("fill.note", { note })}</p>`)}
       ${seen.substitutes ? html`<p>${t("fill.substitutes", { products: seen.substitutes.join("; ") })}</p>` : nothing}
@@ -56,8 +59,9 @@ class Filling extends Part {
       <div class="buttons">
         <button class=${this.done ? "" : "second"} @click=${() => this.dispatchEvent(new CustomEvent("next"))}>${t("fill.next")}</button>
         ${isLast ? html`<button class="quiet" @click=${() => this.#back()}>${t("fill.back")}</button>` : nothing}
-        ${isHeld ? html`<button class="quiet" ?disabled=${this.isBusy}
-          @click=${() => this.#do("release", { slip: this.shown.slip }, () => t("fill.released"))}>${t("fill.release")}</button>` : nothing}
+        ${ready && !this.hasGiven && !isReady ? html`<button class="second" ?disabled=${this.isBusy}
+          @click=${() => this.#do("ready", { slip: this.shown.slip }, (after) => t(after.is_ready ? "fill.prepared.done" : "fill.prepared.untold"))}>${t("fill.prepared")}</button>` : nothing}
+        ${isHeld ? html`<button class="quiet" ?disabled=${this.isBusy} @click=${() => this.#return()}>${t("fill.release")}</button>` : nothing}
       </div>`;
   }
 
@@ -72,17 +76,28 @@ class Filling extends Part {
   #giving(ready) {
     const { slip, number } = this.shown;
     const packs = () => /** @type {any} */ (this.querySelector("cs-pack-list")).allCodes();
-    const give = (some) => this.#do("fill", { slip, number, amount: some, packs: packs() }, (after) =>
+    const isFiled = () => /** @type {HTMLInputElement | null} */ (this.querySelector("input[name=chart]"))?.checked ?? false;
+    const give = (some) => this.#do("fill", { slip, number, amount: some, packs: packs(), chart: isFiled() }, (after) =>
       [t("fill.gave", { amount: this.#amount(some || ready) }), after.seen.state === "issued" ? t("fill.rest") : ""].join(" "));
     const typed = (event) => {
       event.preventDefault();
       return give(String(new FormData(event.target).get("amount")));
     };
     return html`<cs-pack-list .session=${this.session} .act=${this.act}></cs-pack-list>
+      ${this.shown.account ? html`<label class="check"><input name="chart" type="checkbox" checked> ${t("fill.chart")}</label>` : nothing}
       <div class="buttons"><button class="give" ?disabled=${this.isBusy} @click=${() => give("")}>${t("fill.all", { amount: this.#amount(ready) })}</button></div>
       <details><summary>${t("fill.part")}</summary><form class="part" @submit=${typed}>
         <label>${t("fill.amount", { unit: this.#amount(0).replace(/^\S+\s*/, "") })}<input name="amount" type="number" min="0" max=${ready} step="any" required></label>
         <button class="second" ?disabled=${this.isBusy}>${t("fill.give")}</button></form></details>`;
+  }
+
+  async #return() {
+    const shows = html`<label>${t("fill.release.why")}<select name="reason"><option value="">${t("fill.release.other")}</option>
+      ${RETURN_REASONS.map((reason) => html`<option value=${reason}>${t(`medicines.reason.${reason}`)}</option>`)}</select></label>`;
+    await sign({ title: t("fill.release"), button: t("fill.release"), shows, act: async (form) => {
+      this.shown = await this.act("release", { slip: this.shown.slip, reason: form.get("reason") });
+      [this.done, this.problem, this.hasGiven] = [t("fill.released"), null, false];
+    } });
   }
 
   async #back() {

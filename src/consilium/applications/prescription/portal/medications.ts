@@ -3,12 +3,16 @@
 import { html, nothing } from "lit";
 import { Refused, isAway } from "consilium-web/client/refused.js";
 import type { Session } from "consilium-web/client/session.js";
+import { tagged } from "consilium-web/client/hash.js";
 import { parseFhir } from "consilium-web/clinical/index.ts";
+import { toHex } from "consilium-web/msgpack.js";
 import type { PortalRecord } from "consilium-web/portal/chart/context.ts";
 import type { Prescriptions } from "consilium-web/portal/chart/prescriptions.ts";
 import type { PersonStorage } from "consilium-web/portal/home.js";
 import { t } from "consilium-web/portal/parts/language.js";
+import { name, sentence } from "consilium-web/portal/parts/sentence.js";
 import { show, type Found } from "./finding.js";
+import { currentOrder, loadInbox, type Order } from "./inbox.ts";
 import { addressOf, keep, kept, type Kept } from "./keeping.js";
 import { readSlip } from "./slip.js";
 import { became, isOpen, left } from "./words.js";
@@ -16,12 +20,16 @@ import { became, isOpen, left } from "./words.js";
 /** With these errors the institution that keeps the prescription does not respond, and the patient can still show its code. */
 const UNREACHABLE = new Set(["custodian.stale", "letters.not_here", "recovery.unconfirmed"]);
 const CONTAINED_ID = "prescribed-medication";
+const ORDER_SYSTEM = "urn:consilium:prescription:order";
 
-/** A kept prescription. `refusal` says why nobody can fill it, although it exists. */
+/** A prescription that this device or its issuer keeps. `refusal` says why nobody can fill it, although it exists. */
 export interface Medicine extends Kept {
   found: Found | null;
   isSilent?: boolean;
   refusal?: Refused | null;
+  /** The institution that keeps the code for the patient, if one does. */
+  issuer?: string;
+  order?: Order;
 }
 
 type Resource = PortalRecord["resource"] & { medicationReference?: { reference?: string }; contained?: unknown[]; subject?: { display?: string } };
@@ -37,11 +45,40 @@ async function lookUp(session: Session, { code, seen, medicine }: Kept): Promise
   }
 }
 
-/** Looks up kept prescriptions on the ledger, and remembers where it found them. */
-export async function lookUpAll(session: Session, home: PersonStorage, wanted: Kept[]): Promise<Medicine[]> {
-  const all = await Promise.all(wanted.map((one) => lookUp(session, one)));
-  await keep(home, ...all.map(({ code, seen, medicine }) => ({ code, seen, medicine })));
-  return all;
+/**
+ * Looks up a person's stored and delivered prescriptions on the ledger, or only the one with a page address.
+ * `unreached` lists the institutions whose prescriptions and orders may be missing.
+ */
+export async function loadMedicines(session: Session, home: PersonStorage, address?: string): Promise<{ medicines: Medicine[]; unreached: string[] }> {
+  const stored = kept(home);
+  const { prescriptions, orders, unreached } = await loadInbox(session, home.person).catch((error) => {
+    // The patient can show a stored code even while the network does not answer.
+    if (!stored.length || !isAway(error)) throw error;
+    return { prescriptions: [], orders: [], unreached: [] };
+  });
+  const isStored = (code: string) => stored.some((slip) => slip.code === code);
+  const delivered = prescriptions.filter(({ code }) => !isStored(code)).map(({ code, medicine }) => ({ code, medicine, seen: 0 }));
+  const wanted = [...delivered, ...stored].filter(({ code }) => address === undefined || addressOf(code) === address);
+  const medicines = await Promise.all(wanted.map(async (slip) => {
+    const medicine = await lookUp(session, slip);
+    const reference = readSlip(slip.code).place(0);
+    const ownOrders = orders.filter((order) => order.prescription === reference);
+    medicine.issuer = prescriptions.find(({ code }) => code === slip.code)?.issuer;
+    medicine.order = medicine.found ? currentOrder(ownOrders, medicine.found.state.pharmacy, medicine.found.number) : undefined;
+    return medicine;
+  }));
+  await keep(home, ...medicines.filter(({ code }) => isStored(code)).map(({ code, seen, medicine }) => ({ code, seen, medicine })));
+  return { medicines, unreached };
+}
+
+/** Renders a notice for each institution that did not answer. */
+export const unreachedNotices = (session: Session, unreached: string[]): unknown =>
+  unreached.map((institution) => html`<p class="soft">${sentence("medicines.unreached", { who: name(session, institution) })}</p>`);
+
+/** Returns the identifier of the prescription's entry in the chart, as `resource_id` in workflows/chart_entries.py does. */
+function chartIdentifier(code: string) {
+  const digest = tagged("consilium/prescription/chart/1", readSlip(code).documentKey);
+  return { system: ORDER_SYSTEM, value: `rx-${toHex(digest.subarray(0, 16))}` };
 }
 
 /** Returns the MedicationRequest of a prescription, with its Medication contained in it. */
@@ -69,9 +106,10 @@ function stateOf(found: Found): NonNullable<PortalRecord["prescription"]>["state
   return state === "issued" || state === "claimed" ? "expired" : "dispensed";
 }
 
-function recordOf(session: Session, { code, medicine, found }: Medicine): PortalRecord | null {
-  const resource = found?.text ? requestOf(found) : undefined;
-  if (!found || !resource) return null;
+function recordOf(session: Session, { code, medicine, found, order }: Medicine): PortalRecord | null {
+  const request = found?.text ? requestOf(found) : undefined;
+  if (!found || !request) return null;
+  const resource = { ...request, identifier: [request.identifier ?? [], chartIdentifier(code)].flat() };
   const whom = resource.subject?.display;
   return {
     resource, recordId: `prescription-${addressOf(code)}`, source: found.text.clinic, recordedMs: found.text.signedMs, confirmed: true,
@@ -79,26 +117,27 @@ function recordOf(session: Session, { code, medicine, found }: Medicine): Portal
     link: {
       href: `#/medicines/${addressOf(code)}`,
       label: () => t("medicines.open", { medicine }),
-      state: () => html`${whom ? html`${t("medicines.for", { name: String(whom) })} ` : nothing}${left(found)}<br>${became(session, found)}`,
+      state: () => html`${whom ? html`${t("medicines.for", { name: String(whom) })} ` : nothing}${left(found)}<br>${became(session, found, order)}`,
     },
   };
 }
 
-function unavailableRow(session: Session, { code, medicine, found, isSilent, refusal }: Medicine) {
+function unavailableRow(session: Session, { code, medicine, found, isSilent, refusal, order }: Medicine) {
   return html`<li><a href="#/medicines/${addressOf(code)}">${medicine || t("medicines.one")}</a>
     ${refusal ? html`<cs-refusal .error=${refusal}></cs-refusal>`
-      : html`<p class="soft">${found ? became(session, found) : t(isSilent ? "medicines.away" : "medicines.gone")}</p>`}</li>`;
+      : html`<p class="soft">${found ? became(session, found, order) : t(isSilent ? "medicines.away" : "medicines.gone")}</p>`}</li>`;
 }
 
 export async function loadPrescriptions(session: Session, home: PersonStorage): Promise<Prescriptions> {
-  const all = await lookUpAll(session, home, kept(home));
+  const { medicines: all, unreached } = await loadMedicines(session, home);
   const records = all.map((one) => recordOf(session, one));
   const { open = [], over = [] } = Object.groupBy(all.filter((_, index) => !records[index]),
     ({ found, isSilent, refusal }) => (isSilent || refusal || (found && isOpen(found)) ? "open" : "over"));
   const rows = (some: Medicine[]) => html`<ul class="rows medicines">${some.map((one) => unavailableRow(session, one))}</ul>`;
   return {
     records: records.filter((record) => record !== null),
-    unavailable: () => html`${open.length ? html`<p>${t("medicines.unlisted")}</p>${rows(open)}` : nothing}
+    unavailable: () => html`${unreachedNotices(session, unreached)}
+      ${open.length ? html`<p>${t("medicines.unlisted")}</p>${rows(open)}` : nothing}
       ${over.length ? html`<details><summary>${t("medicines.past", { count: over.length })}</summary>${rows(over)}</details>` : nothing}`,
   };
 }

@@ -6,19 +6,23 @@ import { when } from "consilium-web/portal/parts/marks.js";
 import { calledText, nameOf } from "consilium-web/portal/parts/names.js";
 import { Part } from "consilium-web/portal/parts/part.js";
 import { qr } from "consilium-web/portal/parts/qr.js";
+import "consilium-web/portal/parts/refusal.js";
 import { name, sentence } from "consilium-web/portal/parts/sentence.js";
 import { sign } from "consilium-web/portal/parts/sign.js";
 import { save } from "consilium-web/portal/pages/records-saving.js";
 import { allow, cancel, pharmacies } from "./acting.js";
 import { saidOf } from "./finding.js";
+import { channelTo } from "./inbox.ts";
 import { forget } from "./keeping.js";
+import { sendToPharmacy } from "./ordering.ts";
 import { readSlip } from "./slip.js";
 import { amount, became, dosageText, isOpen, left } from "./words.js";
 
 const DAY_MS = 86_400_000;
 
 class Medicine extends Part {
-  static properties = { session: { attribute: false }, home: { attribute: false }, medicine: { attribute: false }, sent: { state: true } };
+  static properties = { session: { attribute: false }, home: { attribute: false }, wallet: { attribute: false }, medicine: { attribute: false },
+    sent: { state: true }, problem: { state: true }, isBusy: { state: true } };
 
   constructor() {
     super();
@@ -26,6 +30,11 @@ class Medicine extends Part {
     this.session = null;
     /** @type {import("consilium-web/portal/home.js").PersonStorage} */
     this.home = null;
+    /** The open wallet, which reads the allergies in the chart. @type {import("consilium-web/portal/home.js").Home} */
+    this.wallet = null;
+    /** @type {any} */
+    this.problem = null;
+    this.isBusy = false;
     /** @type {import("./medicines.js").Medicine} */
     this.medicine = null;
     /** To whom a file was made, until it is seen. */
@@ -33,19 +42,25 @@ class Medicine extends Part {
   }
 
   render() {
-    const { medicine, found, isSilent, refusal } = this.medicine;
+    const { medicine, found, isSilent, refusal, issuer, order } = this.medicine;
+    const isOrdered = found && isOpen(found) && ["sent", "accepted", "ready"].includes(order?.state);
     const canFetch = found && isOpen(found) && !found.state.pharmacy && !found.state.stopped;
     return html`<h2 class="medicine">${medicine || t("medicines.one")}</h2>
-      ${found ? html`<p>${left(found)}<br>${became(this.session, found)}</p>` : refusal ? html`<cs-refusal .error=${refusal}></cs-refusal>`
+      ${found ? html`<p>${left(found)}<br>${became(this.session, found, order)}</p>` : refusal ? html`<cs-refusal .error=${refusal}></cs-refusal>`
         : html`<p>${t(isSilent ? "medicines.away" : "medicines.gone")}</p>`}
-      ${canFetch || isSilent ? this.#code() : nothing}
+      ${canFetch || isOrdered || isSilent ? this.#code() : nothing}
       ${this.sent ? html`<p class="told" role="status">${sentence("medicines.allow.done", { who: name(this.session, this.sent) })}</p>` : nothing}
       ${found?.text ? this.#about(found) : nothing}
+      <cs-refusal .error=${this.problem}></cs-refusal>
       <div class="buttons">
-        ${canFetch ? html`<button @click=${() => this.#allow()}>${t("medicines.allow")}</button>` : nothing}
+        ${canFetch && !isOrdered ? html`<button ?disabled=${this.isBusy} @click=${() => this.#send()}>${t("medicines.send")}</button>` : nothing}
+        ${isOrdered ? html`<button class="second" @click=${this.#changed}>${t("medicines.refresh")}</button>
+          <button class="quiet" @click=${() => this.#withdraw()}>${t("medicines.withdraw")}</button>` : nothing}
+        ${canFetch && !isOrdered && !issuer ? html`<button class="quiet" @click=${() => this.#allow()}>${t("medicines.allow")}</button>` : nothing}
         <a class="button second" href="#/medicines">${t("medicines.back")}</a>
         ${canFetch ? html`<button class="quiet" @click=${() => this.#cancel()}>${t("medicines.cancel")}</button>` : nothing}
-        <button class="quiet" @click=${() => this.#forget()}>${t("medicines.forget")}</button>
+        ${!issuer || this.home.person === this.session.identity
+          ? html`<button class="quiet" @click=${() => this.#forget()}>${t("medicines.forget")}</button>` : nothing}
       </div>`;
   }
 
@@ -68,6 +83,24 @@ class Medicine extends Part {
   }
 
   #changed = () => this.dispatchEvent(new CustomEvent("changed"));
+
+  async #send() {
+    const { code, found } = this.medicine;
+    [this.problem, this.isBusy] = [null, true];
+    try {
+      if (await sendToPharmacy({ session: this.session, home: this.wallet, patient: this.home.person }, code, found)) this.#changed();
+    } catch (error) {
+      this.problem = error;
+    }
+    this.isBusy = false;
+  }
+
+  async #withdraw() {
+    const { id, pharmacy } = this.medicine.order;
+    const isDone = await sign({ title: t("medicines.withdraw"), button: t("medicines.withdraw"), shows: html`<p>${t("medicines.withdraw.means")}</p>`,
+      act: () => channelTo(this.session, pharmacy, this.home.person).call("withdraw", id) });
+    if (isDone) this.#changed();
+  }
 
   async #allow() {
     const all = await pharmacies(this.session);
@@ -93,7 +126,11 @@ class Medicine extends Part {
 
   async #forget() {
     const done = await sign({ title: t("medicines.forget"), button: t("medicines.forget"), shows: html`<p>${t("medicines.forget.means")}</p>`,
-      act: () => forget(this.home, this.medicine.code) });
+      act: async () => {
+        const { code, issuer } = this.medicine;
+        if (issuer) await channelTo(this.session, issuer, this.home.person).call("remove", code);
+        await forget(this.home, code);
+      } });
     if (done) location.hash = "#/medicines";
   }
 }

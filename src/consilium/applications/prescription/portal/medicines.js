@@ -8,8 +8,8 @@ import { about } from "consilium-web/portal/parts/language.js";
 import { Page } from "consilium-web/portal/parts/page.js";
 import "./adding.js";
 import { show } from "./finding.js";
-import { addressOf, keep, kept } from "./keeping.js";
-import { lookUpAll } from "./medications.ts";
+import { addressOf, keep } from "./keeping.js";
+import { loadMedicines, unreachedNotices } from "./medications.ts";
 import "./medicine.js";
 import { readSlip } from "./slip.js";
 
@@ -22,12 +22,15 @@ class Medicines extends Page {
     super();
     /** @type {Medicine[]} */
     this.all = [];
+    /** @type {string[]} */
+    this.unreached = [];
   }
 
   async load() {
     const [first = ""] = this.path;
     if (first.length >= CODE_CHARS_MIN) return this.add(first);
-    this.all = await lookUpAll(this.session, this.storage, kept(this.storage).filter((one) => addressOf(one.code) === first));
+    if (!first) return;
+    ({ medicines: this.all, unreached: this.unreached } = await loadMedicines(this.session, this.storage, first));
   }
 
   /** Keep the slip of a code, and show it. @param {string} text */
@@ -42,7 +45,8 @@ class Medicines extends Page {
   view() {
     const [one] = this.all;
     if (this.path[0] && one) {
-      return html`<cs-medicine .session=${this.session} .home=${this.storage} .medicine=${one} @changed=${() => this.reload()}></cs-medicine>`;
+      return html`<cs-medicine .session=${this.session} .home=${this.storage} .wallet=${this.home} .medicine=${one}
+        @changed=${() => this.reload()}></cs-medicine>${unreachedNotices(this.session, this.unreached)}`;
     }
     return html`<cs-medications .session=${this.session} .home=${this.home} .patient=${this.patient}></cs-medications>
       <cs-slip-adding .add=${(text) => this.add(text)}></cs-slip-adding><p class="soft">${about(this.isOwn, "medicines.kept")}</p>`;

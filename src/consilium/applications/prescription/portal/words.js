@@ -16,13 +16,20 @@ export const dosageText = (dosageInstruction) => describeResource({ resourceType
 /** Whether it can still be fetched. @param {import("./finding.js").Found} found */
 export const isOpen = ({ state, text, timeMs }) => ["issued", "claimed"].includes(state.state) && (!text || timeMs < text.limits.untilMs);
 
-/** @param {import("consilium-web/client/session.js").Session} session @param {import("./finding.js").Found} found */
-export function became(session, found) {
+/**
+ * @param {import("consilium-web/client/session.js").Session} session @param {import("./finding.js").Found} found
+ * @param {import("./inbox.ts").Order} [order] the patient's current order at a pharmacy
+ */
+export function became(session, found, order) {
   const { state, text, timeMs } = found;
   const [clinic, pharmacy] = [state.clinic, state.pharmacy].map((who) => (who ? name(session, who) : ""));
   if (!["issued", "claimed"].includes(state.state)) return t(`medicines.${state.state}`);
   if (text && timeMs >= text.limits.untilMs) return t("medicines.over", { date: new Date(text.limits.untilMs - 1) });
   if (state.stopped) return sentence("medicines.stopped", { who: clinic });
+  if (order) {
+    const reason = order.state === "returned" && has(`medicines.reason.${order.reason}`) ? t(`medicines.reason.${order.reason}`) : "";
+    return sentence(`medicines.order.${order.state}`, { who: name(session, order.pharmacy), reason });
+  }
   if (pharmacy) return sentence("medicines.claimed", { who: pharmacy });
   if (text && timeMs < text.limits.fromMs) return t("medicines.later", { date: new Date(text.limits.fromMs) });
   return t("medicines.issued");

@@ -52,6 +52,13 @@ def order(patient: bytes, now_ms: int, **changed: Any) -> dict[str, Any]:
     }
 
 
+def order_for_ada(patient: bytes, now_ms: int, **changed: Any) -> dict[str, Any]:
+    """Build a new order that states the patient's name and date of birth, and the prescriber's name."""
+    ada = {"resourceType": "Patient", "id": "ada", "name": [{"text": "Ada"}], "birthDate": "1985-12-10"}
+    people = {"contained": [ada], "subject": {"reference": "#ada"}, "requester": {"display": "Dr Lee"}}
+    return order(patient, now_ms, **people, **changed)
+
+
 def signature(task: dict[str, Any], doctor: Wallet, chain_id: bytes) -> dict[str, Any]:
     """Sign a draft's Task, and return the body of `$sign`."""
     signed = client.sign_draft(doctor, chain_id, base64.b64decode(task["input"][0]["valueBase64Binary"]))

@@ -19,7 +19,7 @@ from consilium.applications.prescription.model.delivery import NewOrder, referen
 from consilium.applications.prescription.model.document import with_account
 from consilium.applications.prescription.routes import staff
 from consilium.applications.prescription.tests.client_fixtures import town
-from consilium.applications.prescription.tests.messages import order
+from consilium.applications.prescription.tests.messages import order_for_ada
 from consilium.applications.prescription.workflows import calls, chart_entries
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.client import new_id
@@ -47,16 +47,8 @@ class Journey:
 
     async def prescribe(self, medicine="Amoxicillin 500 mg", *, has_account=True, **elements):
         clinic = self.here.clinic
-        request = order(
-            self.patient,
-            clinic.clock_ms,
-            medicationCodeableConcept={"text": medicine},
-            contained=[
-                {"resourceType": "Patient", "id": "p", "name": [{"text": "Ada"}], "birthDate": "1985-12-10"}
-            ],
-            subject={"reference": "#p"},
-            requester={"display": "Dr Lee"},
-            **elements,
+        request = order_for_ada(
+            self.patient, clinic.clock_ms, medicationCodeableConcept={"text": medicine}, **elements
         )
         ((prescription, limits, _),) = await orders.parse_orders(
             clinic, json.dumps(request).encode(), "", None, None

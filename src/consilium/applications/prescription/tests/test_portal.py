@@ -11,8 +11,14 @@ import pytest
 from playwright.async_api import Route, expect
 
 from consilium import sdk
+from consilium.appkit import Report, StoreLocation
 from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.formats import orders
 from consilium.applications.prescription.model import permits, slip
+from consilium.applications.prescription.model.document import with_account
+from consilium.applications.prescription.tests.messages import order_for_ada
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
+from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -29,6 +35,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 PRACTICE, LINDEN = range(2)
 FILL = "**/staff/desk/prescription/fill"
+ALLERGY_STATUS_SYSTEM = "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical"
 LOOK = "**/staff/desk/prescription/look"
 MEDICINES = (("Ramipril 5 mg", "60 tablets"), ("Ibuprofen 400 mg", "20 tablets"))
 
@@ -57,6 +64,8 @@ async def test_a_doctor_prescribes_and_a_pharmacist_dispenses_in_the_portal(
         linden = cluster.session(LINDEN).identity
         await accredited(cluster, board, "dispense", linden, sam.identity)
         await _fetched(cluster, board, visitor, pharmacist, *codes)
+        await accredited(cluster, board, "prescribe", lee.identity)
+        await _order_a_delivered_prescription(cluster, lee, visitor, pharmacist)
 
 
 async def _prescribed(doctor: Visitor, lee: Wallet, folder: Path, medicine: str, amount: str) -> str:
@@ -96,6 +105,13 @@ def _chart() -> bytes:
             "medicationCodeableConcept": {"text": name},
         }
         entries.append({"fullUrl": f"{patient[:-1]}{number}", "resource": resource})
+    allergy = {
+        "resourceType": "AllergyIntolerance",
+        "clinicalStatus": {"coding": [{"system": ALLERGY_STATUS_SYSTEM, "code": "active"}]},
+        "code": {"text": "Latex"},
+        "patient": {"reference": patient},
+    }
+    entries.append({"fullUrl": f"{patient[:-1]}9", "resource": allergy})
     return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
 
 
@@ -126,6 +142,7 @@ async def _fetched(
     await counter.keyboard.type(f"consilium:slip/{ramipril}\n")  # and gives nothing of the one before
     await counter.get_by_role("heading", name="Ramipril").wait_for()
     await counter.get_by_text("For Ada").wait_for()
+    await counter.get_by_text("The allergies are unavailable").wait_for()
     await counter.get_by_text("Give a part").click()
     await counter.get_by_label("How much, in tablets?").fill("6")
     await pharmacist.look("filling")
@@ -204,6 +221,58 @@ async def _fetched(
     await mine.get_by_text("prescription.not_accredited").first.wait_for()
     await mine.get_by_role("link", name="Ramipril").click()
     await mine.get_by_role("button", name="Take it off this list").wait_for()
+
+
+async def _order_a_delivered_prescription(
+    cluster: Any, doctor: Wallet, patient: Visitor, pharmacist: Visitor
+) -> None:
+    """The patient sends a prescription that she has never typed, and the pharmacy finishes it on its worklist."""
+    practice, account = cluster.session(PRACTICE), cluster.patient.wallet.identity
+    await cluster.wait_level()
+    request = json.dumps(order_for_ada(account, practice.clock_ms)).encode()
+    ((prescription, limits, _),) = await orders.parse_orders(practice, request, "", None, None)
+    store = SlipStore(StoreLocation(cluster.nodes[PRACTICE].path / "slips", signer=practice.wallet))
+    await DispensingPoint(practice, store, Report(as_json=True)).issue(
+        lambda keep: client.issue(practice, doctor, with_account(prescription, account), limits, keep=keep),
+        account,
+    )
+    await cluster.wait_level()
+    portal, counter = patient.page, pharmacist.page
+
+    async def send_and_open() -> None:
+        await portal.get_by_role("button", name="Send to a pharmacy").click()
+        await portal.get_by_label("Let the pharmacist see the allergies").check()
+        await portal.get_by_role("button", name="Send", exact=True).click()
+        await portal.get_by_text("It has been sent to").wait_for()
+        await counter.get_by_role("button", name="Next prescription").click()
+        await counter.get_by_role("button", name="Amoxicillin").click()
+
+    async def check_status(text: str) -> None:
+        await cluster.wait_level()
+        await portal.get_by_role("button", name="Check again").click()
+        await portal.get_by_text(text).wait_for()
+
+    await patient.turn_to("medicines")
+    await portal.get_by_role("link", name="Amoxicillin").click()
+    await send_and_open()
+    await counter.get_by_role("button", name="Return it").click()
+    await counter.get_by_label("Reason for the patient").select_option("out-of-stock")
+    await counter.get_by_role("dialog").get_by_role("button", name="Return it").click()
+    await counter.get_by_text("Any pharmacy can give it now.").wait_for()
+    await check_status("The medicine is out of stock.")
+
+    await send_and_open()
+    await expect(counter.get_by_role("region", name="Allergies")).to_contain_text("Latex")
+    await expect(counter.locator("cs-filling")).to_contain_text("Born 1985-12-10")
+    await expect(counter.locator("cs-filling")).to_contain_text("Prescribed by Dr Lee")
+    await counter.get_by_role("button", name="Mark as ready").click()
+    await counter.get_by_text("The patient can now see that it is ready.").wait_for()
+    await pharmacist.look("order")
+    await check_status("It is ready for collection at")
+    await patient.look("medicine-ready")
+    await counter.get_by_role("button", name="Give 20 capsules").click()
+    await counter.get_by_text("20 capsules given.").wait_for()
+    await check_status("You have been given all of it.")
 
 
 async def _lose(route: Route) -> None:

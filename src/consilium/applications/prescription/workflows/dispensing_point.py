@@ -388,9 +388,10 @@ def dispensing_point_for(
     session: Session, node: Node, report: Report, folder: Path | None, *, files_in_chart: bool = False
 ) -> DispensingPoint:
     """Create a command's context, using the `--slips` folder or else the institution's database."""
-    return DispensingPoint(
-        session, SlipStore(StoreLocation.of(session, node, FOLDER, folder)), report, files_in_chart
-    )
+    location = StoreLocation.of(session, node, FOLDER, folder)
+    if files_in_chart:
+        filing.require_institution(location)
+    return DispensingPoint(session, SlipStore(location), report, files_in_chart)
 
 
 async def portal_dispensing_point(desk: Desk, task: contract.Task) -> DispensingPoint:

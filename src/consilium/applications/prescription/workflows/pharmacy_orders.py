@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
 ORDERS_PER_ROUND_MAX: Final = 20
 LOCK_TIMEOUT_S: Final = 30.0
+CATCH_UP_MS: Final = 60_000
+"""How long the pharmacy's node may be behind the node from which the patient has read the prescription."""
 _FINAL_ERRORS: Final = ("prescription.", "carried.", "erasure.")
 """The prefixes of the error codes after which another attempt to claim an order cannot succeed."""
 
@@ -125,7 +127,10 @@ class PharmacyOrders:
                 )
             status = await client.show(self._session, permit.view)
         except Refused as refusal:
-            if not refusal.code.startswith(_FINAL_ERRORS):
+            is_recent = self._session.clock_ms < order.sent_ms + CATCH_UP_MS
+            if not refusal.code.startswith(_FINAL_ERRORS) or (
+                is_recent and refusal.code == contract.UNKNOWN.code
+            ):
                 raise
             returned_order = replace(order.ended("returned", number), reason="unavailable")
             await delivery.replace_order(self.store, order, returned_order)
