@@ -90,6 +90,13 @@ def add(
     return references
 
 
+def has_declined(transaction: DatabaseTransaction, patient: bytes, resource_type: str) -> bool:
+    """Return whether a patient has declined entries of a type here. Never show the result. This blocks."""
+    from consilium.database import chart_entries
+
+    return chart_entries.TOPICS.get(resource_type) in chart_entries.choice_of(transaction, patient).topics
+
+
 async def _store(
     place: Database | StoreLocation,
     application: str,

@@ -20,6 +20,7 @@ from consilium.runtime.clock import wall_ms
 
 TOPICS: Final = {
     "Appointment": "visits",
+    "DetectedIssue": "medications",
     "Encounter": "visits",
     "MedicationDispense": "medications",
     "MedicationRequest": "medications",

@@ -16,8 +16,9 @@ import msgspec
 import structlog
 from prometheus_client import CollectorRegistry, Counter
 
-from consilium.appkit import sensitivity
+from consilium.appkit import filing, sensitivity
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.database import chart_entries
 from consilium.formats import dates
 from consilium.formats.decision_support import Card
 from consilium.formats.decision_support.cards import SUMMARY_CHARS_MAX, one_line
@@ -48,6 +49,7 @@ _ISSUE_CODES: Final = {"allergy": "ALGY", "duplicate": "DUPTHPY", "interaction":
 _SEVERITIES: Final = {"critical": "high", "warning": "moderate", "info": "low"}
 _SENDER: Final = "decision support"
 """The sender name under which overrides are written. It contains a space, so it cannot equal a SMART client id."""
+_FILER: Final = "cds"
 
 _log = structlog.get_logger("gateway")
 
@@ -142,8 +144,24 @@ class Overrides:
         request = WriteRequest("PUT", issue["resourceType"], issue["id"], raw=encode(issue), value=issue)
         (write_result,) = await self._services.writer.write(writer, [request], base)
         if write_result.status == 201:
-            # The metrics need no token, and the row of a sensitive card could reveal a phenotype.
-            self._override_counter.labels("sensitive" if card.is_sensitive else card.rule).inc()
+            self._count(card)
+
+    async def file(self, card: ShownCard, issue: dict[str, Any]) -> None:
+        """File an override for the next batch, so that its time does not identify the prescription's patient."""
+
+        def store() -> bool:
+            name = chart_entries.Name(_FILER, filing.patient_of(issue), issue["resourceType"], issue["id"])
+            with self._services.database.write() as transaction:
+                is_new = chart_entries.find(transaction, name) is None
+                filing.add(transaction, _FILER, issue)
+                return is_new
+
+        if await self._services.database.run(store):
+            self._count(card)
+
+    def _count(self, card: ShownCard) -> None:
+        # The metrics need no token, and the row of a sensitive card could reveal a phenotype.
+        self._override_counter.labels("sensitive" if card.is_sensitive else card.rule).inc()
 
 
 def unknown_card(outcome: Outcome) -> Refused:

@@ -158,9 +158,10 @@ class Outcome(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Feedback(msgspec.Struct, frozen=True):
-    """The body of a feedback request."""
+    """The body of a feedback request. `batched` files the overrides together with the prescriptions' entries."""
 
     feedback: Annotated[list[Outcome], Meta(min_length=1, max_length=FEEDBACK_MAX)]
+    batched: bool = False
 
 
 def _bad_request(reason: str) -> Refused:

@@ -163,8 +163,8 @@ class DecisionSupport:
     async def _feedback(self, request: web.Request) -> web.Response:
         """Record the overrides in a feedback request. All outcomes are validated before any is recorded."""
         caller = await self._authenticate(request)
-        overrides = []
-        for outcome in (await read_value(request, Feedback)).feedback:
+        body, overrides = await read_value(request, Feedback), []
+        for outcome in body.feedback:
             response, card = await self._overrides.find(caller, outcome)
             requester = await self._as_user(request, caller, response.user)
             is_same_practitioner = (
@@ -181,7 +181,10 @@ class DecisionSupport:
             if outcome.outcome == "overridden" and card.kind != "no-alerts":
                 overrides.append((requester, card, issue))
         for requester, card, issue in overrides:
-            await self._overrides.record(requester, addresses.base_of(request), card, issue)
+            if body.batched:
+                await self._overrides.file(card, issue)
+            else:
+                await self._overrides.record(requester, addresses.base_of(request), card, issue)
         return private_json_response({"recorded": len(overrides)})
 
     async def _overdue(self, request: web.Request) -> web.Response:

@@ -358,9 +358,11 @@ class PendingWrites:
     async def batch_of(self, version: AcceptedVersion) -> AcceptedBatch | None:
         """Return the latest ingestion batch that contained a resource version, or None if the queue has pruned it.
 
-        A version that is held for an automatic retry is still pending.
+        A version that waits for a shuffled batch or an automatic retry is still pending.
         """
         batch = await self.queue.status(version.batch)
+        if batch is None and version.is_filed:
+            return AcceptedBatch(version.batch, (version.record,))
         if batch is None or batch.status is not QueuedBatchStatus.REFUSED:
             return batch
         if version.record in await self.queue.held_records(version.patient):

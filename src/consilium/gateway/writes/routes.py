@@ -141,6 +141,9 @@ class _WriteHandler:
             is_readable = newest_version.is_visible_to(requester) and requester.scopes.covers(
                 newest_version.entry
             )
+            if newest_version.accepted is not None and newest_version.accepted.is_filed:
+                chart = await pending_writes.open(requester, newest_version.patient)
+                is_readable = any(entry.record == newest_version.entry.record for entry in chart)
             record_id = newest_version.entry.record if is_readable else None
         if record_id is None:
             raise Refused(

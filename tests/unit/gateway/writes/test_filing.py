@@ -95,6 +95,7 @@ async def test_an_entry_keeps_its_id_and_versions_from_filing_to_the_ledger(clin
         assert await clinic.shown() == [(order, "1", "active")]
         assert await clinic.shown("Appointment") == [(appointment, "2", "cancelled")]
         assert (await clinic.desk.endpoint.get(order))["status"] == "active"
+        assert ('"anchored"' in json.dumps(await clinic.desk.endpoint.get(f"{order}/$anchor"))) == is_recorded
         assert await clinic.record_count() == count + 3 * is_recorded
         await clinic.record()
     for number, status in (("2", "on-hold"), ("3", "active")):
