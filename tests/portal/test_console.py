@@ -25,6 +25,7 @@ from consilium.client.operations.network import documents, governance, rules
 from consilium.gateway.oversight.routes import BUILT_IN
 from consilium.ledger.errors import Refused
 from tests.portal.demo import Demo, demo_of
+from tests.portal.picker import pick_patient
 from tests.portal.visitor import LAPTOP, PHONE, Visitor
 
 pytestmark = [
@@ -234,6 +235,11 @@ async def follow_a_flag(demo: Demo, visitor: Visitor, tmp_path: Path, width: int
     if width == LAPTOP:
         await page.get_by_role("button", name="Show patients' names").click()
         await page.get_by_role("cell", name=patient.name).wait_for()
+        await page.get_by_label("Closed as explained").check()
+        await page.get_by_label("Comment").fill("She covered for a colleague.")
+        await page.get_by_role("button", name="Save the review").click()
+        await page.get_by_text("Your review is saved.").wait_for()
+        await expect(page.locator(".rows li")).to_contain_text(demo.network.staff("auditor").name)
         await visitor.look("audit-flag")
     export = await downloaded(page, "Export 1 entry with its proof", tmp_path / "audit.zip")
     result = await verified(demo, "access", "verify-export", export)
@@ -241,14 +247,11 @@ async def follow_a_flag(demo: Demo, visitor: Visitor, tmp_path: Path, width: int
 
     await page.get_by_role("link", name="Disclosures").click()
     await page.get_by_label("Patient (optional)").fill("no such number")
-    await page.get_by_role("button", name="Search").click()
-    await page.get_by_role("link", name="No single patient has this id").wait_for()
-    assert ["status of 422" in one for one in visitor.complaints] == [True]
-    visitor.complaints.clear()
-    await page.get_by_label("Patient (optional)").fill(
-        "{system}|{value}".format(**demo.network.patients[-2].identifier)
-    )
-    await page.get_by_role("button", name="Search").click()
+    await page.get_by_role("button", name="Show the results").click()
+    await page.get_by_role("link", name="Search for the patient, and pick them").wait_for()
+    emergency_patient = demo.network.patients[-2]
+    await pick_patient(page, emergency_patient.identifier["value"], emergency_patient.name)
+    await page.get_by_role("button", name="Show the results").click()
     await expect(page.get_by_role("cell", name=demo.network.staff("doctor").name)).to_have_count(0)
     await page.get_by_role("combobox", name="Basis").select_option("Emergency")
     await expect(page.locator("tbody tr")).to_have_count(1)
@@ -257,8 +260,8 @@ async def follow_a_flag(demo: Demo, visitor: Visitor, tmp_path: Path, width: int
         await visitor.look("audit-disclosures")
     assert await page.get_by_text("This page has not loaded everything.").count() == 0
     await page.get_by_role("combobox", name="Basis").select_option("All")
-    await page.get_by_label("Patient (optional)").fill("")
-    await page.get_by_role("button", name="Search").click()
+    await page.get_by_role("button", name="Change patient").click()
+    await page.get_by_role("button", name="Show the results").click()
     await page.get_by_role("cell", name=demo.network.staff("doctor").name).first.wait_for()
 
 

@@ -34,7 +34,7 @@ FIRST_SCREENS = {
     "patient": ("home", ".name-of"),
     "parent": ("family", ".family-relations li:has-text('Arjun Raman')"),
     "doctor": ("patients", ".people li"),
-    "receptionist": ("reception", "cs-form"),
+    "receptionist": ("reception", "cs-patient-picker"),
     "second-receptionist": ("recoveries", "cs-worklist"),
     "pharmacist": ("fill", ".rows li"),
     "billing-clerk": ("claims", WORKLIST_ROW),

@@ -239,7 +239,7 @@ async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_clust
     trusting = {"vaccination": {"trust_list": str(issuer.write_trust_list(tmp_path / "trusted.json"))}}
     await sdk.records.enrol(cluster.session(0), "practitioner", lee)
     async with gateway_of(cluster, 0, trusting, reviewers=lee.identity.hex()) as gateway:
-        await gateway.person(lee, "vaccination.card-verifier", licensed=True)
+        reviewer = await gateway.person(lee, "vaccination.card-verifier", licensed=True)
         staff = await visitor.somebody_else()
         await log_in(staff, cluster, 0, lee.label)
         await staff.turn_to("queue")
@@ -251,6 +251,24 @@ async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_clust
         await press(staff.page, "Send the answer")
         await staff.page.get_by_text("The item is resolved.").wait_for()
 
+        await visitor.turn_to("corrections")
+        await expect(page.locator("cs-corrections")).to_contain_text("A skin test was negative.")
+        await expect(page.locator("cs-corrections .status-tag")).to_have_text("Accepted")
+        await expect(page.locator("cs-corrections")).to_contain_text("It has not been changed yet.")
+        await visitor.look("corrections")
+
+        await expect(staff.page.get_by_label("Name", exact=True)).to_have_value("Penicillin")
+        await staff.page.get_by_label("Name", exact=True).fill("Latex")
+        await staff.look("correction-editor")
+        await press(staff.page, "Save the correction")
+        await staff.page.get_by_text("The correction is saved.").wait_for()
+        author = cluster.institution(0).identity
+        (request,) = (
+            await send(child, author, LIST_CORRECTIONS, child.identity, b"", CorrectionRequests)
+        ).requests
+        await gateway.anchored(reviewer, f"AllergyIntolerance/{request.record}")
+        await cluster.wait_level()
+
         await staff.turn_to(f"chart/{child.identity.hex()}")
         photo = await open_document(staff.page, "Rash on the arm")
         await expect(photo.locator(MARK)).to_be_visible()
@@ -261,18 +279,6 @@ async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_clust
         await expect(verdicts).to_have_text(["Signature verified", "Not valid"])
         await staff.page.close()
 
-    await visitor.turn_to("corrections")
-    await expect(page.locator("cs-corrections")).to_contain_text("A skin test was negative.")
-    await expect(page.locator("cs-corrections .status-tag")).to_have_text("Accepted")
-    await expect(page.locator("cs-corrections")).to_contain_text("It has not been changed yet.")
-    await visitor.look("corrections")
-    author = cluster.institution(0).identity
-    (request,) = (
-        await send(child, author, LIST_CORRECTIONS, child.identity, b"", CorrectionRequests)
-    ).requests
-    corrected = Payload(json.dumps(allergy("Latex")).encode(), HeaderFields("AllergyIntolerance", "", FHIR))
-    (new,) = (await sdk.records.deliver(cluster.session(0), child.identity, [corrected])).records
-    await sdk.corrections.correct(cluster.session(0), {new: bytes.fromhex(request.record)})
     await visitor.turn_to("uploads")
     await visitor.turn_to("corrections")
     await expect(page.locator("cs-corrections")).to_contain_text("It has been replaced or removed")

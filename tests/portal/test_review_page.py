@@ -21,6 +21,7 @@ from consilium.client.wallet import Wallet
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of, gateway_command
 from tests.portal.at_work import NO_PASSWORD, lock, log_in
+from tests.portal.picker import pick_patient
 from tests.portal.visitor import STOPPED_ENDPOINTS, Visitor
 from tests.unit.ingest.queue.pipeline_fixtures import patient, pulse
 from tests.unit.ingest.readers.hl7v2.messages import message, result
@@ -114,7 +115,7 @@ async def test_a_reviewer_and_an_operator_empty_the_review_queue(
         await page.get_by_role("link", name="All open items").click()
         await page.get_by_role("link", name="Uncertain patient").click()
         await page.get_by_label("Assign the patient").check()
-        await page.get_by_label("The patient's account").fill(conflict["accounts"][0])
+        await pick_patient(page, conflict["accounts"][0], "born")
         await page.get_by_label("Reason").fill(MARKUP)
         await visitor.look("review-item")
         await page.get_by_role("button", name="Assign").click()

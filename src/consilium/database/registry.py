@@ -32,6 +32,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     "consilium.gateway.audit.outbox",
     "consilium.gateway.audit.log",
     "consilium.gateway.audit.spool",
+    "consilium.gateway.oversight.flag_reviews",
     "consilium.database.staff_reads",
     "consilium.database.new_staff",
     # The node

@@ -1,7 +1,7 @@
 // What the auditor's pages share: the search, the list of accesses with its export, and the notice about missing data.
 
 import { html, nothing } from "lit";
-import { actionButton, bullets, download, form, t, tag, worklist, WorkPage } from "../parts/kit.ts";
+import { actionButton, bullets, download, form, type FoundPatient, t, tag, worklist, WorkPage } from "../parts/kit.ts";
 import { addTexts, has, listed } from "../parts/language.js";
 import { short } from "../parts/names.js";
 import { purposeText } from "../parts/purposes.js";
@@ -17,8 +17,13 @@ export interface Access {
   bases: string[]; records: number | null; released: number | null; emergency: string; flags: Rule[];
 }
 
+export type FlagStatus = "open" | "investigating" | "explained" | "misuse";
+
+export interface FlagReview { status: FlagStatus; comment: string; reviewer: string; reviewer_name: string; time_ms: number }
+
 export interface Flag {
   rule: Rule; reader: string; institution: string; day_ms: number; count: number; charts: number; usual: number | null; baseline_days: number;
+  status: FlagStatus; reviews: FlagReview[];
 }
 
 export interface Results {
@@ -38,6 +43,7 @@ export type Search = Partial<Record<"first_day" | "last_day" | "person" | "patie
 const NAMES_MAX = 100;
 /** The search and the patients' names belong to the login, and stay out of the address and the browser's history. */
 const searches = new WeakMap<object, Search>();
+const searchedPatients = new WeakMap<object, FoundPatient | null>();
 const patientNames = new WeakMap<object, Map<string, string>>();
 
 export const utcDay = (ms: number): string => new Date(ms).toISOString().slice(0, 10);
@@ -47,6 +53,7 @@ export abstract class AuditPage extends WorkPage {
   protected readonly application = "audit";
   protected results!: Results;
   protected names: Record<string, string> = {};
+  #pickedPatient: FoundPatient | null | undefined;
 
   protected async search(search: Search = searches.get(this.shift) ?? {}): Promise<void> {
     this.results = await this.api.get<Results>("accesses", search);
@@ -70,12 +77,14 @@ export abstract class AuditPage extends WorkPage {
         { name: "first_day", type: "date", label: t("audit.firstDay"), value: this.results.first_day },
         { name: "last_day", type: "date", label: t("audit.lastDay"), value: this.results.last_day },
         { name: "person", label: t("audit.person"), optional: true, maxLength: 200, value: person },
-        ...(withPatient || patient ? [{ name: "patient", label: t("audit.patient"), optional: true, maxLength: 200, value: patient }] : []),
+        ...(withPatient || patient ? [{ name: "patient", type: "patient" as const, label: t("audit.patient"), hint: "", optional: true, shift: this.shift, isNetworkWide: true,
+          value: searchedPatients.get(this.shift), pick: (picked: FoundPatient | null) => (this.#pickedPatient = picked) }] : []),
       ],
       submit: async (values) => {
         const search = Object.fromEntries(["first_day", "last_day", "person", "patient"].map((name) => [name, values.text(name)]));
         await this.search(search);
         searches.set(this.shift, search);
+        if (this.#pickedPatient !== undefined) searchedPatients.set(this.shift, this.#pickedPatient);
         this.requestUpdate();
       },
     })}</div><p class="field-hint">${t(withPatient ? "audit.searchHint" : "audit.dayHint")}</p>`;

@@ -1,10 +1,14 @@
-// Unusual access: `#/flags` lists the flags, and `#/flags/RULE/PERSON/DAY` shows one with its accesses.
+// Unusual access: `#/flags` lists the flags, and `#/flags/RULE/PERSON/DAY` shows one with its reviews and its accesses.
 
-import { html } from "lit";
-import { backLink, formatDate, summaryList, t, worklist } from "../parts/kit.ts";
-import { AuditPage, type Flag, type Rule, utcDay } from "./audit-page.ts";
+import { html, nothing } from "lit";
+import { backLink, form, formatDate, formatTime, summaryList, t, tag, type Tone, worklist } from "../parts/kit.ts";
+import { AuditPage, type Flag, type FlagReview, type FlagStatus, type Rule, utcDay } from "./audit-page.ts";
 
 const RULES: Rule[] = ["volume", "relationship", "denials"];
+const TONES: Record<FlagStatus, Tone> = { open: "warning", investigating: "info", explained: "good", misuse: "bad" };
+const COMMENT_CHARS_MAX = 2_000;
+const statusText = (status: string): string => t(`audit.flagStatus.${status}`);
+const statusTag = ({ status }: { status: FlagStatus }): unknown => tag(statusText(status), TONES[status]);
 const pathOf = (flag: Flag): string => `${flag.rule}/${flag.reader}/${utcDay(flag.day_ms)}`;
 
 function numbers({ rule, count, charts, usual, baseline_days: days }: Flag): string {
@@ -33,6 +37,9 @@ class FlagsPage extends AuditPage {
           { label: t("audit.day"), type: "date", value: (row) => utcDay(row.day_ms) },
           { label: t("audit.rule"), filter: true, value: (row) => t(`audit.rule.${row.rule}`) },
           { label: t("audit.numbers"), value: numbers },
+          { label: t("audit.flagStatus"), filter: true, value: (row) => statusText(row.status), render: statusTag },
+          { label: t("audit.flagReviewer"), value: (row) => this.#reviewer(row.reviews.at(-1)) },
+          { label: t("audit.flagComment"), exportOnly: true, value: (row) => row.reviews.at(-1)?.comment ?? "" },
         ],
       })}
       <h2>${t("audit.rules")}</h2>
@@ -42,10 +49,39 @@ class FlagsPage extends AuditPage {
   #detail(flag: Flag): unknown {
     const { accesses, total, rules } = this.results;
     return html`<h2>${t(`audit.rule.${flag.rule}`)}</h2>
-      ${summaryList([[t("audit.person"), this.person(flag.reader, flag.institution)], [t("audit.institution"), this.names[flag.institution]],
+      ${summaryList([[t("audit.flagStatus"), statusTag(flag)], [t("audit.person"), this.person(flag.reader, flag.institution)], [t("audit.institution"), this.names[flag.institution]],
         [t("audit.day"), formatDate(utcDay(flag.day_ms))], [t("audit.numbers"), numbers(flag)], [t("audit.rule"), t(`audit.ruleText.${flag.rule}`, rules)]])}
       <h2>${t("audit.accesses")}</h2>${this.gaps(accesses.length, total)}
-      ${this.accessList(`flag-${flag.rule}`, accesses.filter((access) => access.flags.includes(flag.rule)))}`;
+      ${this.accessList(`flag-${flag.rule}`, accesses.filter((access) => access.flags.includes(flag.rule)))}
+      <h2>${t("audit.flagReviews")}</h2>${this.#history(flag)}${this.#reviewForm(flag)}`;
+  }
+
+  #reviewer(review: FlagReview | undefined): string {
+    return review ? review.reviewer_name || this.person(review.reviewer, this.shift.institution) : "";
+  }
+
+  #history({ reviews, status }: Flag): unknown {
+    if (!reviews.length) return nothing;
+    return html`<ul class="rows">${reviews.map((review) => html`<li>
+        <p>${statusTag(review)} <span class="soft">${formatTime(review.time_ms)}, ${this.#reviewer(review)}</span></p>
+        <p class="written" dir="auto">${review.comment}</p></li>`)}</ul>
+      ${status === reviews.at(-1)?.status ? nothing : html`<p class="inset-text">${t("audit.flagGrew")}</p>`}`;
+  }
+
+  #reviewForm({ rule, reader, day_ms: dayMs, count }: Flag): unknown {
+    if (!this.may("audit.review")) return nothing;
+    if (reader === this.shift.practitioner) return html`<p>${t("audit.ownFlag")}</p>`;
+    return form({
+      button: t("audit.saveFlagReview"),
+      fields: [
+        { name: "status", type: "radios", label: t("audit.newFlagStatus"), choices: Object.keys(TONES).map((value) => ({ value, label: statusText(value) })) },
+        { name: "comment", type: "textarea", label: t("audit.flagComment"), hint: t("audit.flagCommentHint"), maxLength: COMMENT_CHARS_MAX },
+      ],
+      submit: async (values, key) => {
+        await this.api.post("flag-reviews", { rule, reader, day: utcDay(dayMs), count, status: values.text("status"), comment: values.text("comment") }, key);
+        await this.refresh(t("audit.flagReviewSaved"));
+      },
+    });
   }
 }
 customElements.define("cs-flags", FlagsPage);

@@ -66,6 +66,8 @@ class Form extends Part {
     return new Map(this.options.fields.flatMap((field): [string, string][] => {
       // The browser reports an incomplete date as an empty value.
       const isBadDate = field.type === "date" && this.#control(field.name)?.validity.badInput;
+      // A name that was typed but not picked must not count as an empty optional field.
+      if (field.type === "patient" && this.#control(field.name)?.value) return [[field.name, t("form.patient", { label: field.label })]];
       const message = isBadDate ? t("form.date", { label: field.label }) : fieldError(field, values);
       return message ? [[field.name, message]] : [];
     }));

@@ -6,6 +6,7 @@ import applications from "consilium:applications";
 import type { Session } from "../../client/session.js";
 import { running } from "../areas.js";
 import type { Home } from "../home.js";
+import type { Shift } from "../shift/shift.js";
 
 /** An ISO 3166 country, and the code of its state or province. Either may be empty. */
 export interface Region {
@@ -56,6 +57,10 @@ export interface InsurancePlan {
 }
 
 export interface Hooks {
+  inbox: {
+    /** Returns the address of a patient's message threads, or null if the staff member may not read them. */
+    patientMessagesAddress(shift: Shift, patient: string): Promise<string | null>;
+  };
   scheduling: {
     /** Returns an institution's bookable slots for each of the regions, in time order. */
     freeSlots(session: Session, institution: string, days: number, regions: Region[]): Promise<FreeSlot[][]>;

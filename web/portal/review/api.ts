@@ -24,6 +24,8 @@ export interface Item extends Summary {
   identifiers: { system: string; value: string }[][];
   assigned: string | null;
   merge: { assertion: "one" | "two" | "moved"; surviving: string[]; other: string[] } | null;
+  /** The record that a correction request concerns. */
+  record: string | null;
   revision: number;
   original: string;
   original_bytes: number;

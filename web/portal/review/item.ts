@@ -1,12 +1,14 @@
 // One item of the review queue: what is wrong, the original, the history, and the form for a decision.
 
 import { html, nothing, type TemplateResult } from "lit";
-import type { Fhir } from "../../client/fhir.js";
 import { Refused } from "../../client/refused.js";
-import type { Session } from "../../client/session.js";
+import "../corrections/record-editor.ts";
 import "../family/chart-notice.ts";
 import { moment, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
+import { patientPicker } from "../parts/patient-picker.ts";
+import { isLicensed } from "../parts/permissions.ts";
+import type { Shift } from "../shift/shift.js";
 import { type Action, decide, type Decision, type Item } from "./api.ts";
 import { word } from "./words.ts";
 
@@ -57,13 +59,17 @@ function history({ decisions }: Item): TemplateResult | typeof nothing {
 }
 
 class QueueItem extends Part {
-  static override properties = { item: { attribute: false }, chosen: { state: true }, isBusy: { state: true }, error: { state: true } };
-  declare fhir: Fhir;
-  declare session: Session;
+  static override properties = { item: { attribute: false }, chosen: { state: true }, isBusy: { state: true }, error: { state: true },
+    account: { state: true }, isEditing: { state: true } };
+  declare shift: Shift;
   declare item: Item;
   declare chosen: Action | undefined;
   declare isBusy: boolean;
   declare error: unknown;
+  /** The account that the reviewer has picked for an assignment. */
+  declare account: string | undefined;
+  /** Opening the record reads the chart, so the page does it only directly after an acceptance. */
+  declare isEditing: boolean | undefined;
   #done: Action | undefined;
 
   async #submit(event: SubmitEvent, action: Action): Promise<void> {
@@ -72,15 +78,16 @@ class QueueItem extends Part {
     const fields = Object.fromEntries(new FormData(form)) as Partial<Decision>;
     [this.isBusy, this.error, this.#done] = [true, undefined, undefined];
     try {
-      this.item = await decide(this.fhir, this.item.id, { ...fields, reason: fields.reason ?? "", action });
+      this.item = await decide(this.shift.fhir, this.item.id, { ...fields, reason: fields.reason ?? "", action });
       form.reset();
-      [this.chosen, this.#done] = [undefined, action];
+      [this.chosen, this.account, this.#done] = [undefined, undefined, action];
+      this.isEditing = action === "accept" && (await isLicensed(this.shift));
     } catch (error) {
       this.error = error;
     }
     this.isBusy = false;
     await this.updateComplete;
-    this.querySelector<HTMLElement>(this.error ? "form button" : ".result")?.focus();
+    this.querySelector<HTMLElement>(this.error ? "form .buttons button" : ".result")?.focus();
   }
 
   #fields(action: Action): TemplateResult | typeof nothing {
@@ -88,8 +95,7 @@ class QueueItem extends Part {
       return html`<label>${t("queue.edited")}<textarea class="code" name="original" rows="12" required spellcheck="false" .value=${lines(this.item.original)}></textarea></label>`;
     }
     if (action !== "assign") return nothing;
-    return html`<label>${t("queue.account")}<input class="code" name="account" required pattern="[0-9a-f]{32}" autocomplete="off" aria-describedby="account-hint"></label>
-      <p class="hint" id="account-hint">${t("queue.account.hint")}</p>`;
+    return patientPicker({ shift: this.shift, name: "account", label: t("queue.account"), isNetworkWide: true, pick: (patient) => (this.account = patient?.id) });
   }
 
   #form(): TemplateResult | typeof nothing {
@@ -98,7 +104,7 @@ class QueueItem extends Part {
     if (!actions.length) return nothing;
     return html`<form @submit=${(event: SubmitEvent) => chosen && this.#submit(event, chosen)}>
       <fieldset><legend>${t("queue.decide")}</legend>${actions.map((action) => html`<label class="check">
-        <input type="radio" name="action" value=${action} .checked=${action === chosen} @change=${() => ([this.chosen, this.error] = [action, undefined])}>
+        <input type="radio" name="action" value=${action} .checked=${action === chosen} @change=${() => ([this.chosen, this.account, this.error] = [action, undefined, undefined])}>
         <span>${t(`queue.do.${action}`)}</span></label>`)}</fieldset>
       ${chosen ? html`<p class="soft">${t(`queue.about.${chosen}`)}</p>
         ${this.#fields(chosen)}
@@ -106,7 +112,7 @@ class QueueItem extends Part {
           <input name="reason" maxlength=${REASON_CHARS_MAX} ?required=${chosen !== "replay"} autocomplete="off"></label>
         <cs-refusal .error=${this.error}></cs-refusal>
         ${this.error instanceof Refused && this.error.code.startsWith("review.") ? html`<p class="soft written" lang="en">${this.error.detail}</p>` : nothing}
-        <div class="buttons"><button ?disabled=${this.isBusy}>${t(this.isBusy ? "shell.working" : `queue.button.${chosen}`)}</button></div>` : nothing}
+        <div class="buttons"><button ?disabled=${this.isBusy || (chosen === "assign" && !this.account)}>${t(this.isBusy ? "shell.working" : `queue.button.${chosen}`)}</button></div>` : nothing}
     </form>`;
   }
 
@@ -116,13 +122,20 @@ class QueueItem extends Part {
     return html`<p class="result" role="status" tabindex="-1">${t(key)} <span lang="en">${this.#done === "replay" || this.#done === "confirm" ? this.item.decisions.at(-1)?.outcome : ""}</span></p>`;
   }
 
+  #correction(): TemplateResult | typeof nothing {
+    const { record, accounts: [patient], decisions } = this.item;
+    if (!record || decisions.at(-1)?.action !== "accept") return nothing;
+    if (this.isEditing) return html`<cs-record-editor .shift=${this.shift} .path=${[patient, record]}></cs-record-editor>`;
+    return html`<p><a class="button" href="#/correct/${patient}/${record}">${t("correct.title")}</a></p><p class="soft">${t("queue.correct.hint")}</p>`;
+  }
+
   override render(): TemplateResult {
     const { item } = this;
     return html`<p><a href="#/queue">${t("queue.back")}</a></p>
       <h2 class="first">${t("queue.heading", { id: String(item.id), kind: word("kind", item.kind) })}</h2>
       <p><b>${t(`queue.state.${item.state}`)}</b> <span lang="en">${item.message}</span></p>
-      ${item.accounts.map((patient) => html`<cs-chart-death-notice .session=${this.session} .patient=${patient}></cs-chart-death-notice>`)}
-      ${facts(item)}${problems(item)}${original(item)}${history(item)}${this.#result()}${this.#form()}`;
+      ${item.accounts.map((patient) => html`<cs-chart-death-notice .session=${this.shift.session} .patient=${patient}></cs-chart-death-notice>`)}
+      ${facts(item)}${problems(item)}${original(item)}${history(item)}${this.#result()}${this.#correction()}${this.#form()}`;
   }
 }
 customElements.define("cs-queue-item", QueueItem);

@@ -34,7 +34,7 @@ class QueuePage extends Page {
   override view(): unknown {
     const shown = this.#shown;
     if (!shown) return nothing;
-    if ("id" in shown) return html`<cs-queue-item .fhir=${this.shift.fhir} .session=${this.shift.session} .item=${shown}></cs-queue-item>`;
+    if ("id" in shown) return html`<cs-queue-item .shift=${this.shift} .item=${shown}></cs-queue-item>`;
     return html`<nav class="tabs" aria-label=${t("queue.states")}>${STATES.map((state) => html`
         <a href="#/queue/${state}" aria-current=${state === this.#state ? "page" : "false"}>${t(`queue.tab.${state}`, { count: shown.open })}</a>`)}
       </nav>

@@ -19,5 +19,6 @@ export const pages = [
   { name: "overdue", element: "cs-overdue", load: () => import("../overdue/page.ts"), isHidden: true },
   { name: "note", element: "cs-note", load: () => import("./note.js"), isHidden: true, replacement },
   { name: "glass", element: "cs-glass", load: () => import("./glass.js"), isHidden: true, replacement },
+  { name: "correct", element: "cs-record-editor", load: () => import("../corrections/record-editor.ts"), isHidden: true, replacement },
   ...consolePages,
 ];

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import UTC, date, datetime, timedelta
 from typing import Annotated, Any, Final, Literal
 
@@ -20,10 +20,10 @@ from consilium.contracts.access import accounting, emergency
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.registry import operation
 from consilium.gateway.core import request_facts
-from consilium.gateway.oversight import audit_data, audit_export
+from consilium.gateway.oversight import audit_data, audit_export, flag_reviews
 from consilium.gateway.oversight.event_scan import DAY_MS, scan
 from consilium.gateway.oversight.explorer import path_id
-from consilium.gateway.oversight.flags import BASELINE_DAYS
+from consilium.gateway.oversight.flags import BASELINE_DAYS, Flag, Rule
 from consilium.gateway.oversight.names import known_names
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -38,6 +38,7 @@ ID_DIGITS_MIN: Final = 8
 treated as a name.
 """
 NAMES_MAX: Final = 100
+COMMENT_CHARS_MAX: Final = 2_000
 EMERGENCY_DAYS: Final = 90
 EMERGENCY_TIMEOUT_S: Final = 5.0
 
@@ -77,6 +78,17 @@ class Finding(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     outcome: Literal["justified", "unclear", "unjustified"]
 
 
+class NewFlagReview(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A flag's new status, and the reason for it. `count` is the count that the auditor saw."""
+
+    rule: Rule
+    reader: Id
+    day: date
+    status: flag_reviews.Status
+    comment: Annotated[str, msgspec.Meta(max_length=COMMENT_CHARS_MAX, pattern=r"\S")]
+    count: Annotated[int, msgspec.Meta(ge=0)] | None = None
+
+
 async def search_accesses(context: Context, request: Request) -> dict[str, Any]:
     """Return the matching accesses and their flags for unusual access. The flags are computed from all of a person's
     accesses, regardless of the filter.
@@ -110,12 +122,48 @@ async def search_accesses(context: Context, request: Request) -> dict[str, Any]:
         "last_day": last_day,
         "accesses": matching_accesses[:ROWS_MAX],
         "total": len(matching_accesses),
-        "flags": flags[:ROWS_MAX],
+        "flags": await _with_reviews(context, flags[:ROWS_MAX]),
         "flags_total": len(flags),
         "gaps": audit_log.gaps,
         "rules": {**msgspec.structs.asdict(context.settings), "baseline_days": BASELINE_DAYS},
         "names": names,
     }
+
+
+async def review_flag(context: Context, request: Request) -> dict[str, Any]:
+    """Record a flag's status with the auditor's comment, and return the flag with its reviews."""
+    new_review: NewFlagReview = request.value
+    caller = context.caller
+    if new_review.reader == caller.person.hex():
+        raise RouteError(Refused("gateway.denied", "another auditor must review a flag about you"), 403)
+    status = await context.session.rpc.status()
+    period = _period(Filter(new_review.day, new_review.day), status)[2]
+    audit_log = await audit_data.load(context.session, status, period, context.settings)
+    flag_key = (new_review.rule, new_review.reader, period.start)
+    flag = next((flag for flag in audit_log.flags if (flag.rule, flag.reader, flag.day_ms) == flag_key), None)
+    if flag is None:
+        raise RouteError(
+            Refused("gateway.not_found", "this rule has not flagged this person on this day"), 404
+        )
+    review = flag_reviews.FlagReview(
+        status=new_review.status,
+        comment=new_review.comment.strip(),
+        reviewer=caller.person.hex(),
+        reviewer_name=caller.name,
+        time_ms=status["clock"]["time_ms"],
+        count=flag.count if new_review.count is None else min(flag.count, new_review.count),
+    )
+    review_id = context.stable_secret("flag review")
+    await context.database.run(flag_reviews.add_review, context.database, flag, review_id, review)
+    return (await _with_reviews(context, [flag]))[0]
+
+
+async def _with_reviews(context: Context, flags: Sequence[Flag]) -> list[dict[str, Any]]:
+    histories = await context.database.run(flag_reviews.reviews_of, context.database, flags)
+    return [
+        {**msgspec.structs.asdict(flag), "status": flag_reviews.status_of(flag, reviews), "reviews": reviews}
+        for flag, reviews in zip(flags, histories, strict=True)
+    ]
 
 
 async def export_accesses(context: Context, request: Request) -> Response:

@@ -75,7 +75,7 @@ CONSOLE: Final = Routes(
 AUDIT: Final = Routes(
     permissions={
         "read": "Search and export disclosures, including local reads, and list emergencies.",
-        "review": "Record the institution's review of an emergency.",
+        "review": "Record the review of a flag or of an emergency.",
     },
     roles={"auditor": Role("Auditor", ("read", "review"))},
     settings=Thresholds,
@@ -103,6 +103,14 @@ AUDIT: Final = Routes(
             "Look up the names of the institution's patients.",
             body=audit.Patients,
             is_read=True,
+        ),
+        Route(
+            "POST",
+            "flag-reviews",
+            audit.review_flag,
+            "review",
+            "Explain, close or reopen a flag.",
+            body=audit.NewFlagReview,
         ),
         Route("GET", "emergencies", audit.list_emergencies, "read", "List emergencies."),
         Route(

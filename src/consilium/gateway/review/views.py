@@ -62,6 +62,7 @@ def detailed(queue: ReviewQueue, review_item: Item, actions: Sequence[str]) -> d
         ],
         "assigned": None if description.assigned is None else description.assigned.hex(),
         "merge": merges.describe(queue, review_item) if review_item.kind == items.MERGE else None,
+        "record": description.context["record"] if review_item.kind == items.CORRECTION_REQUEST else None,
         "revision": description.revision,
         "original": text,
         "original_bytes": len(original),

@@ -19,6 +19,7 @@ from consilium.client.operations.network import governance
 from consilium.client.operations.records import records
 from consilium.contracts.kernel import settings
 from consilium.contracts.network.ballot import ChangeSettings
+from consilium.formats import dates
 from consilium.gateway.oversight import audit, audit_export, decoding, event_scan, explorer, proposals, votes
 from consilium.gateway.oversight.flags import Thresholds
 from consilium.gateway.oversight.routes import with_built_in
@@ -45,7 +46,7 @@ def context_of(care, database):
         database=database,
         settings=Thresholds(),
         institution_name=lambda _: "North",
-        caller=SimpleNamespace(person=bytes(16)),
+        caller=SimpleNamespace(person=bytes(16), name="Leila"),
         once=lambda _, perform: perform(None),
         stable_secret=lambda _: os.urandom(32),
     )
@@ -55,6 +56,39 @@ async def denied_request(care):
     reader = care.session(await staff(care.north, "lee"))
     general, _, _ = await records.general_compartment(reader, care.petra.identity)
     await access.request(reader, "TREAT", compartments=[general])
+
+
+async def test_a_flag_is_closed_by_another_person_and_opens_again_if_it_grows(database):
+    async with network() as care:
+        context, lee = context_of(care, database), await staff(care.north, "lee")
+        context.settings = Thresholds(denials_min=1)
+        general, _, _ = await records.general_compartment(care.north, care.petra.identity)
+
+        async def flag_after_a_denial():
+            await access.request(care.session(lee), "TREAT", compartments=[general])
+            (flag,) = (await audit.search_accesses(context, SimpleNamespace(parameters=audit.Filter())))[
+                "flags"
+            ]
+            return flag
+
+        flag = await flag_after_a_denial()
+        day = dates.day_of(flag["day_ms"])
+
+        def review(status, rule="denials"):
+            value = audit.NewFlagReview(rule, lee.identity.hex(), day, status, "Wrong patient.")
+            return audit.review_flag(context, SimpleNamespace(value=value))
+
+        assert (flag["status"], flag["reviews"]) == ("open", [])
+        assert (await review("investigating"))["status"] == "investigating"
+        assert (await review("explained"))["status"] == "explained"
+        flag = await flag_after_a_denial()
+        history = [(entry.status, entry.reviewer_name, entry.comment) for entry in flag["reviews"]]
+        assert (flag["status"], history[1:]) == ("open", [("explained", "Leila", "Wrong patient.")])
+        with pytest.raises(Refused, match=r"gateway\.not_found"):
+            await review("explained", "volume")
+        context.caller.person = lee.identity
+        with pytest.raises(Refused, match=r"gateway\.denied"):
+            await review("explained")
 
 
 async def prune(care):

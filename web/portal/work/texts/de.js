@@ -109,4 +109,5 @@ export default {
   "handover.given.confirmed": { one: "Eine Person an {name}, {when}. Bestätigt {seen}.", other: "{count} Personen an {name}, {when}. Bestätigt {seen}." },
   "handover.gone": "jemand, der nicht mehr hier ist",
   "handover.waits": { one: "Jemand wird Ihnen übergeben. Lesen und bestätigen", other: "{count} Personen werden Ihnen übergeben. Lesen und bestätigen" },
+  "correct.title": "Eintrag berichtigen",
 };

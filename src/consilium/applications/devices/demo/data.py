@@ -76,6 +76,7 @@ CASES: Final = (
 
 async def seed(demo: DemoNetwork) -> None:
     """Define two plans, assign the devices and store their readings. The gateway then raises the alerts."""
+    await demo.grant(NURSE, "messages.care-team")
     session = demo.session(DemoSite.HOSPITAL)
     now_ms, responders = session.clock_ms, [session.identity, demo.session(DemoSite.UNIVERSITY).identity]
     since_ms = now_ms - (DAYS + 4) * DAY_MS

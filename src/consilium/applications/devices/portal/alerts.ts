@@ -5,6 +5,7 @@ import type { Wallet } from "consilium-web/client/wallet.js";
 import { actionButton, backLink, form, formatTime, keyFigures, number, summaryList, t, tag, worklist, WorkPage } from "consilium-web/portal/parts/kit.ts";
 import { nameOf } from "consilium-web/portal/parts/names.js";
 import "consilium-web/portal/parts/own-key.js";
+import { type Contact, contactView, loadContact } from "./contact.ts";
 import { loadTrends, type Trends, trendsView } from "./trends.ts";
 
 interface Alert {
@@ -33,6 +34,7 @@ class AlertsPage extends WorkPage {
   #isCurrent = true;
   #names = new Map<string, string>();
   #trends: Trends | null = null;
+  #contact: Contact | null = null;
 
   get #selected(): Alert | undefined {
     return this.#alerts.find((alert) => alert.id === this.path[0]);
@@ -44,6 +46,7 @@ class AlertsPage extends WorkPage {
     await Promise.all([...ids].map(async (id) => this.#names.set(id, (await nameOf(this.session, id)).name)));
     [this.#alerts, this.#isCurrent] = [alerts, is_current];
     const patient = this.#selected?.patient;
+    this.#contact = await loadContact(this.shift, patient, this.#contact);
     this.#trends = patient && is_current ? await loadTrends(this.api, patient) : null;
   }
 
@@ -96,12 +99,14 @@ class AlertsPage extends WorkPage {
     } });
   }
 
+  /** A nurse who has already dealt with an open alert can record that at once, which also acknowledges it. */
   #closing(alert: Alert): unknown {
-    if (!this.may("devices.respond")) return nothing;
+    if (!this.may("devices.respond") || (alert.state === "open" && alert.needs_own_key)) return nothing;
     return form({
       button: t("alerts.close"),
       fields: alert.patient ? [{ name: "note", type: "textarea", label: t("alerts.note"), hint: t("alerts.note.hint"), maxLength: NOTE_CHARS_MAX }] : [],
       submit: async (values, key) => {
+        if (alert.state === "open") await this.api.post(`alerts/${alert.id}/acknowledgement`, {}, `${key}-acknowledgement`);
         await this.api.post(`alerts/${alert.id}/closure`, { note: alert.patient ? values.text("note") : "" }, key);
         await this.navigate("#/alerts", t("alerts.close.done"));
       },
@@ -120,7 +125,9 @@ class AlertsPage extends WorkPage {
         [t("alerts.responder"), this.#names.get(alert.responder ?? "")],
         [t("alerts.escalates"), alert.escalates_ms && formatTime(alert.escalates_ms)],
       ])}
-      ${alert.state === "open" ? this.#acknowledgement(alert) : this.#closing(alert)}
+      ${alert.state === "open" ? this.#acknowledgement(alert) : nothing}
+      ${this.#contact ? contactView(this.#contact) : nothing}
+      ${this.#closing(alert)}
       ${this.#trends ? trendsView(this.#trends) : nothing}`;
   }
 }

@@ -3,6 +3,7 @@
 import { html, nothing } from "lit";
 import { CLASSES } from "consilium-web/client/enrolment.js";
 import { backLink, form, formatTime, InputError, keyFigures, number, scanField, summaryList, t, tag, type Tone, worklist, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { type Contact, contactView, loadContact } from "./contact.ts";
 import { loadTrends, type Trends, trendsView } from "./trends.ts";
 
 interface Device {
@@ -38,6 +39,7 @@ class DevicesPage extends WorkPage {
   protected override refreshIntervalMs = 30_000;
   #all: Devices = { devices: [], total: 0, plans: [], now_ms: 0 };
   #trends: Trends | null = null;
+  #contact: Contact | null = null;
 
   get #selected(): Device | undefined {
     return this.#all.devices.find((device) => this.path[0] === "serial" && device.serial === this.path.slice(1).join("/"));
@@ -46,6 +48,7 @@ class DevicesPage extends WorkPage {
   override async load(): Promise<void> {
     this.#all = await this.api.get<Devices>("devices");
     const patient = this.#selected?.patient;
+    this.#contact = await loadContact(this.shift, patient, this.#contact);
     this.#trends = patient ? await loadTrends(this.api, patient) : null;
   }
 
@@ -108,6 +111,7 @@ class DevicesPage extends WorkPage {
         [t("devices.missing"), number(device.missing_today)],
         [t("devices.rejected"), number(device.rejected_today)],
       ])}
+      ${this.#contact ? contactView(this.#contact) : nothing}
       ${this.#trends ? trendsView(this.#trends) : nothing}
       ${device.patient && this.may("devices.assign") ? html`<h2>${t("devices.return")}</h2>${form({
         button: t("devices.release"), isDestructive: true,
@@ -124,7 +128,7 @@ class DevicesPage extends WorkPage {
       button: t("devices.assign.button"),
       fields: [
         { name: "serial", type: "scan", label: t("devices.serial"), hint: t("devices.serial.hint") },
-        { name: "patient", type: "scan", label: t("devices.record"), hint: t("devices.record.hint") },
+        { name: "patient", type: "patient", label: t("monitoring.patient"), shift: this.shift, isNetworkWide: true },
         { name: "plan", type: "select", label: t("monitoring.plan"), optional: true, choices: this.#all.plans.map((plan) => ({ value: plan, label: plan })) },
         { name: "category", type: "select", label: t("devices.category"), value: "general", choices: CLASSES.map((value) => ({ value, label: t(`classes.${value}`) })) },
         { name: "cleared", type: "checkbox", label: t("devices.cleared"), optional: true },

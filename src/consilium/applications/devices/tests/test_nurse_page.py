@@ -12,6 +12,7 @@ from tests.portal.conftest import (
     visitor as visitor,
 )
 from tests.portal.demo import demo_of, few_people
+from tests.portal.picker import pick_patient
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -24,6 +25,9 @@ async def test_the_nurse_closes_an_alert_and_replaces_a_silent_device(visitor, t
         await visitor.look("alerts")
         await page.get_by_role("button", name=f"Acknowledge: {hypertensive.name}").click()
         await expect(page.get_by_text("The values are rising.").first).to_be_visible()
+        links = {"Open the chart": f"#/chart/{hypertensive.account.hex()}", "Call +1": "tel:+12175550101"}
+        for name, address in links.items():
+            await expect(page.get_by_role("link", name=name)).to_have_attribute("href", address)
         await visitor.look("alert")
         await page.get_by_label("What did you do?").fill("I called the patient, and informed the doctor.")
         await page.get_by_role("button", name="Close the alert").click()
@@ -40,9 +44,7 @@ async def test_the_nurse_closes_an_alert_and_replaces_a_silent_device(visitor, t
         await page.get_by_role("button", name="End the assignment").click()
         await page.get_by_role("link", name="Assign a device").click()
         await page.get_by_label("Serial number").fill("BP-20500")
-        await page.get_by_label("Patient's record number").fill(
-            "{system}|{value}".format(**silent.identifier)
-        )
+        await pick_patient(page, silent.name[:4], silent.name)
         await visitor.look("assign-device")
         await page.get_by_role("button", name="Assign the device").click()
         await expect(page.get_by_text(f"The device BP-20500 is assigned to {silent.name}.")).to_be_visible()

@@ -18,6 +18,7 @@ from tests.portal.conftest import (
     visitor as visitor,
 )
 from tests.portal.demo import demo_of, few_people
+from tests.portal.picker import pick_patient
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -109,10 +110,7 @@ async def answer_and_file(demo, nurse):
     await expect(page.locator("tbody tr")).to_have_count(4)
 
     await page.get_by_role("link", name="Find or write to a patient").click()
-    await page.get_by_label("Patient’s record number").fill(
-        "{system}|{value}".format(**demo.network.patients[0].identifier)
-    )
-    await click(page, "Find patient")
+    await pick_patient(page, demo.network.patients[0].name, demo.network.patients[0].name)
     await page.get_by_label("Subject").fill("Your flu vaccination")
     await page.get_by_label("Message", exact=True).fill("It is due this month.")
     await nurse.look("inbox-patient")

@@ -4,17 +4,17 @@ import { html, nothing } from "lit";
 import type { Channel } from "consilium-web/client/pairing.ts";
 import { pairingHost } from "consilium-web/portal/account/host.ts";
 import type { AccountOffer, GuardianOffer } from "consilium-web/portal/account/offers.ts";
-import { bullets, form, type FormValues, InputError, summaryList, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { bullets, form, type FormValues, type FoundPatient, InputError, patientPicker, summaryList, t, WorkPage } from "consilium-web/portal/parts/kit.ts";
 import { short } from "consilium-web/portal/parts/names.js";
 import { quarterDay } from "consilium-web/portal/account/quarter-day.ts";
-import { nameOrId, type Patient, quarterDays, saveRequest, searchFields, searchOf, textField } from "./desk.ts";
+import { nameOrId, type Patient, quarterDays, saveRequest, searchFields, searchFor, searchOf, textField } from "./desk.ts";
 
 const HOUR_MS = 60 * 60 * 1000;
 
 type Task = "register" | "claim" | "recovery" | "guardian" | "end";
 
 class ReceptionPage extends WorkPage {
-  static override properties = { found: { state: true }, task: { state: true }, isChecked: { state: true }, appointment: { state: true } };
+  static override properties = { found: { state: true }, task: { state: true }, isChecked: { state: true }, appointment: { state: true }, failure: { state: true } };
   protected readonly application = "recovery";
   declare found: Patient | undefined;
   declare task: Task | undefined;
@@ -22,8 +22,12 @@ class ReceptionPage extends WorkPage {
   declare isChecked: boolean | undefined;
   /** The appointment that the patient is asked to sign. */
   declare appointment: GuardianOffer | undefined;
+  /** Why the picked patient could not be opened. */
+  declare failure: unknown;
   #institution = "";
   #search = { number: "", born: "" };
+  #recordNumber = "";
+  #pickedGuardian: FoundPatient | null = null;
 
   override async load(): Promise<void> {
     this.#institution = (await this.session.state("identity", this.session.identity)).sponsor;
@@ -33,7 +37,7 @@ class ReceptionPage extends WorkPage {
   async #show(found: Patient | undefined, task?: Task, notice = ""): Promise<void> {
     [this.found, this.task, this.isChecked, this.appointment] = [found, task, false, undefined];
     await this.refresh(notice);
-    if (!notice) this.querySelector<HTMLElement>("h2")?.focus();
+    if (!notice) this.querySelector<HTMLElement>("h2, input[type=search]")?.focus();
   }
 
   /** The write has succeeded, so a failed search must not look like its failure. */
@@ -55,15 +59,21 @@ class ReceptionPage extends WorkPage {
   }
 
   #finder(): unknown {
-    return html`<h2 tabindex="-1">${t("reception.find")}</h2>${form({
-      button: t("reception.search"),
-      fields: searchFields(),
-      secondary: this.#button(t("reception.register"), () => this.#show(undefined, "register")),
-      submit: async (values) => {
-        this.#search = searchOf(values);
-        await this.#show(await this.api.post<Patient>("search", this.#search, ""));
-      },
-    })}`;
+    return html`${patientPicker({ shift: this.shift, pick: (match) => this.#open(match) })}<cs-refusal .error=${this.failure}></cs-refusal>
+      <p>${this.#button(t("reception.register"), () => this.#show(undefined, "register"))}</p>`;
+  }
+
+  async #open(match: FoundPatient | null): Promise<void> {
+    this.failure = null;
+    if (!match) return;
+    const search = (this.#search = searchFor(match));
+    this.#recordNumber = match.numbers.join(", ");
+    try {
+      const patient = await this.api.post<Patient>("search", search, "");
+      if (search === this.#search) await this.#show(patient);
+    } catch (error) {
+      this.failure = error;
+    }
   }
 
   #registration(): unknown {
@@ -73,6 +83,7 @@ class ReceptionPage extends WorkPage {
       secondary: this.#button(t("shell.back"), () => this.#show(undefined)),
       submit: async (values, key) => {
         this.#search = searchOf(values);
+        this.#recordNumber = this.#search.number;
         const patient = await this.api.post<Patient>("patients", { ...this.#search, given: values.text("given"), family: values.text("family") }, key);
         await this.#show(patient, undefined, t("reception.registered", { name: patient.name }));
       },
@@ -85,7 +96,7 @@ class ReceptionPage extends WorkPage {
     const canEnrol = patient.is_managed && (patient.has_strict_powers || !guardians.length);
     return html`<h2 tabindex="-1">${nameOrId(patient.name, patient.account)}</h2>
       ${summaryList([
-        [t("reception.number"), this.#search.number],
+        [t("reception.number"), this.#recordNumber],
         [t("reception.account"), short(patient.account)],
         [t("reception.access"), t(patient.is_managed ? "reception.access.none" : "reception.access.own")],
         [t("reception.guardians"), bullets(guardians) || t("reception.guardians.none")],
@@ -137,7 +148,7 @@ class ReceptionPage extends WorkPage {
     return html`<p>${t(patient.is_managed ? "reception.guardian.second" : "reception.guardian.patient")}</p>${form({
       button: t(patient.is_managed ? "reception.saveRequest" : "reception.showCode"),
       fields: [
-        ...searchFields("reception.guardian"),
+        { name: "guardian", type: "patient", label: t("countersign.guardian"), shift: this.shift, pick: (match) => (this.#pickedGuardian = match) },
         { name: "until", type: "select", label: t("reception.until"), hint: t(latestMs === null ? "reception.until.hint" : "reception.until.child"),
           value: latestMs === null ? undefined : String(endDays.at(-1)),
           choices: endDays.map((timeMs) => ({ value: String(timeMs), label: quarterDay(timeMs) })) },
@@ -163,9 +174,10 @@ class ReceptionPage extends WorkPage {
   }
 
   async #prepareAppointment(patient: Patient, values: FormValues): Promise<void> {
-    const guardian = await this.api.post<Patient>("search", searchOf(values), "");
-    if (guardian.account === patient.account) throw new InputError(t("reception.guardian.same"), "number");
-    if (guardian.is_managed) throw new InputError(t("refused.recovery.not_enrolled"), "number");
+    if (!this.#pickedGuardian) return;
+    const guardian = await this.api.post<Patient>("search", searchFor(this.#pickedGuardian), "");
+    if (guardian.account === patient.account) throw new InputError(t("reception.guardian.same"), "guardian");
+    if (guardian.is_managed) throw new InputError(t("refused.recovery.not_enrolled"), "guardian");
     const untilMs = Number(values.text("until"));
     if (patient.is_managed) {
       saveRequest("guardian-request.json", await this.api.post("guardian-requests", { patient: patient.account, guardian: guardian.account, until_ms: untilMs }, ""));

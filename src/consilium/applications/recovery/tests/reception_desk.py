@@ -13,6 +13,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import Caller, Gateway
 from tests.notification_servers import Servers
 from tests.portal import at_work
+from tests.portal.picker import pick_patient
 from tests.portal.visitor import PASSPHRASE, PHONE, Visitor
 
 WAIT_MINUTES = 10
@@ -138,10 +139,8 @@ def button(who: Visitor, name: str) -> Locator:
     return who.page.get_by_role("button", name=name, exact=True)
 
 
-async def find(desk: Visitor, number: str, born: str = BORN) -> None:
-    await desk.page.get_by_label("Record number").fill(number)
-    await desk.page.get_by_label("Date of birth").fill(born)
-    await button(desk, "Find").click()
+async def find(desk: Visitor, number: str) -> None:
+    await pick_patient(desk.page, number, number)
 
 
 async def show_code(desk: Visitor, task: str) -> None:

@@ -302,8 +302,7 @@ async def write_diagnosis(cluster, wallet):
 
 async def choose_guardian(desk, number):
     await button(desk, "Appoint a guardian").click()
-    await desk.page.get_by_label("Guardian's record number").fill(number)
-    await desk.page.get_by_label("Guardian's date of birth").fill(BORN)
+    await find(desk, number)
     await desk.page.get_by_label("Ends on").select_option(index=20)
     await desk.page.get_by_label("I have checked the guardian's").check()
 

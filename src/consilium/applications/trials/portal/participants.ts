@@ -91,9 +91,9 @@ class ParticipantsPage extends WorkPage {
     return html`<h2>${t("participants.new")}</h2>${form({
       button: t("participants.recordConsent"),
       fields: [
-        { name: "trial", type: "radios", label: t("participants.trial"), choices, value: open.length === 1 ? open[0]?.id : undefined },
+        { name: "trial", type: "radios", label: t("participants.trial"), choices, value: open.length === 1 ? open[0]?.id : this.path[1] },
         { name: "name", label: t("participants.siteName"), hint: t("participants.siteNameHint"), maxLength: 200 },
-        { name: "patient", type: "scan", label: t("participants.record"), hint: t("participants.recordHint"), optional: true },
+        { name: "patient", type: "patient", shift: this.shift, isNetworkWide: true, label: t("participants.record"), hint: t("participants.recordHint"), optional: true },
         { name: "of_age", type: "date", label: t("participants.ofAge"), hint: t("participants.ofAgeHint"), min: isoDay(new Date()), optional: true },
         { name: "signed", type: "checkbox", label: t("participants.signedShown") },
       ],

@@ -28,6 +28,8 @@ class RecruitmentPage extends WorkPage {
           trial,
           { label: t("recruitment.invitedBy"), value: (row) => row.invited_by },
         ],
+        actions: (row) => (row.contact && this.may("trials.manage") ? html`<a class="button second" href="#/participants/new/${row.trial}"
+          aria-label="${t("participants.recordConsent")}: ${row.contact}">${t("participants.recordConsent")}</a>` : ""),
       })}
       <h2>${t("recruitment.invited")}</h2><p>${t("recruitment.invitedHint")}</p>
       ${worklist<Invited & { index: number }>({

@@ -17,6 +17,7 @@ from tests.portal.conftest import (
     visitor as visitor,
 )
 from tests.portal.demo import Demo, demo_of, few_people
+from tests.portal.picker import pick_patient
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -45,10 +46,8 @@ async def work_through_the_list(demo: Demo, visitor: Visitor) -> None:
 async def record_and_certify(demo: Demo, visitor: Visitor, vial: str) -> str:
     page, patient = visitor.page, demo.network.patients[6]
     await visitor.turn_to("vaccinate")
-    await scan(page, "Patient's name or record number", patient.name)
-    await page.get_by_role("link", name=patient.name).wait_for()
     await visitor.look("vaccinator-find")
-    await scan(page, "Patient's name or record number", patient.identifier["value"])
+    await pick_patient(page, patient.identifier["value"], patient.name)
     await page.get_by_role("heading", name=patient.name).wait_for()
     await scan(page, "Code on the vial", f"{vial[:18]}(17)200101(10)OLD")
     await page.get_by_text("Do not use it.").wait_for()

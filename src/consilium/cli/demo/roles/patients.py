@@ -56,6 +56,9 @@ def chart_of(
     del patient["text"], patient["_birthDate"]
     patient["name"] = [{"use": "official", "family": person.family, "given": [person.given]}]
     patient["birthDate"], patient["gender"] = person.born.isoformat(), person.gender
+    patient["telecom"] = [
+        {"system": "phone", "value": f"+1 217 555 01{patient_number % 100:02}", "use": "home"}
+    ]
     patient["address"] = [
         {
             "line": [f"{12 + 7 * patient_number} Maple Street"],

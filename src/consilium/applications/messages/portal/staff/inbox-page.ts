@@ -1,14 +1,14 @@
-// The team inbox. `#/inbox` lists the open threads and `#/inbox/done` the finished ones, `#/inbox/patient` finds a patient's threads
-// and starts one, and `#/inbox/<id>` opens one.
+// The team inbox. `#/inbox` lists the open threads and `#/inbox/done` the finished ones, `#/inbox/patient` finds a patient,
+// `#/inbox/patient/<account>` lists their threads and starts one, and `#/inbox/<id>` opens one.
 
 import { html, nothing, type TemplateResult } from "lit";
 import { toBase64 } from "consilium-web/client/base64.js";
-import { actionButton, backLink, type Field, form, keyFigures, number, summaryList, t } from "consilium-web/portal/parts/kit.ts";
+import { actionButton, backLink, type Field, form, keyFigures, number, patientPicker, summaryList, t } from "consilium-web/portal/parts/kit.ts";
 import { listed } from "consilium-web/portal/parts/language.js";
 import { openPrefilled } from "consilium-web/portal/parts/prefill.ts";
 import { composer, textField } from "../composer.ts";
 import type { Draft } from "../drafts.ts";
-import { type Attachment, LINE_CHARS_MAX, TITLE_CHARS_MAX, type Writer } from "../model.ts";
+import { type Attachment, TITLE_CHARS_MAX, type Writer } from "../model.ts";
 import { representativeName, subjectOf, threadView } from "../thread-view.ts";
 import { deathText, type Detail, handlerName, type Inbox, type PatientInbox, patientName, type Row, statusTag, type Thread, threadTable } from "./rows.ts";
 import { StaffPage } from "./staff-page.ts";
@@ -23,9 +23,9 @@ class InboxPage extends StaffPage {
   #found: PatientInbox | undefined;
 
   override async load(): Promise<void> {
-    const [place = "open"] = this.path;
+    const [place = "open", patient] = this.path;
     if (place === "open" || place === "done") this.#inbox = await this.api.get<Inbox>("threads", { status: place });
-    else if (place === "patient") await this.loadDraftKey();
+    else if (place === "patient") [this.#found] = await Promise.all([patient ? this.api.post<PatientInbox>("threads/search", { patient }, "") : undefined, this.loadDraftKey()]);
     else [this.#detail] = await Promise.all([this.api.get<Detail>(`threads/${encodeURIComponent(place)}`), this.loadDraftKey()]);
   }
 
@@ -57,13 +57,7 @@ class InboxPage extends StaffPage {
   }
 
   #patient(): TemplateResult {
-    const search = form({
-      button: t("inbox.find"), fields: [{ name: "patient", label: t("inbox.recordNumber"), maxLength: LINE_CHARS_MAX }],
-      submit: async (values, key) => {
-        this.#found = await this.api.post<PatientInbox>("threads/search", { patient: values.text("patient") }, key);
-        this.requestUpdate();
-      },
-    });
+    const search = patientPicker({ shift: this.shift, pick: (match) => match && this.navigate(`#/inbox/patient/${match.id}`) });
     if (!this.#found) return html`<h2 class="thread-title">${t("inbox.write")}</h2>${search}`;
     const { patient, name, rows, teams } = this.#found;
     const choices = choicesOf(teams);

@@ -11,8 +11,6 @@ export default {
   "inbox.finished": "Erledigte Unterhaltungen",
   "inbox.write": "Patienten suchen oder anschreiben",
   "inbox.writeTo": "Neue Nachricht an {name}",
-  "inbox.recordNumber": "Patientennummer",
-  "inbox.find": "Suchen",
   "inbox.fromTeam": "Team, das Antworten erhält",
   "inbox.shareHint": "Wählen Sie dies bei kleinen Kindern, aber nie bei vertraulichen Inhalten.",
   "inbox.patient": "Patient",

@@ -11,8 +11,6 @@ export default {
   "inbox.finished": "Done conversations",
   "inbox.write": "Find or write to a patient",
   "inbox.writeTo": "New message to {name}",
-  "inbox.recordNumber": "Patient’s record number",
-  "inbox.find": "Find patient",
   "inbox.fromTeam": "Team that receives replies",
   "inbox.shareHint": "Select this for a young child. Do not select it for anything confidential.",
   "inbox.patient": "Patient",

@@ -1,30 +1,18 @@
 // Records a dose. "#/vaccinate" finds the patient, and "#/vaccinate/PATIENT" is the form, which a scan of the vial fills in.
 
-import { html, nothing } from "lit";
-import { backLink, type Field, form, formatDate, type FormValues, InputError, isoDay, scanField, summaryList, t, worklist, WorkPage }
+import { html } from "lit";
+import { backLink, type Field, form, formatDate, type FormValues, InputError, isoDay, patientPicker, scanField, summaryList, t, WorkPage }
   from "consilium-web/portal/parts/kit.ts";
 import { readVial, type Vial } from "./vial.ts";
-
-interface Patient {
-  resourceType: string;
-  id: string;
-  name?: { text?: string; family?: string; given?: string[] }[];
-  birthDate?: string;
-}
 
 /** The CVX codes that the form offers. Each has a text, and any other code can be typed. */
 const COMMON_CVX = ["309", "312", "140", "150", "135", "52", "43", "189", "165", "03", "203", "216", "10", "303", "115", "21", "187", "37"];
 const OTHER = "other";
-const MATCHES_MAX = 50;
 /** The vaccine that was last recorded for each GTIN since the portal was opened. */
 const recentProducts = new Map<string, string>();
 
-const nameOf = ({ name }: Patient): string => [...(name?.[0]?.given ?? []), name?.[0]?.family].filter(Boolean).join(" ") || (name?.[0]?.text ?? "");
-const escaped = (text: string): string => text.replace(/[\\,|$]/g, "\\$&");
-
 class VaccinatePage extends WorkPage {
   protected readonly application = "vaccination";
-  #matches: Patient[] | undefined;
   #patient = { name: "", born: "" };
   #vial: Vial | undefined;
   #code = "";
@@ -39,22 +27,7 @@ class VaccinatePage extends WorkPage {
   }
 
   #search(): unknown {
-    return html`${scanField({ label: t("vaccinate.find"), hint: t("vaccinate.findHint"), button: t("vaccinate.search"), scan: (text) => this.#find(text) })}
-      ${this.#matches ? worklist<Patient>({
-        name: "patients", caption: t("vaccinate.matches"), empty: t("vaccinate.noMatch"), rows: this.#matches, key: (row) => row.id,
-        href: (row) => `#/vaccinate/${row.id}`, isTruncated: this.#matches.length >= MATCHES_MAX,
-        columns: [{ label: t("doses.patient"), value: nameOf }, { label: t("doses.born"), type: "date", value: (row) => row.birthDate ?? "" }],
-      }) : nothing}`;
-  }
-
-  async #find(text: string): Promise<string> {
-    const isNumber = /\d/.test(text);
-    const query = isNumber ? { identifier: escaped(text) } : { name: text.split(/[\s,]+/).filter(Boolean).map(escaped) };
-    const bundle = await this.api.get<{ entry?: { resource: Patient }[] }>("/fhir/Patient", { ...query, _count: MATCHES_MAX });
-    this.#matches = (bundle.entry ?? []).map((entry) => entry.resource).filter((resource) => resource.resourceType === "Patient");
-    if (isNumber && this.#matches.length === 1) await this.navigate(`#/vaccinate/${this.#matches[0].id}`);
-    this.requestUpdate();
-    return t("vaccinate.found", { count: this.#matches.length });
+    return patientPicker({ shift: this.shift, pick: (patient) => patient && this.navigate(`#/vaccinate/${patient.id}`) });
   }
 
   async #scan(code: string): Promise<string> {
