@@ -33,7 +33,7 @@ export interface Catalogue {
 class Loader {
   readonly catalogue: Catalogue = { results: [], unreadable: [] };
   readonly #session: Session;
-  readonly #hooks: { [Name in keyof Hooks]: Hooks[Name] | null };
+  readonly #hooks: { [Name in "scheduling" | "benefits"]: Hooks[Name] | null };
   readonly #plans = new Map<string, Promise<Plan>>();
 
   constructor(session: Session, scheduling: Hooks["scheduling"] | null, benefits: Hooks["benefits"] | null) {
