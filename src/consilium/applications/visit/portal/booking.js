@@ -53,7 +53,7 @@ class Booking extends Page {
     /** @type {any} */
     this.problem = null;
     /** What the patient's chart says about them. */
-    this.known = { name: "", born: this.known.born, contact: "" };
+    this.known = { name: "", born: "", contact: "" };
   }
 
   async load() {
@@ -68,7 +68,9 @@ class Booking extends Page {
 
   async #fillIn() {
     const { knownDetails } = await import("./known.ts");
-    this.known = await knownDetails(this);
+    const known = await knownDetails(this);
+    const focused = this.querySelector("input:focus")?.getAttribute("name"); // A field must not change while somebody types in it.
+    this.known = focused ? { ...known, [focused]: "" } : known;
   }
 
   get #choice() {
@@ -217,7 +219,7 @@ class Booking extends Page {
     const given = new FormData(/** @type {HTMLFormElement} */ (event.target));
     const said = (name) => String(given.get(name) ?? "").trim();
     const { book, form } = this.chosen;
-    const letter = { name: said("name"), born: "", contact: said("contact"), reason: said("reason"), patient: given.get("chart") ? this.patient : "" };
+    const letter = { name: said("name"), born: this.known.born, contact: said("contact"), reason: said("reason"), patient: given.get("chart") ? this.patient : "" };
     const choice = { ...this.#choice, is_self_paid: given.has("selfPaid"), chart: !this.home || given.has("chart") };
     this.#request = { letter, choice };
     return this.#try(async () => {
