@@ -19,6 +19,7 @@ from consilium.applications.visit.tests.portal.alone import Alone
 from consilium.applications.visit.tests.portal.talkers import sees, talkers as talkers, visitor_at
 from tests.cluster.rotation import rotate_to
 from tests.portal.demo import Demo, demo_of
+from tests.portal.picker import pick_patient
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
@@ -88,15 +89,13 @@ async def prescribe(doctor: Visitor, name: str) -> str:
     """Sign a prescription with the doctor's own key, and return its code."""
     page = doctor.page
     await doctor.turn_to("prescribe")
-    for label, text in {
-        "The patient's name": name,
-        "Medicine": MEDICATION,
-        "How much": "21 capsules",
-        "How to take it": "Take one capsule three times a day.",
-    }.items():
-        await page.get_by_label(label, exact=True).fill(text)
-    await page.keyboard.press("Enter")
+    await pick_patient(page, name, name)
+    await page.get_by_label("Search for a drug").fill(MEDICATION)
+    await page.get_by_role("button", name=f"{MEDICATION}, capsule").click()
+    await page.get_by_label("How often").select_option(label="Three times a day")
+    await page.get_by_label("Days of supply").fill("7")
     await page.get_by_role("button", name="Sign and prescribe").click()
+    await page.get_by_text("Paper slip").click()
     return await page.locator("p.slip").inner_text()
 
 

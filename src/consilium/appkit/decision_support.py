@@ -10,8 +10,10 @@ from typing import Any, Final
 
 import msgspec
 
+from consilium.appkit import filing
 from consilium.appkit.cli.naming import NameSource
-from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.appkit.cli.stores import LazyStore, StoreLocation
 from consilium.client.linking.person import accounts_of, describe_unreached
 from consilium.client.operations.charts import charts, linking, own_records
 from consilium.client.operations.charts.access import Opened
@@ -50,13 +52,15 @@ async def advise(
         patient: The patient's account.
         orders: MedicationRequests, and the Medications to which they refer.
         tables: The institution's tables.
-        node: The command's node, which knows the institutions' names.
+        node: The command's node, which knows the institutions' names and has the entries that wait for the ledger.
     """
     deadline_s = asyncio.get_running_loop().time() + READ_TIMEOUT_S
     records: list[ChartRecord] = []
     gaps: list[str] = []
 
     async def read_account(account: bytes) -> list[bytes] | None:
+        # This read comes first, so that an entry which reaches the ledger meanwhile is found at least once.
+        waiting_records = await _waiting_records(session, node, account)
         try:
             async with asyncio.timeout_at(deadline_s):
                 record_entries, scope = await asyncio.gather(
@@ -68,12 +72,19 @@ async def advise(
             if account == patient:
                 raise
             return None
-        if not opened_records and not scope.has_all_general:
+        if (
+            scope.denied
+        ):  # A waiting entry has no compartment yet, so it could be one that the patient denies.
+            waiting_records = []
+        if not (opened_records or waiting_records or scope.has_all_general):
             return None
         entries = {record_entry.record: record_entry for record_entry in record_entries}
         decoded_records = await asyncio.to_thread(
             lambda: _records(account, opened_records, entries, _names(node))
         )
+        if waiting_records and node is not None:
+            await _entries_location(session, node).log_read(session, "decision support", PURPOSE, [account])
+            decoded_records = _with_waiting(decoded_records, waiting_records, entries)
         records.extend(decoded_records if account == patient else _from_linked_account(decoded_records))
         gaps.extend([checks.OWN_RECORDS_ONLY] * (not scope.has_all_general))
         gaps.extend([checks.MISSING_RECORDS] * (not is_complete))
@@ -92,6 +103,51 @@ async def advise(
         return checks.check_orders(chart, orders, list(dict.fromkeys(gaps)))
 
     return await asyncio.to_thread(check)
+
+
+def _entries_location(session: Session, node: Node) -> StoreLocation:
+    return StoreLocation.of(session, node, "chart_entries")
+
+
+async def _waiting_records(session: Session, node: Node | None, patient: bytes) -> list[ChartRecord]:
+    """Return the newest version of each entry that the node's institution has filed, and that waits for its batch."""
+    if node is None or (folder := folder_of(node)) is None:
+        return []
+    from consilium.database import chart_entries
+    from consilium.database.layout import ID_FILE
+
+    if not (folder / ID_FILE).exists():
+        return []
+    waiting_entries = await LazyStore(_entries_location(session, node), filing.STORE).run(
+        lambda transaction: chart_entries.waiting_for(transaction, patient)
+    )
+    newest_entries = {entry.first_record: entry for entry in waiting_entries if not entry.problem}
+    return [
+        ChartRecord(
+            _decoded(entry.content) | {"id": entry.first_record.hex()},
+            "this institution",
+            entry.first_record.hex(),
+            entry.filed_ms,
+            True,
+        )
+        for entry in newest_entries.values()
+        if entry.name.resource_type in RESOURCE_TYPES
+    ]
+
+
+def _with_waiting(
+    records: Sequence[ChartRecord],
+    waiting_records: Sequence[ChartRecord],
+    entries_by_record: Mapping[bytes, RecordLine],
+) -> list[ChartRecord]:
+    """Add the waiting records, and remove their earlier versions."""
+    replaced_ids: set[str] = set()
+    for waiting_record in waiting_records:
+        entry = entries_by_record.get(bytes.fromhex(waiting_record.resource["id"]))
+        while entry is not None and entry.record.hex() not in replaced_ids:
+            replaced_ids.add(entry.record.hex())
+            entry = entries_by_record.get(entry.later or b"")
+    return [*(record for record in records if record.resource["id"] not in replaced_ids), *waiting_records]
 
 
 def _from_linked_account(records: Sequence[ChartRecord]) -> list[ChartRecord]:

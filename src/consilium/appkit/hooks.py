@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from consilium.appkit.cli.nodes import Node
     from consilium.appkit.demo_output import Stage
+    from consilium.appkit.route_context import Context
     from consilium.appkit.tag_policy import TagPolicy
     from consilium.client.operations.identity.carried import Carried
     from consilium.client.session import Session
@@ -173,6 +174,27 @@ class FindServices(Protocol):
     """Hook `listed_services`: return the services with a clinician in the session's own directory listing."""
 
     async def __call__(self, session: Session) -> list[ListedService]: ...
+
+
+class RefillRequest(NamedTuple):
+    """A patient's request for a refill. `is_confidential` means that the patient's guardians must not learn of it."""
+
+    medication: str
+    is_confidential: bool
+
+
+class FindRefillRequest(Protocol):
+    """Hook `refill_request`: read the refill request in a message thread."""
+
+    async def __call__(self, context: Context, patient: bytes, thread_id: str) -> RefillRequest | None:
+        """Return None unless the thread is a refill request of this patient, and the caller may read it."""
+
+
+class AnswerRefill(Protocol):
+    """Hook `answer_refill`: tell the patient in a thread that their prescription has been signed."""
+
+    async def __call__(self, context: Context, thread_id: str, message_id: str) -> None:
+        """Send the answer in the caller's name. A second call with the same `message_id` changes nothing."""
 
 
 class FindOpenEncounter(Protocol):
@@ -688,6 +710,7 @@ def losses_after_journal(kinds_and_advice: Mapping[str, tuple[str, str]]) -> Fin
     return losses
 
 
+ANSWER_REFILL: Final = Hook[AnswerRefill]("answer_refill")
 BIND: Final = Hook[Bind]("bind")
 BUDGET: Final = Hook[FindBudget]("budget")
 COLLECT: Final = Hook[Collect]("collect")
@@ -717,6 +740,7 @@ PACKS: Final = Hook[Packs]("packs")
 PAYMENTS: Final = Hook[Payments]("payments")
 PLEDGE: Final = Hook[Pledge]("pledge")
 PRICES: Final = Hook[Prices]("prices")
+REFILL_REQUEST: Final = Hook[FindRefillRequest]("refill_request")
 SET_ASIDE: Final = Hook[SetAside]("set_aside")
 START_PROGRAMME: Final = Hook[StartProgramme]("start_programme")
 TAG_POLICY: Final = Hook[MakeTagPolicy]("tag_policy")

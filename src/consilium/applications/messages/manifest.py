@@ -1,6 +1,6 @@
 """The manifest of the messages application."""
 
-from consilium.appkit import Application, Store
+from consilium.appkit import Application, Store, hooks
 
 APPLICATION = Application(
     name="messages",
@@ -9,6 +9,8 @@ APPLICATION = Application(
     client="client",
     commands="cli",
     errors="errors",
+    hooks="hooks",
+    provides=(hooks.ANSWER_REFILL, hooks.REFILL_REQUEST),
     stores=(
         Store(
             "messages", "Patients' messages and attachments, teams and health tips.", schema="database.schema"

@@ -148,6 +148,12 @@ TOO_MANY_DRAFTS: Final = Refusal(
     "Too many drafts are waiting for this prescriber's signature.",
     "Have the prescriber sign or cancel some of them. A draft expires after seven days.",
 )
+NO_EARLIER_ORDER: Final = Refusal(
+    "prescription.no_earlier_order",
+    "There is no earlier order to refill. The chart has no confirmed order of this medication that you may read, or "
+    "the refill request was not found.",
+    "Name an order from the patient's chart, or write a new prescription.",
+)
 UNKNOWN_DRAFT: Final = Refusal(
     "prescription.unknown_draft",
     "This institution has no draft with this id. It may have expired, or its patient may have been erased.",
@@ -169,6 +175,7 @@ REFUSALS: Final = declared(
     LOOK_ONLY,
     NOT_SIGNED,
     NO_AMOUNT,
+    NO_EARLIER_ORDER,
     NO_REFILLS,
     OTHER_ORDER,
     OTHER_PATIENT,

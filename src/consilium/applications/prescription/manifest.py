@@ -11,7 +11,7 @@ APPLICATION = Application(
     errors="errors",
     hooks="hooks",
     provides=(hooks.LOSSES,),
-    uses=(hooks.PACKS,),
+    uses=(hooks.ANSWER_REFILL, hooks.OPEN_ENCOUNTER, hooks.PACKS, hooks.REFILL_REQUEST),
     stores=(Store("slips", "The prescription tokens that the institution holds.", schema="database.schema"),),
     privacy="privacy",
     unlinked="Prescriptions for which the prescriber gave neither an account nor a chart, prescriptions that an "

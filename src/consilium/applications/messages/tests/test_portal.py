@@ -150,7 +150,7 @@ async def read_and_request_a_refill(patient):
     await expect(note.locator("[data-warning=patient-supplied]")).to_be_visible()
 
     await patient.turn_to("messages/refill")
-    choice = page.locator("input[name=medication]").first
+    choice = page.locator("input[name=medication][value^=Ramipril]").first
     await choice.check()
     medication = await choice.get_attribute("value")
     await patient.look("messages-refill")
@@ -189,16 +189,18 @@ async def test_the_portal_handles_a_message_a_reply_a_tip_and_a_refill_request(
             .click()
         )
         await click(page, "Prescribe")
-        await expect(page.locator("input[name=medicine]")).to_have_value(medication)
-        await expect(page.locator("input[name=patient]")).to_have_value(name)
+        refill = page.get_by_role("region", name="Refill", exact=True)
+        await expect(page.get_by_role("region", name="Patient details")).to_contain_text(name)
+        await expect(refill.get_by_role("heading", name=medication).first).to_be_visible()
+        await expect(refill.locator(".order-summary")).to_contain_text("Take one")
+        await click(page, "Sign and prescribe")
+        await page.get_by_text("The refill request has been answered.").wait_for()
 
-        # The order is checked against the requester's chart, without a search that a namesake would make ambiguous.
-        await page.locator("input[name=medicine]").fill("Cetirizine 10 mg")  # It duplicates no prescription.
-        await page.locator("input[name=amount]").fill("28 tablets")
-        searches = []
-        page.on("request", lambda request: "/fhir/Patient?" in request.url and searches.append(request.url))
-        async with page.expect_request("**/cds-services/order-sign") as checked:
-            await page.locator("cs-prescribe form button").click()
-        context = (await checked.value).post_data_json["context"]
-        assert (context["patientId"], searches) == (demo.network.patients[0].account.hex(), [])
-        await page.locator(".cds-cards").wait_for()
+        await click(page, "Send a message")
+        message = page.get_by_role("region", name="Send a message")
+        await message.locator("input[name=subject]").fill("Your blood pressure")
+        await message.locator("textarea").fill("Please measure it next week.")
+        await message.get_by_role("button", name="Send message").click()
+        await page.locator(".chart-confirmation").wait_for()
+        finished = await demo.network.request("doctor", "GET", "/apps/messages/threads?status=done")
+        assert [row["thread"]["last_reply"] for row in finished["rows"] if row["thread"]["medication"]] == [2]

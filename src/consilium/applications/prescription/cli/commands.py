@@ -211,6 +211,7 @@ async def issue(
     ] = None,
     *,
     slips: Slips = None,
+    file_in_chart: options.FileInChart = False,
 ) -> Answer:
     """Issue an encrypted prescription, with a slip that the patient can take to any pharmacy.
 
@@ -219,7 +220,7 @@ async def issue(
     If the order names the patient's account, the doctor first reads the chart, which the access log shows. A critical
     alert, such as an allergy, stops the command. This check is not a certified medical device.
     """
-    dispensing_point = dispensing_point_for(session, chosen, report, slips)
+    dispensing_point = dispensing_point_for(session, chosen, report, slips, files_in_chart=file_in_chart)
     if isinstance(prescribed, typed_orders.Order) and prescribed.account is not None:
         await require_linkable(session, prescribed.account)
     replaced_status = None if replaces is None else await dispensing_point.slips.find(replaces)
@@ -255,6 +256,11 @@ async def issue(
         slip_name, summary = await dispensing_point.save(status)
         directions = display.directions_of(order.prescription)
         issued_slips.append(printout.IssuedSlip(status.slip, summary, slip_name, directions))
+        with with_error_origin(report, printout.answer(issued_slips, skipped_orders, cards)):
+            if file_in_chart:
+                await issuing.file_order(dispensing_point, status)
+            if replaced_status is not None:
+                await issuing.update_order(dispensing_point, replaced_status)
     if print_to is not None:
         printout.write(print_to, issued_slips, doctor.label)
     return printout.answer(issued_slips, skipped_orders, cards)
@@ -267,7 +273,9 @@ async def hold(
 ) -> Answer:
     """Put a prescription that your institution issued on hold. It cannot be dispensed until you resume it."""
     dispensing_point = dispensing_point_for(session, chosen, report, slips)
-    return await dispensing_point.act(slip, lambda status, keep: client.hold(session, status))
+    return await issuing.change_status(
+        dispensing_point, slip, lambda status, keep: client.hold(session, status)
+    )
 
 
 @app.command("resume", epilog=example("consilium prescription resume --node demo/node-0 --slip K7QM"))
@@ -277,7 +285,9 @@ async def resume(
 ) -> Answer:
     """Resume a prescription that your institution put on hold."""
     dispensing_point = dispensing_point_for(session, chosen, report, slips)
-    return await dispensing_point.act(slip, lambda status, keep: client.resume(session, status))
+    return await issuing.change_status(
+        dispensing_point, slip, lambda status, keep: client.resume(session, status)
+    )
 
 
 @app.command(
@@ -308,8 +318,8 @@ async def cancel(
     Quantities that were already dispensed stay on record.
     """
     dispensing_point = dispensing_point_for(session, chosen, report, slips)
-    return await dispensing_point.act(
-        slip, lambda status, keep: client.cancel(session, status, as_patient=for_patient)
+    return await issuing.change_status(
+        dispensing_point, slip, lambda status, keep: client.cancel(session, status, as_patient=for_patient)
     )
 
 

@@ -6,12 +6,13 @@ import asyncio
 from decimal import Decimal
 from typing import Final
 
-from consilium.appkit import DemoNetwork, DemoPatient, DemoRole, DemoSite, Report
+from consilium.appkit import DemoNetwork, DemoPatient, DemoRole, DemoSite, Report, filing
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.demo import alerts as demo_alerts
 from consilium.applications.prescription.formats import orders
 from consilium.applications.prescription.formats.typed_orders import Amount, Order
+from consilium.applications.prescription.workflows import chart_entries
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.contracts.api import DAY_MS
@@ -44,7 +45,7 @@ PRESCRIPTIONS: Final = (
 
 
 async def seed(demo: DemoNetwork) -> None:
-    """Issue the sample prescriptions.
+    """Issue the sample prescriptions, and file them in the charts.
 
     The patient whom the demo's visitor plays finds hers in the portal. The others send theirs to the pharmacy.
     """
@@ -56,13 +57,16 @@ async def seed(demo: DemoNetwork) -> None:
     practice = DispensingPoint(demo.session(DemoSite.HOSPITAL), hospital_slips, Report(as_json=True))
     for (index, medication, *_), status in zip(PRESCRIPTIONS, statuses, strict=True):
         await practice.save(status)
+        entries = chart_entries.orders(status, practice.session.clock_ms)
+        await filing.file(hospital_slips.location, "prescription", *entries)
         if index == 0:
             name = demo.patients[0].name
             label = {"en": f"Prescription: {medication} for {name}", "de": f"Rezept: {medication} für {name}"}
             demo.show_code("pharmacist", label, status.slip.code)
         else:
             await _order(demo, index, status)
-    await demo.request("pharmacist", "POST", "/staff/desk/prescription/held", {})
+    if any(index != 0 for index, *_ in PRESCRIPTIONS):
+        await demo.request("pharmacist", "POST", "/staff/desk/prescription/held", {})
     if await demo.wait_for("supply"):
         for pack_code in demo.shared.get("supply.packs", ())[:2]:
             label = {"en": "Pack: Amoxicillin 500 mg", "de": "Packung: Amoxicillin 500 mg"}
@@ -90,7 +94,7 @@ async def _issue(
     hospital, doctor = demo.session(DemoSite.HOSPITAL), demo.staff("doctor")
     order = Order(
         medication,
-        None,
+        f"{demo_alerts.DRUG_SYSTEM}|{demo_alerts.drug_code(medication)}",
         Amount(Decimal(quantity), unit),
         0,
         0,
@@ -98,9 +102,10 @@ async def _issue(
         directions,
         True,
         patient.account,
+        born=patient.born.isoformat(),
     )
     until_ms = await hospital.tip_ms() + VALID_DAYS * DAY_MS
-    with strict.collect():  # The demo has no drug table, and does not need a warning about that.
+    with strict.collect():  # The sample drugs need no check of their schedule.
         ((prescription, limits, _),) = await orders.parse_orders(hospital, order, doctor.name, until_ms, None)
     return await client.issue(hospital, doctor.wallet, prescription, limits)
 

@@ -14,11 +14,13 @@ import msgspec
 
 from consilium.applications.prescription.formats.fhir_values import amount_of, member_of
 from consilium.applications.prescription.model.document import AS_PRESCRIBED, Dispense, Prescription
+from consilium.formats import values
 from consilium.ledger.api import Refused
 
 PACK: Final = "urn:consilium:pack"
 """The extension that holds the patient's receipt for a pack, which is used to check for recalls."""
 
+_PATIENT_ID: Final = "prescription-subject"
 _AMOUNT: Final = re.compile(r"([0-9]{1,9}(?:[.,][0-9]{1,4})?)\s*([^\s\d]\D{0,40})?")
 _THOUSANDS: Final = re.compile(r"[1-9][0-9]{0,2}[.,][0-9]{3}")
 
@@ -62,6 +64,11 @@ class Order(NamedTuple):
     may_substitute: bool
     account: bytes | None = None
     """The patient's id on the ledger. It lets a data export or an erasure for that patient find the prescription."""
+    born: str = ""
+    """The patient's date of birth, by which a pharmacist tells namesakes apart."""
+    dosage: Sequence[Mapping[str, Any]] = ()
+    """FHIR Dosage elements, which replace `directions`."""
+    note: str = ""
 
 
 def request(order: Order, doctor_name: str, authored_on: datetime) -> bytes:
@@ -95,9 +102,24 @@ def request(order: Order, doctor_name: str, authored_on: datetime) -> bytes:
             "system": "urn:consilium:person",
             "value": order.account.hex(),
         }
-    if order.directions:
-        medication_request["dosageInstruction"] = [{"text": order.directions}]
-    return _bundle(medication_request)
+    if order.dosage or order.directions:
+        medication_request["dosageInstruction"] = list(order.dosage) or [{"text": order.directions}]
+    if order.note:
+        medication_request["note"] = [{"text": order.note}]
+    return _bundle(with_birth_date(medication_request, order.born) if order.born else medication_request)
+
+
+def with_birth_date(medication_request: Mapping[str, Any], born: str) -> dict[str, Any]:
+    """Make a request's subject refer to a contained Patient with this date of birth, which any pharmacy can read."""
+    subject = medication_request["subject"]
+    patient = {"resourceType": "Patient", "id": _PATIENT_ID, "birthDate": born}
+    if subject.get("display"):
+        patient["name"] = [{"text": subject["display"]}]
+    return {
+        **medication_request,
+        "contained": [*values.parts(medication_request.get("contained")), patient],
+        "subject": {**subject, "reference": f"#{_PATIENT_ID}"},
+    }
 
 
 def dispense(

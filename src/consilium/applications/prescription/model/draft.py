@@ -18,6 +18,7 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
         text: The prescription without the prescriber's key and signature.
         patient: The patient's account, if the institution knows it.
         is_for_chart: Whether the patient has agreed to an entry in their chart.
+        message: The id of the thread with the refill request that the signed prescription answers.
         siblings: The public keys of the slips that were drafted from the same document.
         until_ms: The time at which the draft expires or, once it is issued, at which it is reduced or deleted.
     """
@@ -28,5 +29,6 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
     state: Literal["draft", "issued", "cancelled"] = "draft"
     patient: bytes | None = None
     is_for_chart: bool = False
+    message: str | None = None
     siblings: tuple[bytes, ...] = ()
     until_ms: int

@@ -7,10 +7,19 @@ from typing import Final
 
 from consilium.appkit import FhirOperation, Job, Role, Route, Routes
 from consilium.applications.prescription import contract, errors
-from consilium.applications.prescription.routes import pharmacy, prescriber, staff, worklist
+from consilium.applications.prescription.model.drug_search import Product
+from consilium.applications.prescription.routes import (
+    cancellations,
+    ordering,
+    pharmacy,
+    prescriber,
+    staff,
+    worklist,
+)
 from consilium.applications.prescription.routes.shared import Handler, collecting_notes
 
 SWEEP_INTERVAL_S: Final = 600.0
+FOLLOW_INTERVAL_S: Final = 30.0
 _FORBIDDEN: Final = (
     contract.NOT_ACCREDITED,
     contract.NOT_THE_HOLDER,
@@ -39,12 +48,15 @@ ROUTES: Final = Routes(
     roles={"prescriber": Role("Prescriber", ("prescribe",)), "pharmacist": Role("Pharmacist", ("dispense",))},
     statuses={
         **{refusal.code: 403 for refusal in _FORBIDDEN},
-        **{refusal.code: 404 for refusal in (contract.UNKNOWN, errors.UNKNOWN_DRAFT)},
+        **{
+            refusal.code: 404 for refusal in (contract.UNKNOWN, errors.NO_EARLIER_ORDER, errors.UNKNOWN_DRAFT)
+        },
         **{refusal.code: 409 for refusal in _CONFLICTS},
         errors.NOT_SIGNED.code: 422,
     },
     jobs=(
         Job("sweep", SWEEP_INTERVAL_S, prescriber.sweep),
+        Job("cancellations", FOLLOW_INTERVAL_S, cancellations.follow),
         Job("orders", SWEEP_INTERVAL_S, worklist.maintain),
     ),
     routes=(
@@ -89,6 +101,34 @@ ROUTES: Final = Routes(
             "prescribe",
             "List the drafts that wait for the caller's signature.",
             returns=list[prescriber.WaitingDraft],
+        ),
+        Route(
+            "GET",
+            "drugs",
+            ordering.search_drugs,
+            "prescribe",
+            "Search the institution's drug tables.",
+            query=ordering.DrugQuery,
+            returns=list[Product],
+        ),
+        Route(
+            "POST",
+            "refills",
+            ordering.prepare_refill,
+            "prescribe",
+            "Copy an earlier order from a chart, so that it can be checked, drafted and signed as a refill.",
+            body=ordering.RefillQuery,
+            returns=ordering.Refill,
+            is_read=True,
+        ),
+        Route(
+            "POST",
+            "cancellations",
+            cancellations.cancel,
+            "prescribe",
+            "Cancel a prescription in a patient's chart.",
+            body=cancellations.Cancellation,
+            status=204,
         ),
     ),
 )

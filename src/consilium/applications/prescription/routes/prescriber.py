@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace as replace_field
 from typing import Any, Final
 
@@ -21,6 +21,8 @@ from consilium.appkit import (
     Request,
     Response,
     RouteError,
+    filing,
+    hooks,
     sensitivity,
     terminology_of,
 )
@@ -32,7 +34,7 @@ from consilium.applications.prescription.formats import display, orders
 from consilium.applications.prescription.model import document, slip as slips
 from consilium.applications.prescription.model.document import Limits, Prescription, Text
 from consilium.applications.prescription.model.draft import Draft
-from consilium.applications.prescription.routes import messages
+from consilium.applications.prescription.routes import messages, order_details
 from consilium.applications.prescription.routes.shared import (
     categories_of,
     exclusive,
@@ -47,7 +49,7 @@ from consilium.applications.prescription.workflows.dispensing_point import (
 )
 from consilium.applications.prescription.workflows.draft_versions import Relation, relation
 from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE
-from consilium.client import IDENTITY_SYSTEM, require_not_erased, texts
+from consilium.client import IDENTITY_SYSTEM, reported_deaths, require_not_erased, texts
 from consilium.contracts.api import DAY_MS
 from consilium.database import DatabaseTransaction
 from consilium.formats import encode_document, strict
@@ -63,6 +65,7 @@ _DRAFT_PARAMETERS: Final = {
     "chart": "valueBoolean",
     "country": "valueCode",
     "not-duplicate": "valueString",
+    "message": "valueString",
 }
 
 
@@ -88,7 +91,7 @@ async def create(context: Context, request: Request) -> Response:
     review = order_marks.Review(
         parameters.get("not-duplicate"), saved_slips=dispensing_point.slips.undispensed_for
     )
-    raw = encode_document(await _with_patient(context, parameters.require("request"), is_for_chart))
+    raw = encode_document(await order_details.completed(context, parameters, prescriber_id))
     tables, time_ms = await terminology_of(context.database), await session.tip_ms()
 
     def note_skipped(order: Any) -> None:
@@ -125,6 +128,7 @@ async def create(context: Context, request: Request) -> Response:
                 text=unsigned_text,
                 patient=patient,
                 is_for_chart=is_for_chart,
+                message=parameters.get("message"),
                 until_ms=until_ms,
             )
             new_drafts.append(draft)
@@ -191,6 +195,8 @@ async def sign(context: Context, request: Request) -> Response:
             dispensing_point, slips.require_whole(slip), signed_text, draft.siblings
         )
         draft = await _record_issued(context, dispensing_point, draft, slip_status)
+        if slip_status.state.state not in ("cancelled", "replaced"):
+            await _answer_refill_request(context, draft)
     token = (
         {"identifier": [{"system": TOKEN_SYSTEM, "value": slip.code}]} if isinstance(slip, slips.Slip) else {}
     )
@@ -251,7 +257,7 @@ async def sweep(context: JobContext) -> None:
 
 
 async def update_chart(context: Context, dispensing_point: DispensingPoint, slip_status: SlipStatus) -> None:
-    """File a prescription's current status, if this institution drafted it for the patient's chart."""
+    """File a prescription's current status, if this institution has filed it in the patient's chart."""
     if (prescription_text := slip_status.text) is None:
         return
     draft = await _load_draft(
@@ -266,6 +272,24 @@ async def update_chart(context: Context, dispensing_point: DispensingPoint, slip
     )
     if draft is not None and draft.text.key == prescription_text.key:
         await _record_issued(context, dispensing_point, draft, slip_status)
+    else:
+        entries = chart_entries.orders(slip_status, await context.session.tip_ms())
+        await filing.update(context.database, "prescription", *entries)
+
+
+async def _answer_refill_request(context: Context, draft: Draft) -> None:
+    """Answer the patient's message once. If that is refused, the prescription stands and the response has a note."""
+    if draft.message is None:
+        return
+    try:
+        for answer in hooks.ANSWER_REFILL.providers():
+            await answer(context, draft.message, draft.id[:32])
+    except Refused as refusal:
+        if not refusal.code.startswith("messages."):
+            raise
+        strict.note(
+            f"The prescription was issued, but the patient's message was not answered: {refusal.words}"
+        )
 
 
 def _with_chosen_chart(draft: Draft, signed_text: Text) -> Draft:
@@ -433,31 +457,12 @@ def _prescriber(context: Context, reference: str | None) -> bytes:
     raise messages.invalid("prescriber", "is not a practitioner's id on the ledger")
 
 
-async def _with_patient(
-    context: Context, resource: Mapping[str, Any], is_for_chart: bool
-) -> Mapping[str, Any]:
-    """Add the patient's details to a single MedicationRequest whose subject refers to a chart, because the pharmacy
-    cannot resolve that reference.
-
-    The name is always added. The resource gets the account only if the patient has agreed to chart entries.
-    """
-    subject = resource.get("subject")
-    if resource.get("resourceType") != "MedicationRequest" or not isinstance(subject, dict):
-        return resource
-    if (account := await context.account(subject)) is None:
-        return resource
-    subject_additions: dict[str, Any] = {}
-    if "display" not in subject and (name := (await context.names([account])).get(account)):
-        subject_additions["display"] = name
-    if is_for_chart:
-        subject_additions["identifier"] = {"system": IDENTITY_SYSTEM, "value": account.hex()}
-    return {**resource, "subject": subject_additions | subject}
-
-
 async def _patient_account(context: Context, prescription: Prescription, is_for_chart: bool) -> bytes | None:
     account = await find_account(context, prescription.patient, are_own_ids=True)
     if account is not None:
         await require_not_erased(context.session, account)
+        if (await reported_deaths(context.session, [account])).get(account) == "deceased":
+            raise messages.invalid("request", "is for a patient who is recorded as deceased", 422)
     elif is_for_chart:
         raise messages.invalid(
             "chart", "needs a subject that identifies one of this institution's patients", 422

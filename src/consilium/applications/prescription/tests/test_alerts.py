@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.async_api import expect
+from playwright.async_api import Page, expect
 from typer.testing import CliRunner
 
 from consilium.appkit import DemoSite, utc_now
@@ -17,7 +17,7 @@ from consilium.applications.prescription import client
 from consilium.applications.prescription.demo import data as demo_data
 from consilium.applications.prescription.demo.alerts import ALLERGIC_PATIENT
 from consilium.applications.prescription.model import slip as slips
-from consilium.applications.prescription.model.document import CHART_PREFIX
+from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.tests.fhir_fixtures import bundle, raw, request
 from consilium.cli.demo.roles.seeding import DOCTOR
 from consilium.cli.main import app
@@ -47,35 +47,32 @@ async def test_prescribing_penicillin_for_an_allergic_patient_raises_an_alert(
         await _overdue_care(demo, visitor)
 
 
+async def _choose_drug(page: Page, text: str, name: str) -> None:
+    await expect(page.get_by_label("Search for a drug")).to_be_focused()
+    await page.keyboard.type(text)
+    await page.get_by_role("button", name=name).click()
+
+
 async def _in_the_browser(demo: Demo, visitor: Visitor) -> None:
     page, (name,) = visitor.page, demo.codes("doctor")
     sign = page.get_by_role("button", name="Sign and prescribe")
 
-    async def draft(patient: str) -> None:
-        for label, text in {
-            "The patient's name": patient,
-            "Medicine": "Amoxicillin 500 mg",
-            "How much": "20 capsules",
-        }.items():
-            await page.get_by_label(label, exact=True).fill(text)
-        await page.keyboard.press("Enter")
+    # A nickname does not lead past the chart of a known patient.
+    await demo.log_in(visitor, "doctor", "prescribe/paper")
+    await page.get_by_label("The person's name").fill(f"Jim {name.split()[-1]}")
+    await page.get_by_label("Date of birth").fill("1950-01-01")
+    await page.get_by_role("button", name="Continue").click()
+    await page.get_by_role("button", name=f"Open the chart of {name}").click()
 
-    await demo.log_in(visitor, "doctor", "prescribe")
-    await draft(name.split()[-1])
-    await page.get_by_text("Allergies and interactions were not checked").wait_for()
-    await visitor.look("alerts-no-chart")
-    await page.get_by_role("button", name=f"Check the chart of {name}").click()
-    await page.get_by_text("reaction: Anaphylaxis").wait_for()
-    await page.get_by_role("button", name="Change it").click()
-
-    await draft(name)
+    await _choose_drug(page, "amox 500", "Amoxicillin 500 mg")
     await page.get_by_role("heading", name="Allergy: Amoxicillin 500 mg (Allergy to penicillin)").wait_for()
+    await page.get_by_label("How often").select_option(label="Three times a day")
+    await page.get_by_text("Dispense 90 capsules.").wait_for()
     await expect(sign).to_have_count(0)
     await visitor.look("alerts")
     await page.get_by_label("The patient has tolerated this before").check()
-    await page.get_by_role("button", name="Override the alert").click()
     await sign.click()
-    await page.get_by_text("Hand out this slip").wait_for()
+    await page.get_by_text("Paper slip").click()
     patient = demo.network.patients[ALLERGIC_PATIENT].account.hex()
     found = await demo.network.request("doctor", "GET", f"/fhir/DetectedIssue?patient={patient}")
     (issue,) = [one["resource"] for one in found["entry"] if one["search"]["mode"] == "match"]
@@ -89,7 +86,21 @@ async def _in_the_browser(demo: Demo, visitor: Visitor) -> None:
     code = await page.locator("p.slip").inner_text()
     status = await client.show(demo.network.session(DemoSite.HOSPITAL), slips.read(code))
     assert status.text is not None
-    assert status.text.prescription.patient == (f"{CHART_PREFIX}{patient}",)
+    assert account_of(status.text.prescription.patient) == bytes.fromhex(patient)
+
+    # The order is in the chart, from where it takes two actions to refill it, and one more to override the alert.
+    await page.get_by_role("button", name="Close", exact=True).click()
+    await page.get_by_role("button", name="Refill: Amoxicillin 500 mg").click()
+    await page.get_by_label("The patient has tolerated this before").check()
+    await expect(page.locator(".order-summary")).to_contain_text("3 times a day. Dispense 90 capsules.")
+    await sign.click()
+    await page.get_by_text("Amoxicillin 500 mg is prescribed.").wait_for()
+
+    await page.get_by_role("button", name="Next prescription").click()
+    await _choose_drug(page, "Herbal drops", "Use as free text")
+    await page.get_by_role("heading", name="Herbal drops Not checked").wait_for()
+    await page.get_by_role("region", name="Alerts").wait_for()
+    await expect(sign).to_have_count(0)  # The order has no dosage.
 
 
 async def _overdue_care(demo: Demo, visitor: Visitor) -> None:
@@ -138,3 +149,10 @@ async def _with_the_command(demo: Demo, folder: Path) -> None:
     assert "CRITICAL: Allergy: Penicillin V" in done.stderr
     assert "recorded by Riverside" in done.stderr
     assert "Alert overridden: Desensitised" in done.stdout
+
+    # An order that the command files is in the next check, although it may still wait for its batch.
+    patient_options = ("--amount", "20", "--for", patient.name, "--patient", patient.account.hex())
+    filed = await issue("--medicine", "Warfarin 5 mg", *patient_options, "--file-in-chart")
+    assert filed.exit_code == 0, filed.output
+    refused = json.loads((await issue("--medicine", "Ibuprofen 600 mg", *patient_options, "--json")).stdout)
+    assert refused["cards"][0]["summary"] == "Interaction (serious): Ibuprofen 600 mg and Warfarin 5 mg"

@@ -71,16 +71,19 @@ async def test_a_doctor_prescribes_and_a_pharmacist_dispenses_in_the_portal(
 async def _prescribed(doctor: Visitor, lee: Wallet, folder: Path, medicine: str, amount: str) -> str:
     """The slip's code."""
     page = doctor.page
-    await doctor.turn_to("prescribe")
-    for label, text in {
-        "The patient's name": "Ada",
-        "Medicine": medicine,
-        "How much": amount,
-        "How to take it": "One in the morning.",
-    }.items():
-        await page.get_by_label(label, exact=True).fill(text)
+    await doctor.turn_to("prescribe/paper")
+    await page.get_by_label("The person's name").fill("Ada")
+    await page.get_by_label("Date of birth").fill("1915-12-10")
     await page.keyboard.press("Enter")
-    await page.get_by_text(f"{amount}, until").wait_for()
+    await page.get_by_label("Search for a drug").fill(medicine)
+    await page.get_by_role("button", name="Use as free text").click()
+    await page.get_by_text("Allergies and interactions were not checked").wait_for()
+    await page.locator("[name=dose]").fill("1")
+    await page.locator("[name=doseUnit]").select_option("tablet")
+    await page.get_by_label("How often").select_option(label="Every morning")
+    await page.get_by_label("Further instructions").fill("One in the morning.")
+    await page.get_by_label("Quantity").fill(amount.split()[0])
+    await page.get_by_text(f"Dispense {amount}.").wait_for()
     file = folder / "lee.wallet"
     await asyncio.to_thread(file.write_bytes, lee.sealed(PASSPHRASE, CHEAP))
     await page.locator("input[type=file]").set_input_files(file)

@@ -7,6 +7,7 @@ import base64
 import json
 import os
 import re
+import uuid
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from pathlib import Path
@@ -20,8 +21,10 @@ from playwright.async_api import expect
 
 from consilium import sdk
 from consilium.applications.prescription import client, privacy
-from consilium.applications.prescription.formats import orders
+from consilium.applications.prescription.formats import display, orders
+from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.document import Text, with_account
+from consilium.applications.prescription.routes import cancellations
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
 from consilium.client.operations.identity import sessions
 from consilium.client.wallet import Wallet
@@ -45,6 +48,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), py
 DATA = Path(os.environ.get("CONSILIUM_TEST_DATA", Path(__file__).parents[6] / "shared" / "data"))
 PUBLISHED = DATA / "formats" / "prescriptions"
 DRAFT, DISPENSE = "/fhir/MedicationRequest/$draft", "/fhir/MedicationDispense/$dispense"
+REFILLS = "/apps/prescription/refills"
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
@@ -329,6 +333,65 @@ async def test_cancelling_by_token_updates_the_chart(town: Any) -> None:
         lambda: chart(town.ehr, mary, "MedicationRequest", 1), lambda found: found[0]["status"] != "active"
     )
     assert [one["status"] for one in entries] == ["cancelled"]
+
+
+async def alerts_for(town: Any, patient: bytes, request: dict[str, Any]) -> list[str]:
+    draft_orders = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": request}]}
+    context = {"userId": f"Practitioner/{town.ehr.wallet.identity.hex()}", "patientId": patient.hex()}
+    body = {"hook": "order-sign", "hookInstance": str(uuid.uuid4())}
+    reply = await town.ehr.post(
+        "/cds-services/order-sign", body | {"context": context | {"draftOrders": draft_orders}}
+    )
+    return [card["summary"] for card in reply.json["cards"] if card["indicator"] != "info"]
+
+
+async def test_an_order_is_checked_refilled_and_cancelled_from_the_chart(town: Any) -> None:
+    patient = await town.practice.patient("Sofia", "Kovalevskaya", birthDate="1950-01-15")
+    request = order(patient, town.session.clock_ms)
+    del request["identifier"]  # Without one, the ledger suspects every further order of the same day.
+    reply = await town.ehr.post(DRAFT, parameters(request=request, chart=True))
+    token = await signed(town, of_type(reply.json, "Task")[0])
+    text = (await client.show(town.session, slips.read(token))).text
+    assert text is not None
+    assert display.person_in(text.prescription.bundle, "MedicationRequest").born == "1950-01-15"
+    assert any("Duplicate" in alert for alert in await alerts_for(town, patient, request))
+
+    (first,) = await chart(town.ehr, patient, "MedicationRequest", 1)
+    query = {"patient": patient.hex(), "order": f"MedicationRequest/{first['id']}"}
+    for bad_query in (query | {"patient": town.ada.hex()}, query | {"message": "0" * 32}):
+        assert (await town.ehr.post(REFILLS, bad_query)).code == "prescription.no_earlier_order"
+    refill = (await town.ehr.post(REFILLS, query)).json
+    copy = refill["parameters"]["parameter"][0]["resource"]
+    copied_elements = ("medicationCodeableConcept", "dosageInstruction", "dispenseRequest")
+    assert [copy[name] for name in copied_elements] == [request[name] for name in copied_elements]
+    assert refill["is_early"]
+    assert not any("Duplicate" in alert for alert in await alerts_for(town, patient, copy))
+    await signed(town, of_type((await town.ehr.post(DRAFT, refill["parameters"])).json, "Task")[0])
+    entries = await chart(town.ehr, patient, "MedicationRequest", 2)
+    (second,) = [entry for entry in entries if entry["id"] != first["id"]]
+    assert second["priorPrescription"]["identifier"] == first["identifier"][0]
+
+    for entry in (first, second, second):
+        body = {"patient": patient.hex(), "order": entry["identifier"][0]["value"]}
+        cancelled = await town.ehr.post("/apps/prescription/cancellations", body)
+        assert cancelled.status == 204, cancelled.text
+    entries = await chart(town.ehr, patient, "MedicationRequest", 2)
+    assert [entry["status"] for entry in entries] == ["cancelled", "cancelled"]
+
+
+async def test_a_cancellation_by_the_patient_reaches_the_chart(town: Any) -> None:
+    patient = await town.practice.patient("Dorothy", "Hodgkin")
+    own = SimpleNamespace(**vars(town) | {"ada": patient})
+    slip = slips.read(await signed(own, await drafted(own, chart=True)))
+    await client.cancel(town.cluster.session(1), slip, as_patient=True)
+    await town.cluster.wait_level()
+    with open_database(town.cluster.nodes[0].config(), town.session.wallet) as database:
+        job: Any = SimpleNamespace(session=town.session, database=database, state={})
+        await cancellations.follow(job)
+    await LOCAL_POLL.poll(
+        lambda: chart(town.ehr, patient, "MedicationRequest", 1),
+        lambda entries: entries[0]["status"] == "cancelled",
+    )
 
 
 async def test_a_cancelled_draft_or_prescription_cannot_be_used(town: Any) -> None:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from consilium.appkit import Answer, filing
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus, order_marks
 from consilium.applications.prescription.client.order_marks import Review
@@ -16,6 +17,7 @@ from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.formats.orders import Ordered
 from consilium.applications.prescription.model.document import account_of, with_account
 from consilium.applications.prescription.model.slip import View
+from consilium.applications.prescription.workflows import chart_entries
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.client import Session, Wallet, require_linkable
 from consilium.ledger.api import Refused
@@ -117,3 +119,32 @@ async def issue(
         if refusal.code != contract.PLACE_TAKEN.code:
             raise
     return await dispensing_point.issue(attempt, account_of(order.prescription.patient))
+
+
+async def file_order(dispensing_point: DispensingPoint, status: SlipStatus) -> None:
+    """File a new prescription in its patient's chart, or tell the user that it names no account."""
+    if entries := chart_entries.orders(status, await dispensing_point.session.tip_ms()):
+        await filing.file(dispensing_point.slips.location, "prescription", *entries)
+    else:
+        dispensing_point.report.note("Nothing was filed in a chart, because the order names no account.")
+
+
+async def update_order(dispensing_point: DispensingPoint, slip: View) -> None:
+    """File a prescription's current status, if this institution has filed the prescription before."""
+    session = dispensing_point.session
+    status = await client.look(session, slip)
+    if dispensing_point.slips.is_in_database and status.state.clinic == session.identity:
+        entries = chart_entries.orders(await dispensing_point.with_text(status), await session.tip_ms())
+        await filing.update(dispensing_point.slips.location, "prescription", *entries)
+
+
+async def change_status(
+    dispensing_point: DispensingPoint,
+    slip_reference: str,
+    perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]],
+) -> Answer:
+    """Hold, resume or cancel a prescription, and update its chart entry."""
+    answer = await dispensing_point.act(slip_reference, perform)
+    if dispensing_point.slips.is_in_database:
+        await update_order(dispensing_point, await dispensing_point.slips.find(slip_reference))
+    return answer

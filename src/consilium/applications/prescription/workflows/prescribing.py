@@ -1,17 +1,18 @@
-"""Prescribing through the portal: the server drafts the prescription, and the doctor signs it on their own device.
+"""Paper prescriptions in the portal, for people without a chart: the server drafts one, and the doctor signs it.
 
-The page shows the draft before it is signed. The slip is generated with the draft and has no effect until then.
+The slip is generated with the draft and has no effect until then.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Annotated, Final
+from datetime import date
+from typing import Annotated, Any, Final
 
 import msgspec
 
-from consilium.appkit import Act, Desk
+from consilium.appkit import Act, Desk, terminology_of
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus, order_marks
 from consilium.applications.prescription.errors import NOT_SIGNED
@@ -36,6 +37,7 @@ from consilium.contracts.api import DAY_MS, identity
 from consilium.ledger.api import Refused, codec
 
 DIRECTIONS_CHARS_MAX: Final = 2_000
+DOSAGE_STEPS_MAX: Final = 10
 REPEATS_MAX: Final = 100
 UNSIGNED: Final = bytes(64)
 NO_KEY: Final = bytes(32)
@@ -56,6 +58,10 @@ class Ordered(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     country: Annotated[str, msgspec.Meta(max_length=2)] = ""
     reason: Annotated[str, msgspec.Meta(max_length=order_marks.REASON_CHARS_MAX)] = ""
     """Why the order is not a duplicate."""
+    born: date | None = None
+    code: Word | None = None
+    dosage: Annotated[tuple[dict[str, Any], ...], msgspec.Meta(max_length=DOSAGE_STEPS_MAX)] = ()
+    note: Annotated[str, msgspec.Meta(max_length=DIRECTIONS_CHARS_MAX)] = ""
 
 
 class Draft(msgspec.Struct, frozen=True):
@@ -85,17 +91,21 @@ async def draft(desk: Desk, request: Ordered) -> Draft:
     time_ms, slip = await session.tip_ms(), slips.new()
     order = Order(
         medicine=request.medicine,
-        code=None,
+        code=request.code,
         amount=typed_orders.amount(request.amount),
         refills=request.repeats,
         every_days=0,
         patient=request.patient,
         directions=request.directions or None,
         may_substitute=True,
+        born=request.born.isoformat() if request.born else "",
+        dosage=request.dosage,
+        note=request.note,
     )
+    tables = None if desk.database is None else await terminology_of(desk.database)
     until_ms = time_ms + request.days * DAY_MS if request.days else None
     ((prescription, limits, _),) = await orders.parse_orders(
-        session, order, request.doctor, until_ms, request.country or None
+        session, order, request.doctor, until_ms, request.country or None, tables=tables
     )
     review = order_marks.Review(
         request.reason.strip() or None, saved_slips=dispensing_point.slips.undispensed_for

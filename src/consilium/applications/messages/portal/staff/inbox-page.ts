@@ -2,19 +2,16 @@
 // `#/inbox/patient/<account>` lists their threads and starts one, and `#/inbox/<id>` opens one.
 
 import { html, nothing, type TemplateResult } from "lit";
-import { toBase64 } from "consilium-web/client/base64.js";
-import { actionButton, backLink, type Field, form, keyFigures, number, patientPicker, summaryList, t } from "consilium-web/portal/parts/kit.ts";
+import { openChart } from "consilium-web/portal/chart/open-chart.ts";
+import { actionButton, backLink, form, keyFigures, number, patientPicker, summaryList, t } from "consilium-web/portal/parts/kit.ts";
 import { listed } from "consilium-web/portal/parts/language.js";
-import { openPrefilled } from "consilium-web/portal/parts/prefill.ts";
 import { composer, textField } from "../composer.ts";
-import type { Draft } from "../drafts.ts";
-import { type Attachment, TITLE_CHARS_MAX, type Writer } from "../model.ts";
+import type { Attachment, Writer } from "../model.ts";
 import { representativeName, subjectOf, threadView } from "../thread-view.ts";
 import { deathText, type Detail, handlerName, type Inbox, type PatientInbox, patientName, type Row, statusTag, type Thread, threadTable } from "./rows.ts";
-import { StaffPage } from "./staff-page.ts";
+import { choicesOf, StaffPage } from "./staff-page.ts";
 
 const CATEGORIES = ["general", "psychiatry", "substance-use", "hiv", "reproductive", "genetics", "violence", "adolescent-confidential", "restricted"];
-const choicesOf = (teams: Record<string, string>): { value: string; label: string }[] => Object.entries(teams).map(([value, label]) => ({ value, label }));
 
 class InboxPage extends StaffPage {
   protected override refreshIntervalMs = 20_000;
@@ -51,29 +48,13 @@ class InboxPage extends StaffPage {
     return handler?.id === this.shift.practitioner;
   }
 
-  async #send(target: Record<string, unknown>, { id, values, files }: Draft): Promise<string> {
-    const attached = files.map(({ name, content }) => ({ name, content: toBase64(content) }));
-    return (await this.submit<{ thread: string }>("messages", { id, ...target, text: values.text, files: attached })).thread;
-  }
-
   #patient(): TemplateResult {
     const search = patientPicker({ shift: this.shift, pick: (match) => match && this.navigate(`#/inbox/patient/${match.id}`) });
     if (!this.#found) return html`<h2 class="thread-title">${t("inbox.write")}</h2>${search}`;
-    const { patient, name, rows, teams } = this.#found;
-    const choices = choicesOf(teams);
-    const fields = (): Field[] => [
-      { name: "team", type: "radios", label: t("inbox.fromTeam"), choices, value: choices.length === 1 ? choices[0].value : undefined },
-      { name: "subject", label: t("messages.subject"), maxLength: TITLE_CHARS_MAX },
-      textField(t("messages.text")),
-      { name: "shared", type: "checkbox", optional: true, label: t("messages.share.theirs"), hint: t("inbox.shareHint") },
-    ];
+    const { name, rows } = this.#found;
     return html`<h2 class="thread-title">${name}</h2>${threadTable(rows, t("inbox.noneOfPatient"))}
       <h3>${t("inbox.writeTo", { name })}</h3>
-      ${composer({
-        slot: this.draftSlot(`new/${patient}`), fields, button: t("messages.send"),
-        send: (draft) => this.#send({ patient, opening: { team: draft.values.team, subject: draft.values.subject, is_shared: Boolean(draft.values.shared) } }, draft),
-        sent: (thread) => this.navigate(`#/inbox/${thread}`, t("inbox.sent")),
-      })}`;
+      ${this.newThreadForm(this.#found, (thread) => this.navigate(`#/inbox/${thread}`, t("inbox.sent")))}`;
   }
 
   #thread(detail: Detail): TemplateResult {
@@ -93,7 +74,7 @@ class InboxPage extends StaffPage {
       ${threadView({ thread, messages, nameOf, fetch, isOwnSide: (writer) => writer.capacity === "staff" })}
       ${composer({
         slot: this.draftSlot(thread.id), fields: () => [textField(t("messages.reply"))], button: t("messages.send"), sentIds: messages.map(({ id }) => id),
-        send: (draft) => this.#send({ thread: thread.id }, draft), sent: () => this.refresh(t("inbox.sent")),
+        send: (draft) => this.sendMessage({ thread: thread.id }, draft), sent: () => this.refresh(t("inbox.sent")),
       })}
       <h3>${t("inbox.more")}</h3>
       ${this.may("messages.file") ? this.#filing(detail) : nothing}${this.#transfer(detail)}
@@ -124,10 +105,10 @@ class InboxPage extends StaffPage {
       }
       await this.navigate("#/inbox", t("inbox.finish.done"));
     };
-    const prescribe = (): void => openPrefilled(this.shift, "prescribe", { patient: row.name, medicine: thread.medication, account: thread.patient });
+    const prescribe = (): void => openChart(this.shift, thread.patient, "refill", { message: thread.id, medication: thread.medication });
     const canPrescribe = this.may("prescription.prescribe");
     return html`<div class="buttons first inbox-actions">
-        ${thread.medication && canPrescribe ? html`<button type="button" @click=${prescribe}>${t("inbox.prescribe")}</button>` : nothing}
+        ${thread.medication && canPrescribe && !thread.is_done ? html`<button type="button" @click=${prescribe}>${t("inbox.prescribe")}</button>` : nothing}
         ${this.#isMine(thread) ? this.#button(thread, "inbox.release", { handler: "nobody" }) : this.#button(thread, "inbox.take", { handler: "me" })}
         ${thread.is_done ? this.#button(thread, "inbox.reopen", { is_done: false }) : actionButton({ label: t("inbox.finish"), run: finish })}</div>
       ${thread.medication && !canPrescribe && !thread.is_done ? html`<p class="soft">${t("inbox.needsPrescriber")}</p>` : nothing}`;

@@ -32,6 +32,8 @@ export default {
   "inbox.read": "Gelesen",
   "inbox.unread": "Noch nicht gelesen",
   "inbox.sent": "Ihre Nachricht wurde gesendet.",
+  "inbox.sendMessage": "Nachricht senden",
+  "inbox.earlierThreads": "Frühere Unterhaltungen",
   "inbox.prescribe": "Rezept ausstellen",
   "inbox.needsPrescriber": "Wer verordnen darf, kann das Rezept von hier aus ausstellen.",
   "inbox.take": "Übernehmen",

@@ -32,6 +32,8 @@ export default {
   "inbox.read": "Read",
   "inbox.unread": "Not read yet",
   "inbox.sent": "Your message has been sent.",
+  "inbox.sendMessage": "Send a message",
+  "inbox.earlierThreads": "Earlier conversations",
   "inbox.prescribe": "Prescribe",
   "inbox.needsPrescriber": "A prescriber can issue this prescription from here.",
   "inbox.take": "Assign to me",

@@ -1,0 +1,133 @@
+// The decision support cards for a prescription that is about to be signed, from the gateway's `order-sign` service.
+
+import { html, nothing, type PropertyValues, type TemplateResult } from "lit";
+import { bullets, formatDate, t, tag, type Tone } from "consilium-web/portal/parts/kit.ts";
+import { Part } from "consilium-web/portal/parts/part.js";
+import type { Shift } from "consilium-web/portal/shift/shift.js";
+import type { Order } from "./order.ts";
+import { post } from "./requests.ts";
+
+const SERVICE = "/cds-services/order-sign";
+const COMMENT_CHARS_MAX = 500;
+const TONES: Record<Card["indicator"], Tone> = { critical: "bad", warning: "warning", info: "info" };
+
+interface Reason { system: string; code: string; display: string }
+
+interface Card {
+  uuid?: string;
+  summary: string;
+  indicator: "critical" | "warning" | "info";
+  overrideReasons?: Reason[];
+  extension: { "consilium.card": {
+    paragraphs?: string[];
+    limits?: string[];
+    records?: { reference: string; institution?: string; recorded?: string; confirmed: boolean }[];
+    rule: { name: string; digest?: string; row?: string };
+  } };
+}
+
+let alertsCount = 0;
+
+/** Shows the cards. It renders `signing` once they are shown, and the prescriber has given a reason for overriding any critical one. */
+export class Alerts extends Part {
+  static override properties = {
+    shift: { attribute: false }, purpose: { attribute: false }, patient: { attribute: false }, order: { attribute: false },
+    chartVersion: { attribute: false }, signing: { attribute: false },
+  };
+  declare shift: Shift;
+  declare purpose: string;
+  declare patient: string;
+  declare order: Order;
+  /** The order is checked again whenever this changes to another text. */
+  declare chartVersion: string | undefined;
+  declare signing: unknown;
+  readonly #reasonName = `override-${++alertsCount}`;
+  #cards: Card[] = [];
+  #state: "checking" | "checked" | "failed" = "checking";
+  #reason: Reason | undefined;
+  #comment = "";
+  #decidedAt = "";
+  /** Counts the checks, so that a late response for another patient or drug is ignored. */
+  #checkCount = 0;
+
+  override willUpdate(changed: PropertyValues): void {
+    if (changed.has("patient") || changed.has("order") || (changed.has("chartVersion") && this.chartVersion)) void this.#check();
+  }
+
+  /** Records in the chart that the prescriber goes ahead despite the alerts. Repeating it has no second effect. */
+  async recordOverrides(): Promise<void> {
+    this.#decidedAt ||= new Date().toISOString();
+    const feedback = this.#cards.filter((card) => card.overrideReasons && card.indicator !== "info").map((card) => ({
+      card: card.uuid, outcome: "overridden", outcomeTimestamp: this.#decidedAt,
+      overrideReason: card.indicator === "critical" ? { reason: this.#reason, userComment: this.#comment.trim() || undefined } : undefined,
+    }));
+    if (feedback.length) await post(this.shift, this.purpose, `${SERVICE}/feedback`, { feedback, batched: true });
+  }
+
+  async #check(): Promise<void> {
+    const checkNumber = ++this.#checkCount;
+    const earlierAlerts = criticalSummaries(this.#cards);
+    this.#state = "checking";
+    this.requestUpdate();
+    const cards = await this.#call().catch(() => null);
+    if (checkNumber !== this.#checkCount) return;
+    [this.#state, this.#cards] = [cards ? "checked" : "failed", cards ?? []];
+    // A reason applies only to the alerts for which it was given.
+    if (criticalSummaries(this.#cards) !== earlierAlerts) [this.#reason, this.#comment] = [undefined, ""];
+    this.requestUpdate();
+  }
+
+  async #call(): Promise<Card[]> {
+    const { shift, patient } = this;
+    const resource = { ...this.order, resourceType: "MedicationRequest", id: "draft", status: "draft", intent: "order", subject: { reference: `Patient/${patient}` } };
+    const context = { userId: `Practitioner/${shift.practitioner}`, patientId: patient, draftOrders: { resourceType: "Bundle", type: "collection", entry: [{ resource }] } };
+    return (await post<{ cards: Card[] }>(shift, this.purpose, SERVICE, { hook: "order-sign", hookInstance: crypto.randomUUID(), context })).cards;
+  }
+
+  override render(): unknown {
+    if (this.#state === "checking") return html`<p role="status">${t("cds.checking")}</p>`;
+    const critical = this.#cards.find((card) => card.indicator === "critical");
+    const limits = this.#cards.flatMap((card) => card.extension["consilium.card"].limits ?? []);
+    return html`<section class="cds-cards" aria-label=${t("cds.title")}>
+        <h3>${t("cds.title")}</h3>
+        ${this.#state === "failed" ? html`${uncheckedWarning(t("cds.failed"))}<p><button class="link" @click=${() => this.#check()}>${t("cds.retry")}</button></p>`
+          : html`<div role="alert">${this.#cards.map(cardView)}</div><div class="limits soft" lang="en">${bullets(limits)}</div>`}
+      </section>
+      ${critical ? this.#overrideFields(critical.overrideReasons ?? []) : nothing}
+      ${critical && !this.#reason && !this.#comment.trim() ? nothing : this.signing}`;
+  }
+
+  #overrideFields(reasons: Reason[]): TemplateResult {
+    const override = (reason: Reason | undefined, comment: string): void => {
+      [this.#reason, this.#comment] = [reason, comment];
+      this.requestUpdate();
+    };
+    return html`<fieldset><legend>${t("cds.why")}</legend>
+        ${reasons.filter(({ code }) => code !== "patient-declined").map((reason) => html`<label class="check">
+          <input type="radio" name=${this.#reasonName} .checked=${reason.code === this.#reason?.code} @change=${() => override(reason, this.#comment)}>
+          ${t(`cds.reason.${reason.code}`)}</label>`)}</fieldset>
+      <label>${t("cds.comment")}<input maxlength=${COMMENT_CHARS_MAX} autocomplete="off" .value=${this.#comment}
+        @input=${(event: Event) => override(this.#reason, (event.target as HTMLInputElement).value)}></label>
+      <p class="soft">${t("cds.commentHint")}</p>`;
+  }
+}
+customElements.define("cs-cds-cards", Alerts);
+
+const criticalSummaries = (cards: Card[]): string => JSON.stringify(cards.filter((card) => card.indicator === "critical").map((card) => card.summary));
+
+/** Renders the warning that an order was not checked against a chart. */
+export function uncheckedWarning(reason: string): TemplateResult {
+  return html`<div class="cds-card tone-warning" role="alert"><p><b>${tag(t("cds.warning"), "warning")} ${t("cds.notChecked")}</b></p><p>${reason}</p></div>`;
+}
+
+function cardView({ summary, indicator, extension }: Card): unknown {
+  const { paragraphs = [], records = [], rule } = extension["consilium.card"];
+  const sources = records.map(({ reference, institution = "", recorded }) =>
+    t("cds.source", { type: reference.split("/")[0], institution, date: recorded ? formatDate(recorded) : "" }));
+  const version = [rule.name, rule.row && t("cds.row", { row: rule.row }), rule.digest && t("cds.version", { version: rule.digest.slice(0, 12) })];
+  return html`<div class="cds-card tone-${TONES[indicator]}">
+    <h4>${tag(t(`cds.${indicator}`), TONES[indicator])} <span lang="en">${summary}</span></h4>
+    ${paragraphs.map((text) => html`<p lang="en">${text}</p>`)}
+    <p class="soft">${sources.map((text) => html`${text}<br>`)}${t("cds.rule", { rule: version.filter(Boolean).join(", ") })}</p>
+  </div>`;
+}

@@ -1,0 +1,162 @@
+// <cs-chart-prescribing> is the chart's panel for a new prescription or a refill.
+
+import { html, nothing } from "lit";
+import { keyed } from "lit/directives/keyed.js";
+import { require } from "consilium-web/client/refused.js";
+import type { Wallet } from "consilium-web/client/wallet.js";
+import type { ChartPage, PanelValues } from "consilium-web/portal/chart/extensions.ts";
+import { bullets, formatDate, t } from "consilium-web/portal/parts/kit.ts";
+import { Part } from "consilium-web/portal/parts/part.js";
+import "consilium-web/portal/parts/refusal.js";
+import { SourceController } from "consilium-web/portal/records/controller.ts";
+import { accountOf } from "../account-link.ts";
+import { readDraft } from "../document.js";
+import "./alerts.ts";
+import type { Alerts } from "./alerts.ts";
+import { type OrderState, summaryOf, titleOf } from "./order-form.ts";
+import { isCoded, type Order } from "./order.ts";
+import { createDraft, type Issued, issueDraft, type Parameter, post } from "./requests.ts";
+import { FREE_TEXT_NOTE, isSuspectedDuplicate, reasonField, signButton, signDraft, slipView } from "./signing.ts";
+
+const DAY_MS = 86_400_000;
+
+/** The response of the route `refills`. */
+interface Refill {
+  parameters: { parameter: Parameter[] };
+  ordered_on: string | null;
+  is_early: boolean;
+}
+
+class ChartPrescribing extends Part {
+  static override properties = { page: { attribute: false }, panelId: { attribute: false }, values: { attribute: false } };
+  declare page: ChartPage;
+  declare panelId: string;
+  /** A refill has the `order` that it copies or the `message` that it answers, and the name of its `medication`. */
+  declare values: PanelValues;
+  protected readonly controller = new SourceController(this, () => this.page.source);
+  /** It is undefined while it loads, and null if there is no earlier order to copy. */
+  #refill: Refill | null | undefined;
+  #error: unknown;
+  #isDeclined = false;
+  #duplicateReason: string | null = null;
+  /** The signed draft of the last attempt. Signing the same order again sends it again, so a lost response has no second effect. */
+  #attempt: { content: string; id: string; signedText: Uint8Array } | null = null;
+  #issued: (Issued & { order: Order }) | null = null;
+
+  get #isRefill(): boolean {
+    return Boolean(this.values.order || this.values.message);
+  }
+
+  override firstUpdated(): void {
+    if (this.#isRefill) void this.#loadRefill();
+  }
+
+  async #loadRefill(): Promise<void> {
+    const { page: { shift, source, patient }, values: { order, message } } = this;
+    this.#error = undefined;
+    try {
+      this.#refill = await post<Refill>(shift, source.purpose, "refills", { patient, order, message });
+    } catch (error) {
+      this.#refill = null;
+      if ((error as { code?: string }).code !== "prescription.no_earlier_order") this.#error = error;
+    }
+    this.requestUpdate();
+  }
+
+  override render(): unknown {
+    if (this.#issued) return this.#result(this.#issued);
+    const refill = this.#refill;
+    if (this.#isRefill && refill === undefined) return html`<p class="busy" role="status">${t("shell.loading")}</p>`;
+    return html`<cs-refusal .error=${this.#error} .retry=${() => this.#loadRefill()}></cs-refusal>
+      ${this.#isRefill ? this.#origin() : nothing}
+      ${keyed(refill, html`<cs-order-form .shift=${this.page.shift} .earlier=${refill?.parameters.parameter[0].resource}
+        .searchText=${this.values.medication} .footer=${(state: OrderState) => this.#footer(state)}></cs-order-form>`)}`;
+  }
+
+  #origin(): unknown {
+    const refill = this.#refill;
+    if (!refill) return html`<p>${t("prescribe.noEarlierOrder", { medication: this.values.medication ?? "" })}</p>`;
+    return html`<p>${refill.ordered_on ? t("prescribe.copied", { date: formatDate(refill.ordered_on) }) : t("prescribe.copiedUndated")}</p>
+      ${refill.is_early ? html`<p class="cds-card tone-warning">${t("prescribe.early")}</p>` : nothing}`;
+  }
+
+  #footer(state: OrderState): unknown {
+    const { shift, source, patient } = this.page;
+    const { order } = state;
+    const signing = order ? html`${reasonField(this.#duplicateReason, (reason) => (this.#duplicateReason = reason))}
+      <label class="check"><input type="checkbox" .checked=${this.#isDeclined} @change=${() => (this.#isDeclined = !this.#isDeclined)}> ${t("prescribe.declined")}</label>
+      ${signButton(shift, (wallet) => this.#sign(wallet, order, state))}` : nothing;
+    // The order is checked again if the patient shares more, or if another prescription arrives meanwhile.
+    const orderIds = source.records.filter(({ resource }) => /^(Medication|Allergy)/.test(resource.resourceType)).map(({ resource }) => resource.id);
+    const chartVersion = JSON.stringify([source.scope, orderIds.toSorted()]);
+    return html`<cs-cds-cards .shift=${shift} .purpose=${source.purpose} .patient=${patient} .order=${state.medication}
+      .chartVersion=${this.#attempt ? undefined : chartVersion} .signing=${signing}></cs-cds-cards>`;
+  }
+
+  async #sign(wallet: Wallet, order: Order, state: OrderState): Promise<void> {
+    const { shift, source, patient } = this.page;
+    const content = JSON.stringify([order, state.validityDays, state.country, this.#isDeclined]);
+    const alerts = this.querySelector<Alerts>("cs-cds-cards");
+    if (this.#attempt && this.#attempt.content !== content) {
+      // The earlier attempt may have been issued, and the patient must not get both.
+      await post(shift, source.purpose, `/fhir/Task/${this.#attempt.id}/$cancel`, { resourceType: "Parameters" });
+      this.#attempt = null;
+    }
+    if (!this.#attempt) {
+      const draft = await createDraft(shift, source.purpose, await this.#parameters(order, state)).catch((error: unknown) => this.#askForReason(error));
+      require(accountOf(readDraft(draft.text).prescription.patient) === patient, "prescription.text_differs");
+      const { medicationCodeableConcept, contained, dosageInstruction, dispenseRequest } = order;
+      const signedText = signDraft(shift, wallet, draft.text, { medicationCodeableConcept, contained, dosageInstruction, dispenseRequest });
+      this.#attempt = { content, id: draft.id, signedText };
+    }
+    // An override is a chart entry that names the medication, so it would reveal an order that the patient keeps out.
+    if (!this.#isDeclined) await alerts?.recordOverrides();
+    this.#issued = { ...await issueDraft(shift, source.purpose, this.#attempt.id, this.#attempt.signedText), order };
+    this.requestUpdate();
+    await this.updateComplete;
+    this.querySelector<HTMLElement>(".success-banner")?.focus();
+    await source.refresh();
+  }
+
+  #askForReason(error: unknown): never {
+    if (isSuspectedDuplicate(error)) this.#duplicateReason ??= "";
+    this.requestUpdate();
+    throw error;
+  }
+
+  async #parameters(order: Order, { validityDays, country }: OrderState): Promise<Parameter[]> {
+    const { shift, patient, patientName, encounter } = this.page;
+    const { timeMs } = await shift.session.stateAt("rules");
+    const validityPeriod = validityDays ? { end: new Date(timeMs + validityDays * DAY_MS).toISOString().slice(0, 10) } : undefined;
+    const resource = {
+      resourceType: "MedicationRequest", status: "active", intent: "order", ...order, id: crypto.randomUUID(),
+      subject: { reference: `Patient/${patient}`, display: patientName || undefined },
+      encounter: encounter ?? undefined,
+      authoredOn: new Date(timeMs).toISOString(),
+      dispenseRequest: { ...order.dispenseRequest, validityPeriod },
+      note: isCoded(order) ? undefined : [{ text: FREE_TEXT_NOTE }],
+    };
+    const reason = this.#duplicateReason?.trim() || this.#refill?.parameters.parameter.find(({ name }) => name === "not-duplicate")?.valueString;
+    return [
+      { name: "request", resource },
+      { name: "chart", valueBoolean: !this.#isDeclined },
+      ...(country ? [{ name: "country", valueCode: country }] : []),
+      ...(reason ? [{ name: "not-duplicate", valueString: reason }] : []),
+      ...(this.values.message ? [{ name: "message", valueString: this.values.message }] : []),
+    ];
+  }
+
+  #result({ code, notes, order }: Issued & { order: Order }): unknown {
+    const { page } = this;
+    const another = (): void => {
+      page.closePanel(this.panelId);
+      page.openPanel("prescribe", {});
+    };
+    return html`<p class="success-banner" role="status" tabindex="-1">${t("prescribe.signed", { medication: titleOf(order) })}
+        ${this.values.message && !notes.length ? t("prescribe.answered") : nothing}</p>
+      <div lang="en">${bullets(notes)}</div>
+      ${code ? html`<details><summary>${t("prescribe.showSlip")}</summary>${slipView(code, titleOf(order), page.patientName, summaryOf(order))}</details>` : nothing}
+      <div class="buttons"><button class="second" @click=${another}>${t("prescribe.next")}</button></div>`;
+  }
+}
+customElements.define("cs-chart-prescribing", ChartPrescribing);

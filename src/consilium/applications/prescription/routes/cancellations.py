@@ -1,0 +1,92 @@
+"""Cancel the prescription of a chart entry, and carry cancellations that others have made into the chart."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.appkit import Context, JobContext, LazyStore, Report, Request, Response, filing
+from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.database.tables import SlipTables
+from consilium.applications.prescription.formats.slip_files import Kept
+from consilium.applications.prescription.routes import prescriber
+from consilium.applications.prescription.routes.ordering import Id
+from consilium.applications.prescription.routes.shared import exclusive, require_may_cancel, require_readable
+from consilium.applications.prescription.workflows import chart_entries
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
+from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE, SlipStore
+from consilium.ledger.api import Refused
+
+FOLLOWED_SLIPS_MAX: Final = 500
+"""The number of saved slips that one round of `follow` examines."""
+
+
+class Cancellation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A prescription in a chart. `order` is the value of its identifier `urn:consilium:prescription:order`."""
+
+    patient: Id
+    order: Annotated[str, msgspec.Meta(max_length=100)]
+
+
+async def cancel(context: Context, request: Request) -> Response:
+    """Cancel a prescription that this institution issued, and update the chart. Repeating this changes nothing."""
+    patient = bytes.fromhex(request.value.patient)
+    saved_slips = await LazyStore(context.database, SCHEMA_MODULE).run(
+        lambda transaction: SlipTables(transaction).of_patient(patient)
+    )
+    slips = (saved_slip.slip() for _, saved_slip in saved_slips)
+    slip = next((slip for slip in slips if chart_entries.order_id(slip) == request.value.order), None)
+    if slip is None or not await context.visible([patient]):
+        raise contract.UNKNOWN("this institution has no such prescription for the patient")
+    dispensing_point = DispensingPoint.at(context.desk)
+    async with exclusive(context, slip):
+        status = await require_readable(context.desk, await client.show(context.session, slip))
+        if status.state.state != "cancelled":
+            require_may_cancel(context, status)
+            status = await dispensing_point.with_text(await client.cancel(context.session, status))
+        await dispensing_point.save(status)
+        await prescriber.update_chart(context, dispensing_point, status)
+    return Response(patients=[patient])
+
+
+async def follow(context: JobContext) -> None:
+    """Update the chart entries of prescriptions that a patient or a pharmacy has cancelled.
+
+    Each round examines the next page of saved slips, and asks the ledger in one request which of them have changed.
+    """
+    last_key: bytes = context.state.get("last followed slip", b"")
+    page = await LazyStore(context.database, SCHEMA_MODULE).run(
+        lambda transaction: SlipTables(transaction).page_after(last_key, FOLLOWED_SLIPS_MAX)
+    )
+    context.state["last followed slip"] = page[-1][0] if len(page) == FOLLOWED_SLIPS_MAX else b""
+    session = context.session
+    open_slips = [
+        saved_slip
+        for _, saved_slip in page
+        if (summary := saved_slip.seen)
+        and summary.is_open
+        and summary.clinic == session.identity.hex()
+        and summary.until_ms > session.clock_ms
+    ]
+    state_keys = [saved_slip.slip().place(saved_slip.number) for saved_slip in open_slips]
+    entries = await session.states(contract.SLIPS, state_keys) if state_keys else []
+    for saved_slip, entry in zip(open_slips, entries, strict=True):
+        if entry is None:
+            try:
+                await _record_end(context, saved_slip)
+            except Refused as refusal:
+                if not refusal.code.startswith(
+                    "prescription."
+                ):  # An unreadable slip must not hold up the others.
+                    raise
+
+
+async def _record_end(context: JobContext, saved_slip: Kept) -> None:
+    status = await client.look(context.session, saved_slip.slip())
+    if status.state.state not in ("cancelled", "replaced", "filled"):
+        return
+    status, time_ms = await client.show(context.session, status), await context.session.tip_ms()
+    if status.state.state != "filled":
+        await filing.update(context.database, "prescription", *chart_entries.orders(status, time_ms))
+    await DispensingPoint(context.session, SlipStore(context.database), Report(as_json=True)).save(status)

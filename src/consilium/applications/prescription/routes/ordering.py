@@ -1,0 +1,105 @@
+"""The routes that help a prescriber to write an order: the drug search, and the copy of an earlier order."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, date, datetime, timedelta
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from consilium.appkit import Context, Request, Response, RouteError, hooks, terminology_of
+from consilium.applications.prescription.errors import NO_EARLIER_ORDER
+from consilium.applications.prescription.formats import renewals
+from consilium.applications.prescription.model.drug_search import DrugIndex, Product
+
+PRODUCTS_MAX: Final = 20
+INDEX_LIFETIME_MS: Final = 60_000
+"""The search finds the drugs of a newly loaded table after this time at the latest."""
+
+Id = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
+
+
+class DrugQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The beginnings of the words of a drug's name, strength, form or ingredients."""
+
+    text: Annotated[str, msgspec.Meta(max_length=200)] = ""
+
+
+class RefillQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What to refill. It needs an `order`, a `message` or both.
+
+    Attributes:
+        patient: The patient's account.
+        order: The earlier order in the chart, as `MedicationRequest/<id>`.
+        message: The id of the thread in which the patient asked for the refill. Signing the refill answers it.
+    """
+
+    patient: Id
+    order: Annotated[str, msgspec.Meta(max_length=100)] = ""
+    message: Id | None = None
+
+    def __post_init__(self) -> None:
+        if not (self.order or self.message):
+            raise ValueError("give `order` or `message`")
+
+
+class Refill(msgspec.Struct, frozen=True):
+    """A copy of an earlier order. Nothing is stored until the caller drafts it.
+
+    Attributes:
+        parameters: The body for `MedicationRequest/$draft`. Its first parameter is the new MedicationRequest.
+        ordered_on: The date of the earlier order.
+        is_early: Whether the earlier order's supply should still last.
+    """
+
+    parameters: dict[str, Any]
+    ordered_on: date | None
+    is_early: bool
+
+
+async def search_drugs(context: Context, request: Request) -> list[Product]:
+    """List the best matches in the institution's drug tables."""
+    now_ms = context.session.clock_ms
+    built_ms, index = context.state.get("drug index", (0, None))
+    if index is None or now_ms - built_ms > INDEX_LIFETIME_MS:
+        tables = await terminology_of(context.database)
+        index = await asyncio.to_thread(DrugIndex, tables)
+        if tables.has_drugs:
+            context.state["drug index"] = now_ms, index
+    return await asyncio.to_thread(index.search, request.parameters.text, PRODUCTS_MAX)
+
+
+async def prepare_refill(context: Context, request: Request) -> Response:
+    """Copy an order from the patient's chart. The patient's access log shows the read."""
+    query: RefillQuery = request.value
+    patient = bytes.fromhex(query.patient)
+    refill_request = await find_refill_request(context, patient, query.message) if query.message else None
+    chart = await context.chart(patient, "MedicationRequest", "Medication")
+    if query.order:
+        order = renewals.find_by_reference(chart, query.order)
+    else:
+        order = refill_request and renewals.find_by_name(chart, refill_request.medication)
+    if not order:
+        raise NO_EARLIER_ORDER("the chart has no such order that you may read")
+    now = datetime.fromtimestamp(await context.session.tip_ms() / 1_000, UTC)
+    parameters: list[dict[str, Any]] = [
+        {"name": "request", "resource": renewals.copy_order(order, chart, patient, now)},
+        {"name": "chart", "valueBoolean": True},
+    ]
+    if query.message:
+        parameters.append({"name": "message", "valueString": query.message})
+    ordered_on = renewals.ordered_on(order)
+    # The ledger suspects a second order of the same day, which may be another day in the institution's time zone.
+    if ordered_on is not None and now.date() - ordered_on <= timedelta(days=1):
+        parameters.append({"name": "not-duplicate", "valueString": f"refill of the order of {ordered_on}"})
+    draft_body = {"resourceType": "Parameters", "parameter": parameters}
+    return Response(Refill(draft_body, ordered_on, renewals.is_early(order, now.date())), patients=[patient])
+
+
+async def find_refill_request(context: Context, patient: bytes, thread_id: str) -> hooks.RefillRequest:
+    """Return a patient's refill request. Raises RouteError unless the caller may read it."""
+    for find in hooks.REFILL_REQUEST.providers():
+        if (refill_request := await find(context, patient, thread_id)) is not None:
+            return refill_request
+    raise RouteError(NO_EARLIER_ORDER("this patient has no such refill request"), 404, field="message")
