@@ -43,7 +43,7 @@ def cover_of(resource: Resource) -> Cover:
 
 
 def is_dependant(cover: Cover) -> bool:
-    """Return whether a coverage says that somebody other than the patient holds the policy."""
+    """Return whether a coverage says that a person other than the patient holds the policy."""
     resource = resource_in(cover.document, "Coverage", cover.names)
     if resource is None:
         return False

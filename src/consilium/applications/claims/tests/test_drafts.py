@@ -137,6 +137,9 @@ async def test_a_denied_visit_is_resent_and_a_restored_or_second_draft_is_not_bi
     assert second_review.problems == ["duplicate"]
     clinic.change(second_review.draft, lines=(DraftLine(code="99213", charge="150", modifiers=("76",)),))
     assert [review.problems for review in await clinic.reviews()] == [[], []]
+    mixed_currencies = (DraftLine(code="99214", charge="150 USD"), DraftLine(code="90471", charge="20 EUR"))
+    clinic.change(second_review.draft, lines=mixed_currencies)
+    assert sorted(review.problems for review in await clinic.reviews()) == [[], ["invalid"]]
 
 
 async def test_a_draft_names_what_it_lacks_and_uses_only_the_patients_own_valid_card(clinic):

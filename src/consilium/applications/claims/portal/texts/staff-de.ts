@@ -56,6 +56,8 @@ export default {
   "drafts.remedy.charge": "Geben Sie ihn ein. Der Verzeichniseintrag der Einrichtung nennt keinen Preis für diese Leistung.",
   "drafts.problem.date": "Der Leistungstag liegt außerhalb der Einreichungsfrist.",
   "drafts.remedy.date": "Wenn die Frist abgelaufen ist, verwerfen Sie den Entwurf.",
+  "drafts.problem.invalid": "Aus diesem Entwurf lässt sich keine gültige Abrechnung erstellen.",
+  "drafts.remedy.invalid": "Prüfen Sie Leistungen und Beträge. Wenn sie stimmen, fragen Sie den Kostenträger nach seinem veröffentlichten Tarif.",
   "drafts.problem.duplicate": "Eine andere Abrechnung enthält diese Leistung am selben Tag.",
   "drafts.remedy.duplicate": "Verwerfen Sie den Entwurf oder ergänzen Sie einen Modifikator wie 76, wenn die Leistung wiederholt wurde.",
   "drafts.problem.confidential": "Die hauptversicherte Person könnte von einer vertraulichen Behandlung erfahren.",

@@ -56,6 +56,8 @@ export default {
   "drafts.remedy.charge": "Enter it. The institution's directory listing has no price for this service.",
   "drafts.problem.date": "The date of service is outside the filing period.",
   "drafts.remedy.date": "If the deadline has passed, discard the draft.",
+  "drafts.problem.invalid": "No valid claim can be made from this draft.",
+  "drafts.remedy.invalid": "Check its services and charges. If they are correct, ask the payer about its published plan.",
   "drafts.problem.duplicate": "Another claim has this service on the same day.",
   "drafts.remedy.duplicate": "Discard the draft, or add a modifier such as 76 if the service was repeated.",
   "drafts.problem.confidential": "The policyholder could learn of confidential care.",

@@ -23,6 +23,7 @@ from consilium.applications.claims.database.store import KnownClaim, KnownCover
 from consilium.applications.claims.errors import CARD_REPLACED, FOR_THE_FUTURE, TOO_LATE
 from consilium.applications.claims.formats.fhir_coverages import is_dependant
 from consilium.applications.claims.formats.fhir_patients import NamedPatient, is_covered_person
+from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.adjudication import Plan, covers
 from consilium.applications.claims.model.documents import Bill, Line, same
 from consilium.applications.claims.model.drafts import (
@@ -57,6 +58,7 @@ Problem: TypeAlias = Literal[
     "date",
     "diagnosis",
     "duplicate",
+    "invalid",
     "not_in_force",
     "service",
 ]
@@ -146,7 +148,12 @@ async def review_of(office: ClaimsContext, draft: Draft) -> Review:
         review.coverages = _remaining_coverages(review)
     if review.action is not None:
         _choose_coverage(review, has_replaced_card)
-        await _check_content(office, review, [claim for claim in own_claims if claim not in visit_claims])
+        try:
+            await _check_content(office, review, [claim for claim in own_claims if claim not in visit_claims])
+        except Refused as refusal:  # One faulty draft or plan must not break the worklist.
+            if refusal.code.startswith(("rpc.", "database.")):
+                raise
+            review.problems.append("invalid")
     return review
 
 
@@ -302,6 +309,7 @@ async def _check_content(office: ClaimsContext, review: Review, other_claims: li
         review.problems += _content_problems(draft, review.plan)
     if coverage is not None and not review.problems:
         review.bill = await asyncio.to_thread(_build_bill, office, review, coverage)
+        totals.require_bill(review.bill)
         try:
             await office.billing.require_time(review.bill, coverage)
         except Refused as refusal:

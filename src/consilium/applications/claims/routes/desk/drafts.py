@@ -226,7 +226,7 @@ def _require_version(review: Review, version: str) -> None:
 
 
 async def _store(presenter: Presenter, draft: Draft, changed_draft: Draft) -> None:
-    """Store a changed draft, unless somebody else has changed or erased it in the meantime."""
+    """Store a changed draft, unless another request has changed or erased it in the meantime."""
     if not await presenter.office.book.change(lambda tables: tables.drafts.update(draft, changed_draft)):
         raise DRAFT_CHANGED(draft.number)
 
