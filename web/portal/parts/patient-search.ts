@@ -2,7 +2,6 @@
 
 import type { Session } from "../../client/session.js";
 import type { Shift } from "../shift/shift.js";
-import { idIn, remember } from "../work/chart-source.js";
 import { t } from "./work-texts.ts";
 
 export interface FoundPatient {
@@ -36,18 +35,20 @@ const NETWORK_CODE = /^[a-z][a-z-]+:.+|^[a-z\d]{4}(?:[ -][a-z\d]{4}){2}$|^(?=.*\
 
 /** Searches the institution's own patients. If none matches, a network-wide search also asks the other institutions. */
 export async function searchPatients(shift: Shift, text: string, isNetworkWide = false): Promise<SearchResult> {
+  // Patients' forms import the picker too, and must not load the staff's modules with it.
+  const { idIn, remember } = await import("../work/chart-source.js");
   const { fhir } = shift;
   const response: { patients: FoundPatient[]; is_complete: boolean } = await fhir.post(`${fhir.base.replace(/fhir$/, "staff")}/patients/_search`, { text });
   remember(shift, response.patients);
   const notes = response.is_complete ? [] : [t("picker.incomplete")];
   if (response.patients.length || !isNetworkWide) return { patients: response.patients, notes };
-  const { id, warnings } = await matchOnNetwork(shift, text);
-  const patients = id ? [(id !== idIn(text) && (await findPatient(shift, id))) || unregisteredPatient(id)] : [];
+  const typedId = idIn(text);
+  const { id, warnings } = typedId ? { id: (await patientExists(shift.session, typedId)) ? typedId : "", warnings: [] } : await matchOnNetwork(shift, text);
+  const patients = id ? [(!typedId && (await findPatient(shift, id))) || unregisteredPatient(id)] : [];
   return { patients, notes: [...notes, ...warnings] };
 }
 
-async function matchOnNetwork({ fhir, session }: Shift, text: string): Promise<{ id: string; warnings: string[] }> {
-  if (idIn(text)) return { id: (await patientExists(session, idIn(text))) ? idIn(text) : "", warnings: [] };
+async function matchOnNetwork({ fhir }: Shift, text: string): Promise<{ id: string; warnings: string[] }> {
   if (!NETWORK_CODE.test(text)) return { id: "", warnings: [] };
   const { entry = [] }: { entry?: MatchEntry[] } = await fhir.post("Patient/$match", { resourceType: "Patient", identifier: [{ value: text }] });
   const issues = entry.flatMap(({ resource }) => resource.issue ?? []);

@@ -35,10 +35,16 @@ class Patients:
         account_ids = await asyncio.to_thread(
             members, lookup_list, self._known_patients, self._systems, now_ms
         )
-        if len(account_ids) != 1:
-            return None
-        account = await self._institution.state(identity.IDENTITIES, account_ids[0])
-        return account_ids[0] if account is not None and account.kind == identity.PATIENT else None
+        # A record number can look like a ledger id, which then belongs to nobody.
+        accounts = [
+            await self._institution.state(identity.IDENTITIES, account_id) for account_id in account_ids
+        ]
+        patient_ids = [
+            account_id
+            for account_id, account in zip(account_ids, accounts, strict=True)
+            if account is not None and account.kind == identity.PATIENT
+        ]
+        return patient_ids[0] if len(patient_ids) == 1 else None
 
     def _references(self, id_or_number: str) -> list[dict[str, Any]]:
         system, separator, value = id_or_number.rpartition("|")
