@@ -12,6 +12,7 @@ from consilium.applications.federation import client, hooks
 from consilium.applications.federation.workflows.readers import Readers
 from consilium.client import HeaderFields, Payload, Session, charts, credentials, import_records
 from consilium.contracts.api import DAY_MS
+from consilium.formats import dates
 from consilium.ledger.api import Refused
 
 INSTITUTIONS: Final = ("North Hospital", "Harbour Clinic")
@@ -123,6 +124,7 @@ async def patient_with_allergy(hospital: Session) -> Session:
                 ]
             },
             "code": {"text": ALLERGY},
+            "recordedDate": dates.format_instant(hospital.clock_ms),
             "patient": {"reference": "Patient/ada"},
         },
     ]

@@ -127,6 +127,7 @@ async def import_genome(
             ids, payloads = await _prepare_remainder(session, patient, split_vcf.remainder, class_map)
             provenance = fhir.Provenance(patient, dates.format_instant(session.clock_ms), panel.digest)
             payloads |= _gene_payloads(ids, contents_by_region, split_vcf.calls, provenance)
+            payloads["report"] = _report_payload(ids, payloads, split_vcf.calls, provenance)
             await _write_records(
                 ids, patient, split_vcf, payloads, previous_ids, outdated_record_ids, class_map
             )
@@ -202,6 +203,22 @@ def _gene_payloads(
                 msgspec.json.encode(resource), header, _CLASSES, ids.part_id(part_name)
             )
     return payloads
+
+
+def _report_payload(
+    ids: _ImportIds, payloads: Mapping[str, Payload], gene_calls: Sequence[Call], provenance: fhir.Provenance
+) -> Payload:
+    """Return the report on the other payloads. It has no gene's label, so a permission for one gene never covers it."""
+    observation_ids, files = [], []
+    for payload in payloads.values():
+        if payload.header.resource_type == "Observation":
+            observation_ids.append(payload.header.resource_id)
+        elif payload.record is not None:
+            url = f"Binary/{payload.record.hex()}"
+            files.append({"contentType": _GZIP, "title": payload.header.resource_id, "url": url})
+    report = fhir.report(gene_calls, observation_ids, files, secrets.token_hex(16), provenance)
+    header = HeaderFields("DiagnosticReport", report["id"], "application/fhir+json", labels=_LABELS)
+    return Payload(msgspec.json.encode(report), header, _CLASSES, ids.part_id("report"))
 
 
 async def _write_records(

@@ -1,7 +1,11 @@
-"""Describe a gene's result as two Observations of HL7 Genomics Reporting 3.0: a genotype and its implication."""
+"""Describe a gene's result as two Observations of HL7 Genomics Reporting 3.0: a genotype and its implication.
+
+One DiagnosticReport collects the results and files of an import.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from consilium.applications.genomes.model.calling import UNCERTAIN, Call
@@ -82,6 +86,32 @@ def phenotype(gene_call: Call, resource_id: str, genotype_id: str, provenance: P
                 "valueString": gene_call.conclusion,
             },
         ],
+    }
+
+
+def report(
+    gene_calls: Sequence[Call],
+    observation_ids: Sequence[str],
+    files: Sequence[Resource],
+    resource_id: str,
+    provenance: Provenance,
+) -> Resource:
+    """Return the DiagnosticReport of an import. `files` are the Attachments that refer to its variants."""
+    content = {
+        "result": [{"reference": f"Observation/{observation_id}"} for observation_id in observation_ids],
+        "conclusion": "; ".join(f"{gene_call.gene}: {gene_call.phenotype}" for gene_call in gene_calls),
+        "presentedForm": list(files),
+    }
+    return {
+        "resourceType": "DiagnosticReport",
+        "id": resource_id,
+        "meta": {"security": _concept(f"{_HL7}/v3-ActCode", SENSITIVITY)["coding"]},
+        "status": "final",
+        "category": [_concept(f"{_HL7}/v2-0074", "GE")],
+        "code": {**_concept(_LOINC, "51969-4"), "text": "Genetic report"},
+        "subject": {"reference": f"Patient/{provenance.patient.hex()}"},
+        "effectiveDateTime": provenance.instant,
+        **{name: element for name, element in content.items() if element},
     }
 
 

@@ -4,6 +4,7 @@ import json
 from unittest import mock
 
 import pytest
+from fhir.resources.R4B.diagnosticreport import DiagnosticReport
 from fhir.resources.R4B.observation import Observation
 
 from consilium.appkit import advise
@@ -90,6 +91,15 @@ async def test_results_are_valid_observations_and_an_uncertain_one_has_no_value(
     found = await observations(cluster.patient, "PATRQT", cluster.patient.identity)
     for one in found.values():
         Observation.model_validate(one)
+    released = await read_sensitive(cluster.patient, "PATRQT", cluster.patient.identity)
+    (report,) = [
+        DiagnosticReport.model_validate_json(record.payload)
+        for _, record in released.opened
+        if record.header.fields.resource_type == "DiagnosticReport"
+    ]
+    assert {result.reference for result in report.result} == {
+        f"Observation/{result['id']}" for result in found.values()
+    }
     assert found["CYP2C19 genotype"]["valueCodeableConcept"] == {"text": "CYP2C19 *2/*2"}
     assert (
         found["CYP2C19 phenotype"]["component"][1]["valueCodeableConcept"]["coding"][0]["code"] == "LA9657-3"

@@ -54,5 +54,7 @@ async def test_a_patient_shares_one_gene_in_the_portal_and_revokes_the_permissio
     assert await readable() == []
 
     await visitor.turn_to("records")
-    await page.get_by_text("CYP2C19 phenotype").first.wait_for(state="attached")
+    report = page.locator("cs-entry", has_text="Genetic report")
+    await expect(report).to_contain_text("CYP2C19: Poor Metabolizer")
+    await expect(page.locator("main")).not_to_contain_text("vcf.gz")
     assert "padding" not in await page.locator("main").inner_text()

@@ -33,6 +33,7 @@ from consilium.appkit import (
 )
 from consilium.applications.vaccination import client
 from consilium.applications.vaccination.cli import cards, handout, issuer, output, parsers
+from consilium.applications.vaccination.cli.chart_doses import ChartDoses
 from consilium.applications.vaccination.cli.handout import WrittenCertificate
 from consilium.applications.vaccination.formats import fhir, qr_codes
 from consilium.applications.vaccination.formats.tables import ParsedEntry
@@ -119,13 +120,19 @@ async def certify(
     ] = None,
     out: Out = None,
     print_to: Print = None,
+    file_in_chart: options.FileInChart = False,
+    patient: Annotated[
+        bytes | None, variant(options.Patient, "The patient whose chart --file-in-chart uses.")
+    ] = None,
 ) -> Answer:
     """Certify vaccinations that your institution gave, and write a certificate file for each patient.
 
     The same vaccination always gives the same certificate, so you can run it again after a failure or to replace a
     lost copy.
     """
-    today = await _today(session)
+    if file_in_chart != (patient is not None):
+        raise Refused("cli.bad_value", "give --file-in-chart and --patient together")
+    today, chart_doses = await _today(session), ChartDoses(session, chosen)
     if file is None:
         parsed_entries = [ParsedEntry("", given.to_vaccination(None, today))]
     elif given:
@@ -142,6 +149,8 @@ async def certify(
     refusals_by_index = {
         index: entry.refusal for index, entry in enumerate(parsed_entries) if entry.refusal is not None
     }
+    if patient is not None:
+        await chart_doses.require_fileable(patient, [vaccination for _, vaccination in valid_entries])
     written_by_index: dict[int, WrittenCertificate] = {}
     output_paths = handout.OutputPaths(out, len(valid_entries)) if valid_entries else None
     async for outcome in client.certify_all(session, [vaccination for _, vaccination in valid_entries]):
@@ -160,6 +169,8 @@ async def certify(
                     ]
                 }
             )
+            if patient is not None:
+                await chart_doses.file(patient, vaccination, outcome.issued.certificate)
     if file is None and refusals_by_index:
         raise next(iter(refusals_by_index.values()))
     written_certificates = [written_by_index[entry_index] for entry_index in sorted(written_by_index)]
@@ -193,6 +204,7 @@ async def _today(session: Session) -> date:
 @signed(by=institution)
 async def correct(
     session: Session,
+    chosen: Node,
     wrong: CertificateArgument,
     given: EntryOptions,
     out: Out = None,
@@ -202,8 +214,12 @@ async def correct(
     old_certificate = parsers.scanned(wrong)
     verified_certificate = verification.check(old_certificate, session.genesis)
     vaccination = given.to_vaccination(certificate.vaccination_of(old_certificate), await _today(session))
+    chart_doses = ChartDoses(session, chosen)
+    stored_dose = await chart_doses.find(verified_certificate.key)
     issued = await client.correct(session, verified_certificate.key, vaccination)
     path = handout.OutputPaths(out, 1).write(issued.certificate, vaccination)
+    if stored_dose is not None:
+        await chart_doses.file(stored_dose.account, vaccination, issued.certificate, stored_dose)
     if print_to is not None:
         handout.page(print_to, session.genesis, [issued.certificate])
     message = f"{path} replaces it: give it to {vaccination.name}, and tell them that the old one is no longer valid"
@@ -212,10 +228,13 @@ async def correct(
 
 @app.command("withdraw", epilog=example("consilium vaccination withdraw ada.vaccination --node demo/node-0"))
 @signed(by=institution)
-async def withdraw(session: Session, wrong: CertificateArgument) -> Answer:
+async def withdraw(session: Session, chosen: Node, wrong: CertificateArgument) -> Answer:
     """Withdraw a certificate that your institution issued. Online checks report this from now on."""
     verified_certificate = verification.check(parsers.scanned(wrong), session.genesis)
     transaction = await client.withdraw(session, verified_certificate.key, verified_certificate.root)
+    chart_doses = ChartDoses(session, chosen)
+    if stored_dose := await chart_doses.find(verified_certificate.key):
+        await chart_doses.retract(stored_dose)
     message = "withdrawn. An offline check cannot detect this, so tell the certificate's holder"
     return Answer({"key": verified_certificate.key.hex(), **committed(transaction)}, message)
 

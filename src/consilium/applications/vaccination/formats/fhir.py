@@ -7,6 +7,7 @@ write(vaccination)  # an Immunization that contains its Patient
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import date
 from typing import Any, Final
 
@@ -77,35 +78,45 @@ def read_dose(
 
 def write(one: Vaccination) -> bytes:
     """Serialise a vaccination as an Immunization with a contained Patient."""
-    protocol_applied: dict[str, Any] = {}
-    if one.illnesses:
-        protocol_applied["targetDisease"] = [{"text": illness} for illness in one.illnesses]
-    if one.dose is not None:
-        protocol_applied["doseNumberPositiveInt"] = one.dose
-    if one.doses is not None:
-        protocol_applied["seriesDosesPositiveInt"] = one.doses
-    immunization: dict[str, Any] = {
-        "resourceType": "Immunization",
-        "status": "completed",
-        "vaccineCode": {
-            "coding": [{"system": SYSTEMS[code.system], "code": code.code} for code in one.codes],
-            **({"text": one.vaccine} if one.vaccine else {}),
-        },
-        "patient": {"reference": "#patient"},
-        "occurrenceDateTime": one.day.isoformat(),
-        "primarySource": True,
-        **({"lotNumber": one.lot} if one.lot else {}),
-        **({"manufacturer": {"display": one.product}} if one.product else {}),
-        **({"location": {"display": one.place}} if one.place else {}),
-        **({"protocolApplied": [protocol_applied]} if one.dose is not None else {}),
-    }
     patient = {
         "resourceType": "Patient",
         "id": "patient",
         "name": [{"text": one.name}],
         "birthDate": one.birth_date,
     }
-    return encoded({**immunization, "contained": [patient]})
+    return encoded({**immunization_of(one, "#patient"), "contained": [patient]})
+
+
+def default_name(codes: Sequence[Code]) -> str:
+    """Name a vaccine by its target diseases, so that a chart shows more than a code, or return an empty string."""
+    illnesses = next(filter(None, map(vaccines.against, codes)), ())
+    return f"Vaccine against {', '.join(illnesses)}" if illnesses else ""
+
+
+def immunization_of(vaccination: Vaccination, patient_reference: str) -> dict[str, Any]:
+    """Return a vaccination as an Immunization."""
+    protocol_applied: dict[str, Any] = {}
+    if vaccination.illnesses:
+        protocol_applied["targetDisease"] = [{"text": illness} for illness in vaccination.illnesses]
+    if vaccination.dose is not None:
+        protocol_applied["doseNumberPositiveInt"] = vaccination.dose
+    if vaccination.doses is not None:
+        protocol_applied["seriesDosesPositiveInt"] = vaccination.doses
+    return {
+        "resourceType": "Immunization",
+        "status": "completed",
+        "vaccineCode": {
+            "coding": [{"system": SYSTEMS[code.system], "code": code.code} for code in vaccination.codes],
+            **({"text": vaccination.vaccine} if vaccination.vaccine else {}),
+        },
+        "patient": {"reference": patient_reference},
+        "occurrenceDateTime": vaccination.day.isoformat(),
+        "primarySource": True,
+        **({"lotNumber": vaccination.lot} if vaccination.lot else {}),
+        **({"manufacturer": {"display": vaccination.product}} if vaccination.product else {}),
+        **({"location": {"display": vaccination.place}} if vaccination.place else {}),
+        **({"protocolApplied": [protocol_applied]} if vaccination.dose is not None else {}),
+    }
 
 
 def _read(

@@ -26,7 +26,7 @@ _ELEMENT: Final = re.compile(r"(Immunization|Patient)((?:\.[\w\[\]]+)*):")
 
 async def certify(context: Context, request: Request) -> Response:
     """Handle `Immunization/$certify`, whose body is an Immunization, a Bundle, or Parameters with either."""
-    resource, action = _arguments(request)
+    resource, action, in_chart = _arguments(request)
     document = await asyncio.to_thread(Document, encode_document(resource), BAD_REQUEST)
     immunizations = document.require("Immunization")
     if len(immunizations) > DOSES_MAX:
@@ -44,7 +44,7 @@ async def certify(context: Context, request: Request) -> Response:
         error = UNKNOWN_PATIENT(f"Patient.{element} does not match the patient with this id or identifier")
         raise RouteError(error, 422, field=f"Patient.{element}")
     async with registry.locked(account):
-        results = await submissions.process(registry, account, submitted_doses)
+        results = await submissions.process(registry, account, submitted_doses, in_chart=in_chart)
     issues = [_issue(dose_result, resource, immunizations[dose_result.index]) for dose_result in results]
     issues += [
         {"severity": "information", "code": "informational", "diagnostics": note} for note in notes.lines
@@ -58,27 +58,30 @@ async def certify(context: Context, request: Request) -> Response:
     return Response(outcome, 200 if has_effect else 422, patients=[account])
 
 
-def _arguments(request: Request) -> tuple[dict[str, Any], Action]:
+def _arguments(request: Request) -> tuple[dict[str, Any], Action, bool]:
+    """Return the resource, the action, and whether to file the doses in the chart."""
     body = request.value
     if unknown_parameters := sorted(request.query.keys() - {"_format", "_pretty"}):
         raise BAD_REQUEST(f"the query parameter {unknown_parameters[0][:100]!r} is not supported")
     if body is None:
         raise BAD_REQUEST("the body must be an Immunization, a Bundle or Parameters")
     if body.get("resourceType") != "Parameters":
-        return body, "add"
-    resources, is_correction = [], False
+        return body, "add", False
+    resources, flags = [], {"correct": False, "chart": False}
     for index, parameter in enumerate(parameters_of(body)):
         if parameter["name"] == "resource" and isinstance(parameter.get("resource"), dict):
             resources.append(parameter["resource"])
-        elif parameter["name"] == "correct" and isinstance(parameter.get("valueBoolean"), bool):
-            is_correction = parameter["valueBoolean"]
+        elif parameter["name"] in flags and isinstance(parameter.get("valueBoolean"), bool):
+            flags[parameter["name"]] = parameter["valueBoolean"]
         else:
-            error = BAD_REQUEST("the parameters are `resource`, and `correct` with a valueBoolean")
+            error = BAD_REQUEST(
+                "the parameters are `resource`, and `correct` and `chart` with a valueBoolean"
+            )
             raise RouteError(error, field=f"Parameters.parameter[{index}]", issue="not-supported")
     if len(resources) != 1:
         error = BAD_REQUEST("give one `resource`, which is an Immunization or a Bundle")
         raise RouteError(error, field="Parameters.parameter", issue="required")
-    return resources[0], "correct" if is_correction else "add"
+    return resources[0], "correct" if flags["correct"] else "add", flags["chart"]
 
 
 async def _resolve_patient(

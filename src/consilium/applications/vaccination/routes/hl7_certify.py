@@ -6,6 +6,8 @@ import asyncio
 import re
 from typing import Final
 
+import msgspec
+
 from consilium.appkit import Context, Problem, Request, Response, Route, terminology_of
 from consilium.applications.vaccination.database import doses
 from consilium.applications.vaccination.errors import BAD_FILE, UNKNOWN_PATIENT
@@ -36,9 +38,15 @@ _FIELDS_BY_REASON: Final = {
 _UNSUPPORTED: Final = {"MSH-9": ack.UNSUPPORTED_TYPE, "MSH-11": ack.UNSUPPORTED_PROCESSING}
 
 
+class Query(msgspec.Struct, frozen=True):
+    """`chart` also files the certified doses in the patient's chart."""
+
+    chart: bool = False
+
+
 async def certify(context: Context, request: Request) -> Response:
     """Process one message. The status is 200 whenever the acknowledgment is final, as in HL7 over HTTP."""
-    message_text = ""
+    message_text, in_chart = "", request.parameters.chart
     try:
         message_text, *extra_messages = vxu.messages(request.body) or [""]
         if not message_text or extra_messages:
@@ -46,7 +54,7 @@ async def certify(context: Context, request: Request) -> Response:
         drugs = await terminology_of(context.database)
         with strict.collect() as notes:
             message = await asyncio.to_thread(vxu.read_message, message_text, drugs)
-        return await _process(DoseRegistry(context), message_text, message, notes.lines)
+        return await _process(DoseRegistry(context), message_text, message, notes.lines, in_chart)
     except Refused as error:
         if (issue := _message_issue(error)) is None:
             raise
@@ -57,7 +65,7 @@ async def certify(context: Context, request: Request) -> Response:
 
 
 async def _process(
-    registry: DoseRegistry, message_text: str, message: vxu.Message, notes: list[str]
+    registry: DoseRegistry, message_text: str, message: vxu.Message, notes: list[str], in_chart: bool
 ) -> Response:
     account = await _resolve_account(registry, message)
     submitted_doses = [_submitted_dose(account, message, dose) for dose in message.doses]
@@ -69,7 +77,7 @@ async def _process(
             lambda transaction: doses.acknowledgment(transaction, message_text)
         )
         if acknowledgment is None:
-            results = await submissions.process(registry, account, submitted_doses)
+            results = await submissions.process(registry, account, submitted_doses, in_chart=in_chart)
             all_accepted = all(dose_result.outcome in ("certified", "unchanged") for dose_result in results)
             issues = [
                 *map(_dose_issue, () if all_accepted else results),
@@ -164,6 +172,7 @@ ROUTES: Final = (
         certify,
         "certify",
         "Certify the doses of one HL7 v2 VXU message, and answer with an ACK.",
+        query=Query,
         accepts=("*/*",),
         produces=ack.MEDIA_TYPE,
         render_error=_rejection,

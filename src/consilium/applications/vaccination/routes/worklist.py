@@ -248,7 +248,7 @@ def _immunization(new_dose: NewDose, account: bytes, vaccinator: str) -> dict[st
     resource = {
         "resourceType": "Immunization",
         "status": "completed",
-        "vaccineCode": {"coding": codings, "text": new_dose.vaccine.strip()},
+        "vaccineCode": {"coding": codings, "text": new_dose.vaccine.strip() or fhir.default_name(codes)},
         "patient": {"reference": f"Patient/{account.hex()}"},
         "occurrenceDateTime": new_dose.day.isoformat(),
         "primarySource": True,

@@ -434,3 +434,45 @@ async def test_the_commands_share_the_gateways_key_and_rotate_it(clinic: Clinic,
     assert [await clinic.status(one, tmp_path) for one in (old, new)] == ["untrusted", "revoked"]
     again = ("card", desk.file("bo"), "--issuer", ISS, "--out", desk.file("late"), "--node", desk.node(0))
     await desk.refused("vaccination.withdrawn", "vaccination", *again)
+
+
+async def test_routes_and_commands_file_a_dose_on_request_and_keep_it_current(
+    clinic: Clinic, tmp_path: Path
+) -> None:
+    patient, desk = await clinic.patient(), Desk(clinic.gateway.cluster, tmp_path)
+
+    async def certify(day: str, *flags: str, **changes: Any) -> None:
+        resource = patient.immunization(occurrenceDateTime=day, **changes)
+        parameters = [
+            {"name": "resource", "resource": resource},
+            *({"name": flag, "valueBoolean": True} for flag in flags),
+        ]
+        reply = await clinic.nurse.post(
+            "/fhir/Immunization/$certify", {"resourceType": "Parameters", "parameter": parameters}
+        )
+        assert reply.status == 200, reply.text
+
+    async def run(*words: str) -> None:
+        await desk.run("vaccination", *words, "--node", desk.node(0))
+
+    async def filed(query: str, total: int = 1) -> list[Any]:
+        return await clinic.search(f"Immunization?patient={patient.id}&{query}", total)
+
+    await certify("2023-01-01")
+    await certify("2023-02-01", "chart")
+    await certify("2023-02-01", "correct", lotNumber="B2")
+    assert (await filed("lot-number=B2"))[0]["occurrenceDateTime"] == "2023-02-01"
+    reply = await clinic.ehr.post(
+        f"{APP}/vxu?chart=true", patient.vxu(), content_type="x-application/hl7-v2+er7"
+    )
+    assert verdict(reply.text)[0] == "AA"
+
+    person = ("--name", f"Ada {patient.family}", "--born", (await patient.rows())[0]["born"])
+    dose = ("--code", "140", "--day", "2023-03-01", "--out", desk.file("first"))
+    await run("certify", *person, *dose, "--file-in-chart", "--patient", patient.id)
+    assert (await filed("date=2023-03-01"))[0]["vaccineCode"]["text"].startswith("Vaccine against")
+    await run("correct", desk.file("first"), "--day", "2023-03-02", "--out", desk.file("second"))
+    await filed("date=2023-03-02&status=completed")
+    await run("withdraw", desk.file("second"))
+    assert len(await filed("status=entered-in-error", 2)) == len(await filed("status=completed", 2)) == 2
+    assert "awaiting" not in {row["state"] for row in await patient.rows()}

@@ -13,7 +13,7 @@ from typing import Final, Literal
 from consilium.applications.vaccination.errors import BAD_ENTRY
 from consilium.applications.vaccination.formats import validity
 from consilium.applications.vaccination.model.dose import Dose, has_same_facts, is_same_name
-from consilium.applications.vaccination.workflows import charts
+from consilium.applications.vaccination.workflows import chart_entries, charts
 from consilium.applications.vaccination.workflows.registry import Action, DoseRegistry
 from consilium.ledger.api import Refused
 
@@ -74,15 +74,20 @@ async def find_mismatch(
     return "" if is_same else "birthDate"
 
 
-async def process(registry: DoseRegistry, account: bytes, batch: Sequence[SubmittedDose]) -> list[DoseResult]:
-    """Certify a submission under the patient's lock. If any dose is invalid, return only the failures."""
+async def process(
+    registry: DoseRegistry, account: bytes, batch: Sequence[SubmittedDose], *, in_chart: bool
+) -> list[DoseResult]:
+    """Certify a submission under the patient's lock. If any dose is invalid, return only the failures.
+
+    With `in_chart`, the certified doses are also filed in the patient's chart.
+    """
     if failures := [
         failure for index in range(len(batch)) if (failure := await _check(registry, batch, index))
     ]:
         return failures
     if any(not submitted_dose.problem for submitted_dose in batch):
         await registry.require_permit()
-    results = [await _apply(registry, batch, index) for index in range(len(batch))]
+    results = [await _apply(registry, batch, index, in_chart) for index in range(len(batch))]
     await registry.file_cards(account)
     return results
 
@@ -117,18 +122,23 @@ async def _check(registry: DoseRegistry, batch: Sequence[SubmittedDose], index: 
     return None
 
 
-async def _apply(registry: DoseRegistry, batch: Sequence[SubmittedDose], index: int) -> DoseResult:
+async def _apply(
+    registry: DoseRegistry, batch: Sequence[SubmittedDose], index: int, in_chart: bool
+) -> DoseResult:
     submitted_dose = batch[index]
     if submitted_dose.problem or submitted_dose.dose is None:
         return await _exclude(registry, batch, index)
     if _is_retracted(registry, batch, index):
         return DoseResult(index, "skipped", "a later entry retracts this dose", BAD_ENTRY.code)
+    action = _action(registry, batch, index)
+    previous_dose = await registry.find(submitted_dose.dose, by_order=action != "add")
     try:
-        dose, is_new = await registry.certify(submitted_dose.dose, _action(registry, batch, index))
+        dose, is_new = await registry.certify(submitted_dose.dose, action)
     except Refused as error:
         if error.code not in DOSE_ERRORS:
             raise
         return DoseResult(index, "skipped", error.words, error.code)
+    await chart_entries.file_dose(registry.context.database, dose, previous_dose, is_requested=in_chart)
     description = f"{dose.vaccination.label} of {dose.vaccination.day}"
     if is_new:
         return DoseResult(index, "certified", f"The dose against {description} is certified.")
@@ -154,6 +164,8 @@ async def _exclude(registry: DoseRegistry, batch: Sequence[SubmittedDose], index
         for other_index, other_dose in enumerate(batch)
     ):
         return DoseResult(index, "unchanged", "Another entry replaces this record.")
+    if stored_dose is not None:
+        await chart_entries.retract_dose(registry.context.database, stored_dose)
     if stored_dose is None or stored_dose.state == "revoked":
         return DoseResult(index, "skipped", submitted_dose.problem, BAD_ENTRY.code)
     if stored_dose.state == "awaiting":

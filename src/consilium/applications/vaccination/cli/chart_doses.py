@@ -1,0 +1,95 @@
+"""Connect the certificates that commands issue with their patients' charts. The database is loaded lazily."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from consilium.appkit import LazyStore, Node, StoreLocation, filing
+from consilium.applications.vaccination.cli.issuer import SCHEMA_MODULE, STORE_NAME
+from consilium.applications.vaccination.model import verification
+from consilium.applications.vaccination.model.certificate import Certificate
+from consilium.applications.vaccination.model.dose import CertificateReference, Dose, is_same_name
+from consilium.applications.vaccination.model.entry import PersonName, Vaccination
+from consilium.client import Session, general_compartment, require_not_erased
+from consilium.contracts.api import about_key
+from consilium.ledger.api import Refused
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction
+
+
+class ChartDoses:
+    """Files a command's doses, and stores them so that a later correction or withdrawal finds their patient."""
+
+    def __init__(self, session: Session, node: Node) -> None:
+        self._session = session
+        self._location = StoreLocation.of(session, node, STORE_NAME)
+        self._store = LazyStore(self._location, SCHEMA_MODULE)
+
+    async def require_fileable(self, patient: bytes, vaccinations: Sequence[Vaccination]) -> None:
+        """Check before certifying that the doses can be filed. Raises `cli.bad_value` or `erasure.erased`."""
+        filing.require_institution(self._location)
+        if any(
+            not is_same_name(vaccination.name, vaccinations[0].name)
+            or vaccination.born != vaccinations[0].born
+            for vaccination in vaccinations
+        ):
+            raise Refused(
+                "cli.bad_value", "--patient names one person, but the file has several: import it instead"
+            )
+        await require_not_erased(self._session, patient)
+        await general_compartment(self._session, patient)
+
+    async def find(self, certificate_key: bytes) -> Dose | None:
+        """Return the stored dose of a certificate, or None if the institution does not know its patient."""
+        if not self._location.is_in_node_folder:
+            return None
+
+        def read(transaction: DatabaseTransaction) -> Dose | None:
+            from consilium.applications.vaccination.database import doses
+
+            lookup_key = doses.certificate_lookup_key(transaction.database, about_key(certificate_key))
+            return next(iter(doses.of_certificate(transaction, lookup_key)), None)
+
+        return await self._store.run(read)
+
+    async def file(
+        self,
+        patient: bytes,
+        vaccination: Vaccination,
+        certificate: Certificate,
+        corrected_dose: Dose | None = None,
+    ) -> None:
+        """Store and file a certified dose. A correction is filed only if `corrected_dose` was."""
+        from consilium.applications.vaccination.database import doses
+        from consilium.applications.vaccination.workflows import chart_entries
+
+        verified = verification.check(certificate, self._session.genesis)
+
+        def save(transaction: DatabaseTransaction) -> Dose:
+            stored_dose = doses.get(transaction, doses.id_of(transaction.database, patient, vaccination))
+            dose = replace(
+                stored_dose or Dose(patient, vaccination, PersonName()),
+                is_outdated=False,
+                vaccination=vaccination,
+                state="certified",
+                certificate=CertificateReference(verified.key, verified.root),
+                performer=verified.called,
+                changed_ms=self._session.clock_ms,
+            )
+            doses.put(transaction, dose)
+            return dose
+
+        dose = await self._store.run(save, write=True)
+        await chart_entries.file_dose(
+            self._location, dose, corrected_dose, is_requested=corrected_dose is None
+        )
+
+    async def retract(self, dose: Dose) -> None:
+        """Mark a dose as entered in error if a command or route filed it."""
+        from consilium.applications.vaccination.workflows import chart_entries
+
+        await chart_entries.retract_dose(self._location, dose)
