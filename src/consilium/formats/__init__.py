@@ -25,6 +25,7 @@ if TYPE_CHECKING:
         typed_dates,
         views,
     )
+    from consilium.formats.clinical.exported_chart import ListedMedication, list_medications
     from consilium.formats.csv_reader import SAMPLE_ROWS, TITLE_ROWS_MAX, Row
     from consilium.formats.dates import day_of
     from consilium.formats.fhir import builders, elements, values
@@ -82,6 +83,7 @@ __all__ = [
     "Found",
     "Json",
     "KnownName",
+    "ListedMedication",
     "Member",
     "OfficialNumber",
     "Resource",
@@ -112,6 +114,7 @@ __all__ = [
     "in_a_line",
     "is_denied",
     "lean",
+    "list_medications",
     "local_zone",
     "minor_units",
     "money",

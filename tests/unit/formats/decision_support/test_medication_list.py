@@ -3,8 +3,9 @@
 from datetime import UTC, datetime
 from pathlib import Path
 
-from consilium.formats import decision_support as cds
+from consilium.formats import decision_support as cds, list_medications
 from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
+from consilium.formats.fhir.display import recorded_name
 from tests.clinical_vectors import LISTS, NOW_MS
 from tests.tables import for_each
 from tests.unit.formats.decision_support.examples import (
@@ -39,7 +40,15 @@ def test_the_checked_medications_match_the_shared_vectors(name):
     records = [cds.ChartRecord(resource) for resource in row["resources"]]
     records += [cds.ChartRecord(resource, is_confirmed=False) for resource in row.get("unconfirmed", ())]
     chart = cds.Chart(records, rules(), datetime.fromtimestamp(NOW_MS / 1000, UTC).date())
+    listed = [
+        medication for medication in list_medications(row["resources"], NOW_MS) if medication.is_current
+    ]
+    assert len(listed) >= len(row["current"])
     if all("medicationCodeableConcept" in resource for resource in row["resources"]):
+        listed_names = {
+            recorded_name(medication.resource["medicationCodeableConcept"]) for medication in listed
+        }
+        assert listed_names == set(row["current"])
         certain_names = {medication.drug.name for medication in chart.medications if medication.is_certain}
         assert certain_names <= {*row["current"], *ENDED_EARLIER_TODAY.get(name, ())}
         assert set(row["current"]) <= {medication.drug.name for medication in chart.medications}

@@ -7,27 +7,25 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from consilium.client import read_given
-from consilium.formats import values
+from consilium.formats import ListedMedication, list_medications, values
 from consilium.ledger.api import Refused
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 FILES_MAX: Final = 100_000
-ENDED: Final = frozenset({"cancelled", "completed", "entered-in-error", "not-taken", "stopped"})
-"""The statuses of requests and statements which mean that the patient is not taking the medicine."""
-_KINDS: Final = ("MedicationRequest", "MedicationStatement")
 
 
 class ChartMedication(NamedTuple):
     """A medication entry from a chart."""
 
-    request: str
-    """The resource's id."""
+    order_ids: frozenset[str]
+    """The id and the identifiers of its order."""
     medicine: str
     products: tuple[str, ...]
     status: str
+    is_current: bool
 
 
-def medicines(path: Path) -> list[ChartMedication]:
+def medicines(path: Path, now_ms: int) -> list[ChartMedication]:
     """Read the medications from a file or a folder. Raises Refused `cli.bad_value`, `cli.unreadable`."""
     files = sorted(path.glob("*.json"))[:FILES_MAX] if path.is_dir() else [path]
     resources = [resource for file in files for resource in values.resources(_read(file))]
@@ -37,9 +35,8 @@ def medicines(path: Path) -> list[ChartMedication]:
         if resource.get("resourceType") == "Medication"
     }
     return [
-        _chart_medication(resource, medications_by_reference)
-        for resource in resources
-        if resource.get("resourceType") in _KINDS
+        _chart_medication(medication, medications_by_reference)
+        for medication in list_medications(resources, now_ms)
     ]
 
 
@@ -51,8 +48,9 @@ def _read(path: Path) -> Any:
 
 
 def _chart_medication(
-    resource: dict[str, Any], medications_by_reference: dict[str, dict[str, Any]]
+    listed: ListedMedication, medications_by_reference: dict[str, dict[str, Any]]
 ) -> ChartMedication:
+    resource = listed.resource
     concept = resource.get("medicationCodeableConcept")
     reference = resource.get("medicationReference")
     reference_display = ""
@@ -83,6 +81,8 @@ def _chart_medication(
         or reference_display
         or next(iter((*displays, *codes)), "a medicine without a name")
     )
+    identifiers = (identifier.get("value") for identifier in values.parts(listed.order.get("identifier")))
+    order_ids = frozenset(map(values.text, (listed.order.get("id"), *identifiers))) - {""}
     return ChartMedication(
-        str(resource.get("id", "")), str(name), codes, str(resource.get("status", "unknown"))
+        order_ids, str(name), codes, str(resource.get("status", "unknown")), listed.is_current
     )

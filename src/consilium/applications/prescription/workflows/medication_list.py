@@ -12,14 +12,14 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from rich.console import Group
 
-from consilium.appkit import Answer, table
+from consilium.appkit import Answer, table, wall_ms
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.formats import chart, interactions
 from consilium.applications.prescription.formats.interactions import InteractionReport
 from consilium.applications.prescription.formats.slip_files import Kept
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.lost_slips import LostSlip
-from consilium.applications.prescription.workflows import status_text
+from consilium.applications.prescription.workflows import chart_entries, status_text
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, summary_json
 from consilium.client import in_parts
 from consilium.formats import terminology
@@ -31,14 +31,17 @@ LOST_MEDICINE: Final = "unknown, because a restore has lost the slip"
 
 
 class Medicine(NamedTuple):
-    """One row of the medication list. `is_taken` says whether it is included in the interaction check."""
+    """One row of the medication list. `is_taken` says whether it is included in the interaction check.
+
+    `order_ids` are the ids by which a chart can have a slip's order.
+    """
 
     name: str
     products: Sequence[str]
     became: str
     last_day: str
     slip: str
-    request: str
+    order_ids: frozenset[str]
     is_taken: bool
     value: dict[str, Any]
 
@@ -59,6 +62,7 @@ async def of_slips(dispensing_point: DispensingPoint, doctor: bytes | None = Non
     """Return the current status of all saved slips, or of those that one doctor prescribed."""
 
     time_ms = await dispensing_point.session.tip_ms()
+    chart_ids: dict[str, str] = {}
 
     async def refresh(local_name: str, stored_slip: Kept) -> tuple[str, Seen | None]:
         if stored_slip.seen is not None and time_ms >= stored_slip.seen.until_ms + contract.RETENTION_MS:
@@ -70,6 +74,7 @@ async def of_slips(dispensing_point: DispensingPoint, doctor: bytes | None = Non
                 raise
             return local_name, None if stored_slip.seen is None else _final_summary(stored_slip.seen, time_ms)
         _, summary = await dispensing_point.save(status)
+        chart_ids[local_name] = chart_entries.resource_id(status)
         return local_name, summary
 
     async def describe_lost(slip: LostSlip) -> tuple[str, Seen | None]:
@@ -88,7 +93,7 @@ async def of_slips(dispensing_point: DispensingPoint, doctor: bytes | None = Non
     )
     named_summaries += await in_parts(await dispensing_point.slips.lost_slips(), describe_lost)
     return [
-        _of_slip(local_name, summary)
+        _of_slip(local_name, summary, chart_ids.get(local_name, ""))
         for local_name, summary in named_summaries
         if summary is not None and (doctor is None or summary.doctor == doctor.hex())
     ]
@@ -96,7 +101,7 @@ async def of_slips(dispensing_point: DispensingPoint, doctor: bytes | None = Non
 
 def with_chart(medicines: Sequence[Medicine], path: Path) -> list[Medicine]:
     """Add a chart's medications to the list, skipping those that already have a slip."""
-    known_requests = {medicine.request for medicine in medicines if medicine.request}
+    known_ids = {order_id for medicine in medicines for order_id in medicine.order_ids}
     chart_medicines = [
         Medicine(
             name=chart_medication.medicine,
@@ -104,28 +109,28 @@ def with_chart(medicines: Sequence[Medicine], path: Path) -> list[Medicine]:
             became=f"in the chart: {chart_medication.status}",
             last_day="",
             slip="",
-            request=chart_medication.request,
-            is_taken=chart_medication.status not in chart.ENDED,
+            order_ids=chart_medication.order_ids,
+            is_taken=chart_medication.is_current,
             value={
                 "medicine": chart_medication.medicine,
                 "products": chart_medication.products,
                 "status": chart_medication.status,
             },
         )
-        for chart_medication in chart.medicines(path)
-        if chart_medication.request not in known_requests
+        for chart_medication in chart.medicines(path, wall_ms())
+        if known_ids.isdisjoint(chart_medication.order_ids)
     ]
     return [*medicines, *chart_medicines]
 
 
-def _of_slip(local_name: str, summary: Seen) -> Medicine:
+def _of_slip(local_name: str, summary: Seen, chart_id: str) -> Medicine:
     return Medicine(
         name=summary.medicine or f"slip {local_name}",
         products=summary.products,
         became=status_text.short_status(summary),
         last_day=summary.last_day,
         slip=local_name,
-        request=summary.request,
+        order_ids=frozenset((summary.request, chart_id)),
         is_taken=summary.is_open or summary.was_given,
         value=summary_json(local_name, summary),
     )

@@ -89,8 +89,7 @@ def write(one: Vaccination) -> bytes:
 
 def default_name(codes: Sequence[Code]) -> str:
     """Name a vaccine by its target diseases, so that a chart shows more than a code, or return an empty string."""
-    illnesses = next(filter(None, map(vaccines.against, codes)), ())
-    return f"Vaccine against {', '.join(illnesses)}" if illnesses else ""
+    return ", ".join(next(filter(None, map(vaccines.against, codes)), ()))
 
 
 def immunization_of(vaccination: Vaccination, patient_reference: str) -> dict[str, Any]:

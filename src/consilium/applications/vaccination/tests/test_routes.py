@@ -463,14 +463,14 @@ async def test_routes_and_commands_file_a_dose_on_request_and_keep_it_current(
     await certify("2023-02-01", "correct", lotNumber="B2")
     assert (await filed("lot-number=B2"))[0]["occurrenceDateTime"] == "2023-02-01"
     reply = await clinic.ehr.post(
-        f"{APP}/vxu?chart=true", patient.vxu(), content_type="x-application/hl7-v2+er7"
+        f"{APP}/vxu?chart=true", patient.vxu(rxa()), content_type="x-application/hl7-v2+er7"
     )
     assert verdict(reply.text)[0] == "AA"
 
     person = ("--name", f"Ada {patient.family}", "--born", (await patient.rows())[0]["born"])
     dose = ("--code", "140", "--day", "2023-03-01", "--out", desk.file("first"))
     await run("certify", *person, *dose, "--file-in-chart", "--patient", patient.id)
-    assert (await filed("date=2023-03-01"))[0]["vaccineCode"]["text"].startswith("Vaccine against")
+    assert (await filed("date=2023-03-01"))[0]["vaccineCode"]["text"] == "Influenza"
     await run("correct", desk.file("first"), "--day", "2023-03-02", "--out", desk.file("second"))
     await filed("date=2023-03-02&status=completed")
     await run("withdraw", desk.file("second"))

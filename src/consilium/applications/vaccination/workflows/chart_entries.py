@@ -37,9 +37,7 @@ async def retract_dose(place: Database | StoreLocation, dose: Dose) -> bool:
 
 def _immunization(dose: Dose) -> dict[str, Any]:
     vaccination = dose.vaccination
-    named_vaccination = replace(
-        vaccination, vaccine=vaccination.vaccine or fhir.default_name(vaccination.codes)
-    )
+    named_vaccination = replace(vaccination, vaccine=vaccination.vaccine or vaccination.label)
     # A patient has one dose for each day and set of target diseases.
     disease_keys = vaccination.illnesses or (str(vaccination.codes[0]),)
     digest = _ID.digest(dose.account, *(part.encode() for part in (str(vaccination.day), *disease_keys)))
