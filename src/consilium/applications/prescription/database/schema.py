@@ -10,12 +10,15 @@ from typing import TYPE_CHECKING, Final
 
 import sqlalchemy as sa
 
+from consilium.appkit import filing
 from consilium.database import DatabaseTransaction, StoreSchema, Unowned, patient_column
 
 if TYPE_CHECKING:
     from alembic.operations import Operations
 
-SCHEMA: Final = StoreSchema("prescription", legacy="consilium.applications.prescription.database.legacy")
+SCHEMA: Final = StoreSchema(
+    "prescription", legacy="consilium.applications.prescription.database.legacy", after=(filing.STORE,)
+)
 SLIPS: Final = SCHEMA.table(
     "slips",
     sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the slip's view

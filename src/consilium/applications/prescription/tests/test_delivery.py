@@ -112,7 +112,7 @@ def filed(monkeypatch):
     return resources
 
 
-async def test_only_the_patient_receives_confidential_prescriptions(journey):
+async def test_only_the_patient_receives_confidential_prescriptions(journey, monkeypatch):
     general = await journey.prescribe()
     confidential = [
         await journey.prescribe("Dolutegravir 50 mg"),
@@ -137,6 +137,12 @@ async def test_only_the_patient_receives_confidential_prescriptions(journey):
     assert len(journey.order_states()) == 2
     guardian_orders = journey.call("inbox", signer=GUARDIAN, capacity="guardian").orders
     assert [status.prescription for status in guardian_orders] == [reference_of(general.slip)]
+
+    with monkeypatch.context() as patches:
+        patches.setattr(filing, "has_declined", lambda *_: True)
+        assert codes(signer=GUARDIAN, capacity="guardian") == set()
+        confidential.append(await journey.prescribe("Atorvastatin 20 mg"))
+    assert codes(signer=GUARDIAN, capacity="guardian") == {general.slip.code}
 
     with pytest.raises(Refused, match="not_the_patient"):
         journey.call("remove", general.slip.code, signer=GUARDIAN, capacity="guardian")

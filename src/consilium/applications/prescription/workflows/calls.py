@@ -11,7 +11,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.appkit import PatientCall, PatientRequest
+from consilium.appkit import PatientCall, PatientRequest, filing
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.database import deliveries
 from consilium.applications.prescription.errors import BAD_PERMIT, TOO_MANY_ORDERS
@@ -40,7 +40,7 @@ def inbox(transaction: DatabaseTransaction, request: PatientRequest) -> Inbox:
     prescriptions = [
         delivery.prescription
         for delivery in deliveries.delivered_to(transaction, request.patient)
-        if _may_see(request, is_confidential=delivery.is_confidential)
+        if _may_see(transaction, request, is_confidential=delivery.is_confidential)
     ]
     orders = [
         OrderStatus(order.id, reference_of(slips.read(order.view)), order.state, order.number, order.reason)
@@ -89,15 +89,18 @@ def withdraw(transaction: DatabaseTransaction, request: PatientRequest) -> None:
             deliveries.put_order(transaction, order.ended("withdrawn", order.number))
 
 
-def _may_see(request: PatientRequest, *, is_confidential: bool) -> bool:
-    return request.capacity == "patient" or (request.capacity == "guardian" and not is_confidential)
+def _may_see(transaction: DatabaseTransaction, request: PatientRequest, *, is_confidential: bool) -> bool:
+    if request.capacity != "guardian":
+        return request.capacity == "patient"
+    return not is_confidential and not filing.has_declined(transaction, request.patient, "MedicationRequest")
 
 
 def _visible_orders(transaction: DatabaseTransaction, request: PatientRequest) -> list[PharmacyOrder]:
     return [
         order
         for order in deliveries.orders_of(transaction, request.patient)
-        if order.sender == request.signer or _may_see(request, is_confidential=order.is_confidential)
+        if order.sender == request.signer
+        or _may_see(transaction, request, is_confidential=order.is_confidential)
     ]
 
 

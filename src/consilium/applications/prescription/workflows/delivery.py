@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from consilium.appkit import LazyStore, sensitivity
+from consilium.appkit import LazyStore, filing, sensitivity
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.model.delivery import DeliveredPrescription, Delivery, PharmacyOrder
 from consilium.applications.prescription.model.document import Prescription, account_of
@@ -35,9 +35,12 @@ async def deliver(store: LazyStore, institution: bytes, status: SlipStatus) -> N
         return
     if await store.run(lambda transaction: deliveries.is_delivered(transaction, status.slip)):
         return
+    has_declined = await store.run(
+        lambda transaction: filing.has_declined(transaction, patient, "MedicationRequest")
+    )
     delivery = Delivery(
         DeliveredPrescription(status.slip.code, signed_text.prescription.medicine, signed_text.signed_ms),
-        await is_confidential(signed_text.prescription),
+        has_declined or await is_confidential(signed_text.prescription),
     )
     await store.run(
         lambda transaction: deliveries.add(transaction, patient, delivery, signed_text.limits.until_ms),
