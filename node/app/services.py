@@ -98,7 +98,11 @@ class Services:
         )
         self.custody = self.institution.custody
         self.backups = BackupService(
-            config, resources.stores, self.institution.database, resources.executor.store
+            config,
+            resources.stores,
+            self.institution.database,
+            resources.executor.store,
+            self.custody.holds_share,
         )
         self.housekeeper = Housekeeper(
             store,

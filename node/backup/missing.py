@@ -19,11 +19,19 @@ PROGRESS_RECORDS: Final = 1_024
 
 
 def list_missing(
-    stores: Stores, state: StateReader, institution: bytes, progress: Callable[[int], None]
+    stores: Stores,
+    state: StateReader,
+    institution: bytes,
+    holds_share: Callable[[bytes, int], bool],
+    progress: Callable[[int], None],
 ) -> dict[str, Any]:
-    """Read the index of all anchored records, and return the first LISTED_MAX missing items and their total."""
+    """Read the index of all anchored records, and return the first LISTED_MAX missing items and their total.
+
+    `holds_share` is the custodian's own check. It also finds a repaired share that is in force, but is still staged.
+    """
     missing_records, total = [], 0
-    for total, missing_record in enumerate(_find_missing(stores, state, institution, progress), 1):
+    findings = _find_missing(stores, state, institution, holds_share, progress)
+    for total, missing_record in enumerate(findings, 1):
         if total <= LISTED_MAX:
             missing_records.append(missing_record)
     return {
@@ -35,7 +43,11 @@ def list_missing(
 
 
 def _find_missing(
-    stores: Stores, state: StateReader, institution: bytes, progress: Callable[[int], None]
+    stores: Stores,
+    state: StateReader,
+    institution: bytes,
+    holds_share: Callable[[bytes, int], bool],
+    progress: Callable[[int], None],
 ) -> Iterator[dict[str, Any]]:
     for scanned_count, (key, record_id) in enumerate(stores.vault.iterate(schema.ANCHORED), 1):
         if scanned_count % PROGRESS_RECORDS == 0:
@@ -55,6 +67,7 @@ def _find_missing(
             institution in custodians
             and stores.shares.get(schema.share_key(record.compartment, record.epoch)) is None
             and not tombstones.shares_erased(state, patient, record.compartment, record.epoch)
+            and not holds_share(record.compartment, record.epoch)
         ):
             missing_parts.append("key share")
         bundle = records.BUNDLES.get(state, record.author, record.bundle) if missing_parts else None

@@ -65,8 +65,9 @@ class BackupService:
         stores: Stores,
         database: Callable[[], Database] | None,
         chain: ChainStore | None = None,
+        holds_share: Callable[[bytes, int], bool] = lambda compartment, epoch: False,
     ) -> None:
-        self._chain = chain
+        self._chain, self._holds_share = chain, holds_share
         self._config, self._stores, self._database = config, stores, database
         self._is_current: Callable[[], bool] = lambda: False
         self._verified_ms = 0
@@ -261,9 +262,8 @@ class BackupService:
             raise Refused("vault.behind", "the node has not caught up yet")
         self._compare_with_ledger()
         state = NewestState(self._stores.chain)
-        return list_missing(self._stores, state, wallet.identity, progress) | list_losses(
-            self._open_database(), state
-        )
+        missing_records = list_missing(self._stores, state, wallet.identity, self._holds_share, progress)
+        return missing_records | list_losses(self._open_database(), state)
 
     async def _respond(
         self, work: Callable[[Config, Callable[[int], None]], dict[str, Any]], request: web.Request

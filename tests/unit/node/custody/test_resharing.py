@@ -23,6 +23,7 @@ from consilium.contracts.records import records, sharings
 from consilium.ledger import codec
 from consilium.ledger.state import MemoryState
 from consilium.ledger.validators import Validator, ValidatorSet
+from consilium.node.backup.missing import list_missing
 from consilium.node.custody.custodian import WALLET_SHARE_MS, Custodian
 from consilium.node.custody.resharing.backlog import Backlog, Task
 from consilium.node.custody.resharing.coordinator import Coordinator, Failure, batch_size
@@ -40,6 +41,7 @@ from consilium.node.custody.resharing.messages import (
 )
 from consilium.node.custody.resharing.report import report
 from consilium.runtime.clock import monotonic_s
+from consilium.storage import schema
 from consilium.storage.kv import MemoryKV
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.shares import ShareVault, StagedShare
@@ -315,6 +317,31 @@ async def test_a_damaged_share_is_not_confirmed_and_is_repaired() -> None:
     assert await net.reshare(1) is None
     net.finish()
     assert net.holder(1).holds_current(PLACE)
+
+
+async def test_a_repaired_share_is_no_longer_listed_as_missing_once_its_sharing_is_in_force() -> None:
+    net = Network(2, 3)
+    anchor, vault = w.anchoring("a", w.PETRA), MemoryKV()
+    net.world.ok(w.NORTH, anchor)
+    vault.write(
+        [(schema.ANCHORED + anchor.envelope, anchor.record), (schema.ENVELOPE_SIZE + anchor.envelope, b"1")],
+        sync=False,
+    )
+    net.lose_disk(1)
+
+    def missing_parts():
+        stores = SimpleNamespace(vault=vault, shares=net.disks[1])
+        listing = list_missing(
+            stores, net.world.state, net.ids[1], lambda *place: net.holder(1).holds_current(place), print
+        )
+        return [record["lacks"] for record in listing["missing"]]
+
+    net.commits = False
+    assert await net.reshare(1) is not None
+    assert (len(net.vaults[1].staged()), missing_parts()) == (1, [["key share"]])
+    net.commits = True
+    assert await net.reshare(1) is None
+    assert (net.vaults[1].share(*PLACE), missing_parts()) == (None, [])
 
 
 async def test_custodians_send_sub_shares_only_to_the_custodians_that_the_ledger_prescribes() -> None:
