@@ -37,7 +37,9 @@ class Reply:
 
     @property
     def json(self) -> Any:
-        """The decoded body."""
+        """The decoded body. Raises WithheldReply if there is none."""
+        if not self.body:
+            raise WithheldReply(f"{self.route} returned {self.status} without a body")
         return msgspec.json.decode(self.body)
 
     def accepted(self) -> Reply:
@@ -53,6 +55,10 @@ class HttpRefusal(Exception):
     def __init__(self, reply: Reply) -> None:
         super().__init__(f"{reply.route} returned {reply.status}: {reply.text[:600]}")
         self.reply = reply
+
+
+class WithheldReply(Exception):
+    """A gateway made a change and withheld the result, as it does for an employee whom the patient has blocked."""
 
 
 class Caller:

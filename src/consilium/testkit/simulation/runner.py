@@ -18,6 +18,7 @@ from typing import Final
 import aiohttp
 
 from consilium.runtime.clock import stopwatch_s
+from consilium.testkit.simulation.callers import WithheldReply
 from consilium.testkit.simulation.declarations import (
     DRAINED,
     NO_ERRORS,
@@ -171,6 +172,10 @@ class _Run:
                 await action.run(world)
         except Skip:
             del self.outcome.steps[-1], self.outcome.sentences[-1]
+        except WithheldReply:
+            if not any(block.grantee in world.model.staff for block in world.model.blocks.values()):
+                raise
+            self.outcome.sentences[-1] += " The gateway withholds the result."
         except REFUSALS as refusal:
             if not action.is_interruptible or not (faults or world.network.faults):
                 raise
