@@ -15,8 +15,18 @@ import { sodium } from "./sodium.js";
 export const BACKUP_APPLICATION = "recovery";
 const REFERENCE = "00".repeat(16);
 
-/** Returns the custodians of the patient's sensitive records. */
+/**
+ * Returns the custodians of the patient's sensitive records without former members, which an erased compartment still names.
+ * The node's list of members is not certified, so it may never leave one custodian with the whole backup.
+ */
 export async function backupCustodians(session: Session): Promise<string[]> {
+  const custodians = await sensitiveCustodians(session);
+  const { validators }: { validators: { institution: string }[] } = await session.rpc.call("node.status");
+  const remaining = custodians.filter((custodian) => validators.some(({ institution }) => institution === custodian));
+  return remaining.length > 1 ? remaining : custodians;
+}
+
+async function sensitiveCustodians(session: Session): Promise<string[]> {
   const { compartments } = await session.state("patient", session.identity);
   // Only one compartment is general.
   for (const id of compartments.slice(0, 2)) {

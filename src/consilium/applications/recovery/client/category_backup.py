@@ -98,4 +98,11 @@ def _combine(patient: bytes, key_part: str, map_part: str) -> dict[bytes, int]:
 
 
 async def _custodians(session: Session) -> list[bytes]:
-    return await CertifiedState(session.rpc).judge(lambda state: custody_of(state, session.identity)[0])
+    """Return the patient's custodians without former members, which an erased compartment still names.
+
+    The node's list of members is not certified, so it may never leave one custodian with the whole backup.
+    """
+    custodians = await CertifiedState(session.rpc).judge(lambda state: custody_of(state, session.identity)[0])
+    members = {validator["institution"] for validator in (await session.rpc.status())["validators"]}
+    remaining_custodians = [custodian for custodian in custodians if custodian.hex() in members]
+    return remaining_custodians if len(remaining_custodians) > 1 else custodians
