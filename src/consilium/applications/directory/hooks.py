@@ -33,7 +33,8 @@ def _describe(schedule: catalogue.Schedule) -> hooks.ListedService:
         for coding in part.get("valueCodeableConcept", {}).get("coding", ())
     }
     name = service.get("name") or _title([*service.get("type", ()), *service.get("specialty", ())])
-    person, address = next(iter(schedule.practitioner.get("name", ())), {}), location.get("address", {})
+    person: dict[str, Any] = next(iter(schedule.practitioner.get("name", ())), {})
+    address = location.get("address", {})
     state_and_code = _join(" ", address.get("state"), address.get("postalCode"))
     price = listing.price_of(service)
     system, _, code = price.code.rpartition("|") if price else ("", "", "")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Annotated, Any, cast
+from typing import Annotated, Any
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
@@ -92,9 +92,7 @@ async def filing_(
     allow: Annotated[list[Topic] | None, option("--allow", "File these entries again. Repeatable.")] = None,
 ) -> Answer:
     """Show or change which prescriptions and visits an institution leaves out of your chart. Nobody else sees this."""
-    to_decline, to_allow = (
-        [cast("filing.Topic", topic.value) for topic in topics or ()] for topics in (decline, allow)
-    )
+    to_decline, to_allow = ([topic.value for topic in topics or ()] for topics in (decline, allow))
     if set(to_decline) & set(to_allow):
         raise Refused("cli.bad_value", "--decline and --allow name the same entries")
     if to_decline or to_allow:

@@ -145,9 +145,12 @@ async def entries(
 
     def describe(appointment: Appointment) -> Entry:
         if appointment.patient in hidden:
-            times = {"start_ms": appointment.start_ms, "end_ms": appointment.end_ms}
             return Entry(
-                id=appointment.visit.hex(), status="booked", clinician=appointment.clinician.hex(), **times
+                id=appointment.visit.hex(),
+                status="booked",
+                clinician=appointment.clinician.hex(),
+                start_ms=appointment.start_ms,
+                end_ms=appointment.end_ms,
             )
         withheld = withheld_by_patient.get(appointment.patient, frozenset())
         entry = replace(_entry(appointment), death=deaths.get(appointment.patient))
