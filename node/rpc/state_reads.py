@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from consilium.runtime.shared_lookups import wait_shared
 from consilium.storage.chain import ChainStore
 
 KEYS_TOGETHER_MAX: Final = 64
@@ -34,7 +35,7 @@ class StateReads:
             self._open_group = _Group(keys, asyncio.create_task(self._read(keys)))
         group, index = self._open_group, len(self._open_group.keys)
         group.keys.append(key)
-        return (await asyncio.shield(group.reading))[index]
+        return (await wait_shared(group.reading))[index]
 
     async def _read(self, keys: list[bytes]) -> list[tuple[bytes | None, int]]:
         if self._open_group is not None and self._open_group.keys is keys:

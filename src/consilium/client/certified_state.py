@@ -15,6 +15,7 @@ from typing import Final, Protocol, TypeVar
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import Change, StateReader
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.shared_lookups import wait_shared
 
 REMEMBERED_S: Final = 10.0
 REMEMBERED_MAX: Final = 10_000
@@ -56,7 +57,7 @@ class Remembering:
         if request is None:
             request = self._pending_requests[key] = asyncio.create_task(self._fetch_and_cache(key))
             request.add_done_callback(lambda _: self._pending_requests.pop(key))
-        return await asyncio.shield(request)
+        return await wait_shared(request)
 
     async def _fetch_and_cache(self, key: bytes) -> tuple[bytes | None, int]:
         value_and_height = await self._source.state(key)

@@ -34,6 +34,7 @@ from consilium.ledger.transaction import (
     Transaction,
     Verified,
 )
+from consilium.runtime.shared_lookups import wait_shared
 
 BATCH_WINDOW_S: Final = 0.005
 """How long the first submission waits for others to join its batch."""
@@ -70,7 +71,7 @@ class Together(Session):
         """Return the newest block's time. Concurrent callers share one request."""
         if self._tip_task is None or self._tip_task.done():
             self._tip_task = asyncio.create_task(super().tip_ms())
-        return await asyncio.shield(self._tip_task)
+        return await wait_shared(self._tip_task)
 
     async def submit(
         self, operations: Sequence[Operation], *, certified: bool = False, keep: Keep | None = None

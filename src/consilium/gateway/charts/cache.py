@@ -29,6 +29,7 @@ from consilium.gateway.gate.token_limits import (
 )
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
+from consilium.runtime.shared_lookups import wait_shared
 from consilium.runtime.transient_errors import is_transient_error
 
 MEMORY_BYTES_MAX: Final = 512 * 1024 * 1024
@@ -161,7 +162,7 @@ class OpenCharts:
             )
             task.add_done_callback(lambda _: self._finish_opening(key))
         try:
-            return _logged(await asyncio.shield(task))
+            return _logged(await wait_shared(task))
         except Refused as refusal:
             request_facts.report_access(refused=[patient] if refusal.code == "gateway.denied" else ())
             raise

@@ -26,6 +26,7 @@ from consilium.gateway.gate.token_limits import (
 )
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.shared_lookups import wait_shared
 
 TYPE: Final = "AuditEvent"
 FRESH_S: Final = 60.0
@@ -91,7 +92,7 @@ class AccountingCache:
                 self._lookups_by_key.popitem(last=False)
         self._lookups_by_key.move_to_end(cache_key)
         try:
-            return await asyncio.shield(lookup[1])
+            return await wait_shared(lookup[1])
         except Refused as refusal:
             if self._lookups_by_key.get(cache_key) is lookup:
                 del self._lookups_by_key[cache_key]

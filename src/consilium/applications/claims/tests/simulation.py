@@ -149,7 +149,8 @@ async def submit(world, marker, patient, payer, code, day, route):
     coverage = require(world.state(Coverages).get((patient, payer)))
     provider_key = world.institution(PROVIDER).wallet.point
     await world.once(wait_for_keys, provider_key, world.institution(payer).wallet.point)
-    staff_may_read = staff_rule(world, patient, (CLERK, employee(payer, "reviewer")))
+    readers = (CLERK, employee(payer, "reviewer"))
+    staff_may_read = staff_rule(world, patient, readers, needs_all_categories=route == "an 837")
     item = Item(
         marker,
         patient,

@@ -1,0 +1,26 @@
+"""Let several callers wait for one lookup."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TypeVar
+
+_T = TypeVar("_T")
+
+
+async def wait_shared(lookup: asyncio.Future[_T]) -> _T:
+    """Wait for a lookup that continues for the other callers if this one is cancelled.
+
+    If every caller has left, a failure of the lookup concerns nobody, so asyncio does not log it. Do not use this
+    for a write, whose failure should be logged.
+    """
+    try:
+        return await asyncio.shield(lookup)
+    except asyncio.CancelledError:
+        lookup.add_done_callback(_ignore_failure)
+        raise
+
+
+def _ignore_failure(lookup: asyncio.Future[_T]) -> None:
+    if not lookup.cancelled():
+        lookup.exception()
