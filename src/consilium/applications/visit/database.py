@@ -1,4 +1,4 @@
-"""The table of a clinic's appointments. Only an appointment's status and last day are not encrypted."""
+"""The table of a clinic's appointments. Only an appointment's status and days are not encrypted."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ APPOINTMENTS: Final = SCHEMA.table(
     patient_column(),
     sa.Column("status", sa.Text, nullable=False, index=True),
     sa.Column("last_day", sa.Integer, index=True),  # The exact time would identify the visit on the ledger.
+    sa.Column("walk_in_day", sa.Integer, index=True),  # The ledger lists the other appointments of a day.
     sa.Column("appointment", sa.LargeBinary, nullable=False),
 )
 
@@ -43,6 +44,14 @@ def with_status(transaction: DatabaseTransaction, statuses: Collection[str]) -> 
     return _select(transaction, APPOINTMENTS.c.status.in_(statuses))
 
 
+def walk_ins(transaction: DatabaseTransaction, from_ms: int, until_ms: int) -> list[Appointment]:
+    """Return the walk-ins that began in a period, in time order."""
+    candidates = _select(
+        transaction, APPOINTMENTS.c.walk_in_day.between(from_ms // DAY_MS, until_ms // DAY_MS)
+    )
+    return [appointment for appointment in candidates if from_ms <= appointment.start_ms < until_ms]
+
+
 def has_status(transaction: DatabaseTransaction, statuses: Collection[str]) -> bool:
     """Return whether any appointment has one of these statuses."""
     query = sa.select(APPOINTMENTS.c.status).where(APPOINTMENTS.c.status.in_(statuses)).limit(1)
@@ -57,6 +66,7 @@ def put(transaction: DatabaseTransaction, appointment: Appointment, keep_until_m
         "patient": patient_ref,
         "status": appointment.status,
         "last_day": None if keep_until_ms is None else keep_until_ms // DAY_MS,
+        "walk_in_day": appointment.start_ms // DAY_MS if appointment.is_walk_in else None,
         "appointment": transaction.pack(patient_ref, appointment),
     }
     transaction.upsert(APPOINTMENTS, row)

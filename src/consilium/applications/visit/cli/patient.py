@@ -184,6 +184,8 @@ async def book(
     token, booking_note = again or booking_token.new(), Letter(name, born, phone, reason, account)
     if again is not None and (details := await _find_visit(session, token)) is not None:
         await client.write_again(session, details, booking_note, token)
+        if file_in_chart:
+            await client.register(session, details.visit.clinic, token, booking_note)
         return await _booking_confirmation(session, token)
     await parsers.warn_of_clocks(session, report)
     listing, slot = await parsers.find_free_slot(session, clinic, begins, who, region)

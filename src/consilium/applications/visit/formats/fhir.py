@@ -27,7 +27,7 @@ def appointment_resource(appointment: Appointment) -> Json:
             "status": "fulfilled"
             if is_held
             else _APPOINTMENT_STATUSES.get(appointment.status, appointment.status),
-            "appointmentType": {"text": "In person" if appointment.choice.is_in_person else "By video"},
+            "appointmentType": {"text": _kind(appointment)},
             "description": appointment.title,
             "start": _instant(appointment.start_ms),
             "end": _instant(appointment.end_ms),
@@ -73,11 +73,19 @@ def encounter_reference(appointment: Appointment) -> Json:
     return {"identifier": {"system": ENCOUNTER_SYSTEM, "value": appointment.id.hex()}}
 
 
+def _kind(appointment: Appointment) -> str:
+    if appointment.is_walk_in:
+        return "Walk-in"
+    return "In person" if appointment.choice.is_in_person else "By video"
+
+
 def _patient(appointment: Appointment) -> Json:
     return {"reference": f"Patient/{appointment.patient.hex()}"}
 
 
 def _clinician(appointment: Appointment) -> Json:
+    if not appointment.clinician:
+        return {}
     identifier = {"system": IDENTITY_SYSTEM, "value": appointment.clinician.hex()}
     return {"type": "Practitioner", "identifier": identifier, "display": appointment.clinician_name}
 

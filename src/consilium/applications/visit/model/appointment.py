@@ -14,7 +14,8 @@ from consilium.applications.visit.model.booking_note import REASON_CHARS_MAX, Ch
 
 Status = Literal["pending", "booked", "arrived", "finished", "cancelled", "no-show", "entered-in-error"]
 """An appointment is `pending` until the ledger has its visit. Its Encounter is open while it is `arrived`."""
-ACTIVE_STATUSES: Final = ("pending", "booked", "arrived")
+ACTIVE_STATUSES: Final = ("pending", "booked", "arrived", "no-show")
+"""The statuses that the ledger can still change. A patient who was recorded as a no-show can join the call late."""
 
 Id = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
 
@@ -52,7 +53,7 @@ class Appointment(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         id: The id of both FHIR resources. It stays the same if the appointment moves to another slot.
-        visit: The id of the visit that holds the slot on the ledger.
+        visit: The id of the visit that holds the slot on the ledger. A walk-in has no slot, and its id is random.
         booked_by: The patient or representative who booked, or None if staff booked or checked the patient in.
         choice: What was requested. Only `service` comes from the clinic's own listing.
         token: The booking code of a staff booking, which the patient fetches in the portal.
@@ -74,6 +75,7 @@ class Appointment(msgspec.Struct, frozen=True, kw_only=True):
     choice: Choice = Choice()
     token: str = ""
     replaces: bytes | None = None
+    is_walk_in: bool = False
     start_ms: int = 0
     end_ms: int = 0
     clinician: bytes = b""
@@ -98,7 +100,7 @@ def following(appointment: Appointment, visit: contract.Visit) -> Appointment:
     The ledger knows nothing of a check-in at the desk, and `visit settle` later cancels such a visit to release it. A
     cancellation therefore closes an open Encounter only if the patient waited for a video call that never began.
     """
-    if appointment.status == "booked" and visit.patient_ms is not None:
+    if appointment.status in ("booked", "no-show") and visit.patient_ms is not None:
         appointment = replace(appointment, status="arrived", arrived_ms=visit.patient_ms)
     if appointment.status == "booked" and visit.state in ("cancelled", "missed"):
         # The ledger also records a late cancellation as missed, but no clinician has waited in that case.

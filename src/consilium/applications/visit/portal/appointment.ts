@@ -78,7 +78,7 @@ class AppointmentView extends Part {
         [t("appointments.status"), statusTag(entry)],
       ])}
       ${this.#buttons()}
-      ${entry.clinician === shift.practitioner ? keyed(entry.id, html`<cs-attending .session=${shift.session} .shift=${shift} .entry=${entry}
+      ${entry.clinician === shift.practitioner && !entry.is_walk_in ? keyed(entry.id, html`<cs-attending .session=${shift.session} .shift=${shift} .entry=${entry}
         .hasNoRole=${!this.#may("conduct")} .changed=${() => this.changed("")}></cs-attending>`) : nothing}
       <cs-refusal .error=${this.#error} .retry=${() => this.#load()}></cs-refusal>
       ${this.#linkForm()}${this.#outcome()}`;
@@ -105,7 +105,7 @@ class AppointmentView extends Part {
   #linkForm(): unknown {
     const { entry } = this;
     const needsPatient = entry.status === "entered-in-error" || (!entry.is_linked && (canCheckIn(entry) || entry.status === "arrived"));
-    if (!this.#may("book") || !needsPatient || this.chart) return nothing;
+    if (!this.#may("book") || !needsPatient || entry.is_walk_in || this.chart) return nothing;
     return html`<h3>${t("appointments.link")}</h3>${form({
       fields: [{ type: "patient", name: "patient", label: t("appointments.link.patient"), shift: this.shift }],
       button: t("appointments.checkIn"),

@@ -6,6 +6,7 @@ import { actionButton, backLink, isoDay, t, worklist, WorkPage } from "consilium
 import "./appointment.ts";
 import { canCheckIn, type Entry, kindOf, loadEntries, nameOf, statusOf, statusTag } from "./entries.ts";
 import { zone } from "./times.js";
+import "./walk-in.ts";
 
 const REFRESH_INTERVAL_MS = 15_000;
 
@@ -17,6 +18,7 @@ class Appointments extends WorkPage {
   protected override refreshIntervalMs = REFRESH_INTERVAL_MS;
   #entries: Entry[] = [];
   #isComplete = true;
+  #isWalkInOpen = false;
 
   get #day(): string {
     return selectedDays.get(this.shift) ?? isoDay(new Date());
@@ -41,8 +43,23 @@ class Appointments extends WorkPage {
     const nextDay = this.#entries.filter((entry) => entry.start_ms >= nextDayMs);
     return html`<label>${t("appointments.day")}<input type="date" max="2099-12-31" .value=${this.#day} @change=${(event: Event) => this.#select(event)}></label>
       <p class="soft">${t("booking.zone", { zone: zone(nextDayMs) })}</p>
+      ${this.may("visit.book") ? this.#walkIn() : nothing}
       ${this.#table("appointments", t("appointments.title"), this.#entries.filter((entry) => entry.start_ms < nextDayMs))}
       ${nextDay.length ? html`<h2>${t("appointments.later")}</h2>${this.#table("later-appointments", t("appointments.later"), nextDay)}` : nothing}`;
+  }
+
+  #walkIn(): unknown {
+    const toggle = ({ target }: Event): void => {
+      this.#isWalkInOpen = (target as HTMLDetailsElement).open;
+      this.requestUpdate();
+    };
+    const checkedIn = (entry: Entry): Promise<void> => {
+      this.#isWalkInOpen = false;
+      selectedDays.delete(this.shift);
+      return this.refresh(t("appointments.checkedIn", { name: nameOf(entry) }));
+    };
+    return html`<details .open=${this.#isWalkInOpen} @toggle=${toggle}><summary>${t("walkIn.title")}</summary>
+      ${this.#isWalkInOpen ? html`<cs-walk-in .shift=${this.shift} .checkedIn=${checkedIn}></cs-walk-in>` : nothing}</details>`;
   }
 
   #select({ target }: Event): void {
@@ -59,7 +76,7 @@ class Appointments extends WorkPage {
         { label: t("appointments.patient"), value: nameOf, render: (entry) => this.#patientLink(entry) },
         { label: t("appointments.time"), type: "time", value: (entry) => entry.start_ms },
         { label: t("appointments.kind"), value: kindOf, filter: true },
-        { label: t("appointments.clinician"), value: (entry) => entry.clinician_name || this.institution(entry.clinician), filter: true },
+        { label: t("appointments.clinician"), value: (entry) => entry.clinician_name || (entry.clinician && this.institution(entry.clinician)), filter: true },
         { label: t("appointments.reason"), value: (entry) => entry.reason || entry.service },
         { label: t("appointments.status"), value: statusOf, render: statusTag, filter: true },
       ],

@@ -13,6 +13,7 @@ import { canCheckIn, type Entry, kindOf, loadEntries, statusTag } from "./entrie
 import de from "./texts/de.js";
 import en from "./texts/en.js";
 import { DAY_MS } from "./times.js";
+import "./walk-in.ts";
 
 const REFRESH_INTERVAL_MS = 15_000;
 const ACCOUNTS_MAX = 16;
@@ -70,7 +71,8 @@ class Appointments implements ChartExtension {
 
   actions(): ChartAction[] {
     const book: ChartAction = { id: "book", label: t("chartBooking.title"), panel: ({ replaces }) => this.#bookingPanel(replaces) };
-    return [...(this.#mayBook ? [book] : []), { id: "appointment", label: t("appointments.panel"), isHidden: true, panel: ({ visit }) => this.#panel(visit) }];
+    const walkIn: ChartAction = { id: "walk-in", label: t("walkIn.title"), isHidden: true, panel: () => this.#walkInPanel() };
+    return [...(this.#mayBook ? [book, walkIn] : []), { id: "appointment", label: t("appointments.panel"), isHidden: true, panel: ({ visit }) => this.#panel(visit) }];
   }
 
   notice(): unknown {
@@ -95,6 +97,7 @@ class Appointments implements ChartExtension {
       await this.refresh();
       this.#confirmation = confirmation || this.#confirmation;
       this.#page.requestUpdate();
+      void this.#page.source.refresh();
     };
     if (!entry) return html`<p>${t("visits.gone")}</p>`;
     return html`<div role="status">${this.#confirmation ? html`<p class="success-banner">${this.#confirmation}</p>` : nothing}</div>
@@ -108,7 +111,22 @@ class Appointments implements ChartExtension {
       this.#page.closePanel("book", confirmation);
       void this.#page.source.refresh();
     };
-    return html`<cs-chart-booking .chart=${this.#page} .replaces=${this.#entries.find(({ id }) => id === replaces)} .booked=${booked}></cs-chart-booking>`;
+    const openWalkIn = (): void => {
+      this.#page.closePanel("book");
+      this.#page.openPanel("walk-in");
+    };
+    return html`<cs-chart-booking .chart=${this.#page} .replaces=${this.#entries.find(({ id }) => id === replaces)} .booked=${booked}></cs-chart-booking>
+      ${replaces ? nothing : html`<p><button type="button" class="quiet flush" @click=${openWalkIn}>${t("walkIn.title")}</button></p>`}`;
+  }
+
+  #walkInPanel(): unknown {
+    const checkedIn = async (entry: Entry): Promise<void> => {
+      await this.refresh();
+      this.#page.closePanel("walk-in");
+      this.#open(entry);
+      void this.#page.source.refresh();
+    };
+    return html`<cs-walk-in .shift=${this.#page.shift} .account=${this.#page.patient} .checkedIn=${checkedIn}></cs-walk-in>`;
   }
 }
 

@@ -19,6 +19,7 @@ export interface Entry {
   clinician: string;
   clinician_name: string;
   is_in_person: boolean;
+  is_walk_in: boolean;
   /** Whether the clinic knows whose chart this is. Otherwise `patient` is only what the booking note claims. */
   is_linked: boolean;
   patient: string;
@@ -65,7 +66,8 @@ export async function loadEntries(
 
 export const nameOf = (entry: Entry): string => entry.name || t("appointments.nameless");
 
-export const kindOf = (entry: Pick<Entry, "is_in_person">): string => t(entry.is_in_person ? "appointments.inPerson" : "appointments.byVideo");
+export const kindOf = (entry: { is_in_person: boolean; is_walk_in?: boolean }): string =>
+  t(entry.is_walk_in ? "appointments.walkIn" : entry.is_in_person ? "appointments.inPerson" : "appointments.byVideo");
 
 export const statusOf = (entry: Entry): string => t(`appointments.status.${entry.status}`);
 

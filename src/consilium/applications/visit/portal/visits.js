@@ -14,11 +14,23 @@ import { DAY_MS, dayAndTime } from "./times.js";
 class Visits extends Page {
   /** What the clinics report, by visit id. @type {Map<string, import("./choice.ts").OwnAppointment>} */
   #reported = new Map();
+  /** The ids of the upcoming visits that are cancelled on the ledger. @type {Set<string>} */
+  #cancelled = new Set();
   #isIncomplete = false;
 
   async load() {
     sendLetters(this.session, this.storage).catch(() => {}); // the next time
-    this.#askClinics().catch(() => (this.#isIncomplete = true)).then(() => this.requestUpdate());
+    Promise.all([this.#askClinics(), this.#findCancelled()]).catch(() => (this.#isIncomplete = true)).then(() => this.requestUpdate());
+  }
+
+  /** A clinic reports neither a booking without a chart nor the old time of an appointment that it has moved. */
+  async #findCancelled() {
+    await Promise.all(kept(this.storage).filter(({ fromMs }) => fromMs >= Date.now() - DAY_MS).map(async ({ code }) => {
+      const visitId = readSlip(code).visit;
+      const visit = await this.session.state("visit", visitId);
+      if (visit?.state === "cancelled" && visit.closes_ms < visit.until_ms) this.#cancelled.add(visitId);
+    }));
+    this.requestUpdate();
   }
 
   /** Asks only the clinics that already know the patient, because a call reveals who is asking. */
@@ -53,9 +65,10 @@ class Visits extends Page {
 
   /** @param {import("./keeping.js").Kept} visit */
   #summary(visit) {
-    const [choice, status] = [this.#choiceOf(visit), this.#reported.get(readSlip(visit.code).visit)?.status];
+    const [choice, visitId] = [this.#choiceOf(visit), readSlip(visit.code).visit];
+    const status = this.#reported.get(visitId)?.status ?? (this.#cancelled.has(visitId) ? "cancelled" : "");
     const parts = choice ? [t(choice.is_in_person ? "appointments.inPerson" : "appointments.byVideo"), choice.service, choice.clinician] : [];
-    return [...parts, status === "cancelled" && t("appointments.status.cancelled")].filter(Boolean).join(", ");
+    return [...parts, ["cancelled", "no-show"].includes(status) && t(`appointments.status.${status}`)].filter(Boolean).join(", ");
   }
 
   view() {

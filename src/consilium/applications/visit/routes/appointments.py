@@ -17,7 +17,7 @@ from consilium.applications.visit.model.booking_note import REASON_CHARS_MAX, Ch
 from consilium.applications.visit.workflows import appointments, encounters, worklist
 from consilium.applications.visit.workflows.worklist import Entry, Query, Worklist
 from consilium.client import reported_deaths, require_not_erased
-from consilium.contracts.api import DAY_MS
+from consilium.contracts.api import DAY_MS, ID_BYTES
 from consilium.formats import Json, dates, secret_codes
 from consilium.ledger.api import Refused
 
@@ -74,6 +74,18 @@ class NewAppointment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     is_self_paid: bool = False
     replaces: Id | None = None
     payer: Id | None = None
+    chart: bool = True
+
+
+class WalkIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A patient who has come without a booking. A `service` from `GET choices` needs its `clinician`."""
+
+    patient: Line
+    clinician: Id | None = None
+    service: Line = ""
+    location: Line = ""
+    reason: Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)] = ""
+    is_self_paid: bool = False
     chart: bool = True
 
 
@@ -185,6 +197,8 @@ async def check_in(context: Context, request: Request) -> Response:
     """Check a patient in at the desk, which opens the Encounter."""
     session, visit_id = context.session, _visit_id(request)
     appointment = await _current(context, visit_id)
+    if appointment is not None and appointment.is_walk_in and appointment.status == "entered-in-error":
+        raise contract.CLOSED("the walk-in was entered in error; check the patient in as a new walk-in")
     if not request.value.patient and (appointment is None or appointment.status == "entered-in-error"):
         raise _invalid("patient", "choose the patient whose appointment this is")
     patient = await require_patient(
@@ -200,6 +214,36 @@ async def check_in(context: Context, request: Request) -> Response:
     )
     (arrived,) = await appointments.refresh(session, context.database, [visit_id])
     return await _response(context, arrived)
+
+
+async def walk_in(context: Context, request: Request) -> Response:
+    """Open an Encounter for a patient who has no booking. It takes no slot on the ledger."""
+    arrival: WalkIn = request.value
+    patient = await require_patient(context, arrival.patient)
+    clinician, services = (
+        bytes.fromhex(arrival.clinician or ""),
+        await appointments.listed_services(context.session),
+    )
+    choice = Choice(
+        is_in_person=True,
+        service_id=arrival.service,
+        place=arrival.location,
+        is_self_paid=arrival.is_self_paid,
+        chart=arrival.chart,
+    )
+    if clinician and clinician not in (context.caller.person, *(service.clinician for service in services)):
+        raise _invalid("clinician", "name yourself, a clinician in the directory listing, or nobody")
+    if arrival.service and model.find_service(services, clinician, choice) is None:
+        raise _invalid("service", "the clinician does not offer this service in person")
+    appointment = replace(
+        await for_patient(context, context.stable_secret("walk-in")[:ID_BYTES], patient),
+        clinician=clinician,
+        reason=arrival.reason,
+        choice=choice,
+    )
+    return await _response(
+        context, await encounters.check_in_walk_in(context.database, appointment, services)
+    )
 
 
 async def no_show(context: Context, request: Request) -> Response:
@@ -396,6 +440,16 @@ ROUTES: Final = (
         "book",
         "Book for a patient.",
         body=NewAppointment,
+        returns=Entry,
+        status=201,
+    ),
+    Route(
+        "POST",
+        "walk-ins",
+        walk_in,
+        "book",
+        "Open an Encounter without a booking.",
+        body=WalkIn,
         returns=Entry,
         status=201,
     ),

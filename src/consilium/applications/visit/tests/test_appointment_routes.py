@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import time
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,14 +16,17 @@ from consilium.applications.directory.demo import sample
 from consilium.applications.visit import client, hooks as visit_hooks
 from consilium.applications.visit.client import Choice, Letter
 from consilium.applications.visit.model import booking_note, booking_token
-from consilium.client import PatientChannel
+from consilium.client import PatientChannel, Session
 from consilium.contracts.api import DAY_MS
 from tests.cluster.application_gateway import LOCAL_POLL, Caller, gateway_of
+from tests.cluster.desk import Desk
 from tests.cluster.guests import two_hospitals as two_hospitals
+from tests.portal.visitor import CHEAP
 
 pytestmark = pytest.mark.cluster
 
 APPOINTMENTS = "/apps/visit/appointments"
+WALK_INS = "/apps/visit/walk-ins"
 HIV = {"system": "http://hl7.org/fhir/sid/icd-10-cm", "code": "B20", "display": "HIV disease"}
 
 
@@ -37,7 +43,9 @@ async def in_chart(reader: Caller, resource_type: str, patient: bytes) -> list[A
     return [entry["resource"] for entry in entries if entry["resource"]["resourceType"] == resource_type]
 
 
-async def test_an_appointment_goes_from_booking_to_a_finished_encounter(two_hospitals: Any) -> None:
+async def test_an_appointment_goes_from_booking_to_a_finished_encounter(
+    two_hospitals: Any, tmp_path: Path
+) -> None:
     cluster, clinic, ada = two_hospitals, two_hospitals.session(0), two_hospitals.patient
     async with gateway_of(cluster, 0) as gateway:
         lee = await gateway.person("Dr Lee", "visit.clinician", licensed=True)
@@ -110,6 +118,9 @@ async def test_an_appointment_goes_from_booking_to_a_finished_encounter(two_hosp
         await post(desk, f"/{other['id']}/check-in", {}, 422)
         assert (await post(desk, f"/{other['id']}/check-in", {"patient": ben.hex()}))["name"] == "Ben Kurz"
 
+        await check_in_a_walk_in(desk, lee, await gateway.person("Pat", "claims.billing-clerk"), ada.identity)
+        await book_with_the_command(Desk(cluster, tmp_path), lee, ada)
+
         await sdk.consent.grant(
             ada,
             desk.wallet.identity,
@@ -122,3 +133,55 @@ async def test_an_appointment_goes_from_booking_to_a_finished_encounter(two_hosp
         assert (await desk.get(f"{APPOINTMENTS}{path}")).json["patient"] == ""
         assert (await desk.get(f"{APPOINTMENTS}?patient={own['patient']}")).json["appointments"] == []
         await post(desk, f"{path}/check-in", {}, 403)
+        assert (await desk.post(WALK_INS, {"patient": own["patient"]})).status == 403
+        assert await walk_ins(desk) == []
+
+
+async def walk_ins(caller: Caller) -> list[str]:
+    """Return the statuses of the recent walk-ins."""
+    reply = await caller.get(f"{APPOINTMENTS}?from_ms={time.time_ns() // 1_000_000 - DAY_MS}&days=2")
+    return [entry["status"] for entry in reply.json["appointments"] if entry["is_walk_in"]]
+
+
+async def check_in_a_walk_in(desk: Caller, lee: Caller, clerk: Caller, patient: bytes) -> None:
+    """A walk-in becomes a draft claim, unlike the self-paid visit before it. A retraction removes the draft."""
+    arrival = {"patient": patient.hex(), "clinician": lee.wallet.identity.hex(), "service": "skin"}
+    for invalid_field in ({"patient": "nobody"}, {"service": "x-ray"}, {"clinician": "00" * 16}):
+        assert (await desk.post(WALK_INS, arrival | invalid_field)).status == 422
+    assert (await clerk.post(WALK_INS, arrival)).status == 403
+    first, second = await asyncio.gather(desk.post(WALK_INS, arrival), lee.post(WALK_INS, arrival))
+    assert (first.status, first.json["service"], first.json["id"]) == (201, "Skin check", second.json["id"])
+    open_encounter = (await lee.get(f"/apps/visit/encounters/open?patient={patient.hex()}")).json["encounter"]
+    assert open_encounter == first.json["encounter"] is not None
+    path = f"/{first.json['id']}"
+    await post(lee, f"{path}/finish", {"diagnoses": [HIV | {"code": "L82.1", "display": "Keratosis"}]})
+    assert await walk_ins(desk) == ["finished"]
+    (draft,) = (await clerk.get("/apps/claims/drafts")).json["drafts"]
+    assert (draft["diagnoses"], draft["lines"][0]["code"], draft["problems"]) == (
+        ["L82.1"],
+        "99213",
+        ["coverage"],
+    )
+    await post(lee, f"{path}/retract")
+    assert (await clerk.get("/apps/claims/drafts")).json["drafts"] == []
+    await post(desk, f"{path}/check-in", {"patient": patient.hex()}, 400)
+
+
+async def book_with_the_command(commands: Desk, lee: Caller, patient: Session) -> None:
+    """`visit book` files only if asked, also when it is repeated for a booking that exists."""
+    wallet_file = Path(commands.file("ada.wallet"))
+    await asyncio.to_thread(
+        wallet_file.write_bytes, patient.wallet.sealed("a sentence of several words", CHEAP)
+    )
+    booking = ("visit", "book", "node-0", "next", "--name", "Ada", "--region", sample.REGION, "--yes")
+
+    async def is_filed(visit_id: str) -> bool:
+        await commands.cluster.wait_level()
+        return bool((await lee.get(f"{APPOINTMENTS}/{visit_id}")).json["is_linked"])
+
+    await commands.refused("cli.bad_value", *booking, "--node", commands.node(0), "--file-in-chart", status=2)
+    booked = await commands.run(*booking, *commands.by("ada"))
+    assert not await is_filed(booked["visit"])
+    await commands.run(*booking, *commands.by("ada"), "--slip", booked["slip"], "--file-in-chart")
+    assert await is_filed(booked["visit"])
+    assert "booked" in [entry["status"] for entry in await in_chart(lee, "Appointment", patient.identity)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -57,6 +57,7 @@ def test_a_choice_travels_in_the_reason_and_a_damaged_one_stays_visible() -> Non
         (ARRIVED, "cancelled", None, None, "arrived"),
         (replace(ARRIVED, choice=IN_PERSON), "cancelled", 1, None, "arrived"),
         (replace(BOOKED, status="no-show"), "cancelled", None, None, "no-show"),
+        (replace(BOOKED, status="no-show"), "booked", 1, None, "arrived"),
     ],
 )
 def test_an_appointment_follows_the_ledger(
@@ -77,7 +78,8 @@ def test_the_resources_are_valid_and_dated_in_the_institutions_zone() -> None:
         performed_service=OFFICE_VISIT,
     )
     with strict.serving_in_zone(ZoneInfo("America/Chicago")):
-        for appointment in (ARRIVED, finished, replace(finished, status="entered-in-error")):
+        walk_in = replace(ARRIVED, is_walk_in=True, clinician=b"", end_ms=START_MS)
+        for appointment in (ARRIVED, walk_in, finished, replace(finished, status="entered-in-error")):
             resources = fhir.appointment_resource(appointment), fhir.encounter_resource(appointment)
             assert [fhir_problems(resource) for resource in resources] == [[], []]
             assert resources[1]["period"]["start"] == "2027-01-15T20:00:00-06:00"
@@ -87,6 +89,48 @@ def test_a_colleagues_forgotten_encounter_takes_no_new_notes() -> None:
     assert encounters.find_open([BOOKED, ARRIVED], DEMIR, START_MS + 1) == ARRIVED
     assert encounters.find_open([ARRIVED], DEMIR, START_MS + DAY_MS) is None
     assert encounters.find_open([ARRIVED], LEE, START_MS + DAY_MS) == ARRIVED
+
+
+@pytest.mark.parametrize(("hours_later", "arrived_ms"), [(3, START_MS + 3 * 3_600_000), (12, START_MS)])
+async def test_a_check_in_on_a_later_day_keeps_the_date_of_service(
+    database: Database, hours_later: int, arrived_ms: int
+) -> None:
+    with strict.serving_in_zone(ZoneInfo("America/Chicago")):
+        arrived = await encounters.check_in(database, BOOKED, (), START_MS + hours_later * 3_600_000)
+    assert arrived.arrived_ms == arrived_ms
+
+
+async def test_two_receptionists_open_one_encounter_for_a_walk_in(database: Database) -> None:
+    async def check_in(visit: bytes, now_ms: int) -> bytes:
+        walk_in = Appointment(id=visit, visit=visit, patient=ADA, created_ms=now_ms, choice=IN_PERSON)
+        return (await encounters.check_in_walk_in(database, walk_in, ())).visit
+
+    first, second = b"1" * 16, b"2" * 16
+    assert await check_in(first, START_MS) == await check_in(second, START_MS + 1) == first
+    assert await check_in(second, START_MS + DAY_MS) == second
+    listed = await appointments.read(
+        database, lambda transaction: store.walk_ins(transaction, START_MS, START_MS + DAY_MS)
+    )
+    assert [appointment.visit for appointment in listed] == [first]
+
+
+@pytest.mark.parametrize(("status", "statuses"), [("booked", ["booked"]), ("no-show", ["no-show", "booked"])])
+async def test_rebooking_moves_a_booked_appointment_and_keeps_a_no_show(
+    database: Database, monkeypatch: pytest.MonkeyPatch, status: Any, statuses: list[str]
+) -> None:
+    earlier = replace(BOOKED, status=status, booked_by=ADA)
+    pending = Appointment(id=b"n" * 16, visit=b"w" * 16, patient=ADA, created_ms=0, replaces=earlier.visit)
+    await appointments.write(
+        database, lambda transaction: [appointments.save(transaction, row) for row in (earlier, pending)]
+    )
+    visit = Mock(clinic=DEMIR, state="booked", patient_ms=None, from_ms=START_MS + 1, until_ms=START_MS + 2)
+    session = AsyncMock(identity=DEMIR, clock_ms=0)
+    session.states.return_value, session.state.return_value = [visit], Mock(practitioner=LEE, fee=0)
+    monkeypatch.setattr(hooks.LISTED_SERVICES, "providers", list)
+    await appointments.refresh(session, database, [pending.visit])
+    stored = await appointments.read(database, lambda transaction: store.of_patient(transaction, ADA))
+    assert [appointment.status for appointment in stored] == statuses
+    assert (stored[0].id, stored[-1].visit, stored[-1].booked_by) == (earlier.id, pending.visit, ADA)
 
 
 async def test_receivers_learn_of_each_outcome_once_although_one_attempt_fails(
@@ -123,11 +167,12 @@ async def test_a_representative_sees_neither_the_patients_own_bookings_nor_sensi
         replace(BOOKED, visit=b"2" * 16, token="code"),
         replace(BOOKED, visit=b"3" * 16, token="code", service=Service("hiv", "HIV clinic")),
         replace(BOOKED, visit=b"4" * 16, booked_by=ADA),
+        replace(BOOKED, visit=b"5" * 16, booked_by=ADA, token="code of a moved booking"),
     ]
     await appointments.write(
         database, lambda transaction: [store.put(transaction, row, None) for row in bookings]
     )
-    for signer, count in ((guardian, 2), (ADA, 4)):
+    for signer, count in ((guardian, 2), (ADA, 5)):
         request = PatientRequest(patient=ADA, signer=signer, capacity="", is_registered=True, time_ms=0)
         with database.read() as transaction:
             visible = calls.own_appointments(transaction, request)

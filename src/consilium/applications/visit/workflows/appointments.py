@@ -143,7 +143,7 @@ async def reserve_slot(
 async def refresh(session: Session, database: Database, visit_ids: Sequence[bytes]) -> list[Appointment]:
     """Update the appointments of these visits from the ledger, and return those that are not pending."""
     stored = await read(database, lambda transaction: store.of_visits(transaction, visit_ids))
-    active = [appointment for appointment in stored if appointment.status in ACTIVE_STATUSES]
+    active = [entry for entry in stored if entry.status in ACTIVE_STATUSES and not entry.is_walk_in]
     visits = await session.states(contract.VISITS, [entry.visit for entry in active]) if active else []
     has_changes = False
     for appointment, visit in zip(active, visits, strict=True):
@@ -216,9 +216,11 @@ async def _confirm(
             return
         booked = model.with_service(in_slot(pending, details), services)
         earlier = None if pending.replaces is None else store.get(transaction, pending.replaces)
-        if earlier is not None and earlier.arrived_ms is None:
-            store.delete(transaction, earlier.visit)
-            booked = replace(booked, id=earlier.id)
+        if earlier is not None:
+            booked = replace(booked, booked_by=earlier.booked_by)
+            if earlier.status == "booked":  # A no-show stays in the chart beside the new appointment.
+                store.delete(transaction, earlier.visit)
+                booked = replace(booked, id=earlier.id)
         save(transaction, model.following(booked, details.visit))
 
     await write(database, update)

@@ -17,7 +17,7 @@ PENDING_PER_PATIENT_MAX: Final = 16
 
 
 class OwnAppointment(msgspec.Struct, frozen=True):
-    """An appointment as its patient sees it. `code` is the booking code if staff made the booking."""
+    """An appointment as its patient sees it. `code` is the booking code if staff made or moved the booking."""
 
     visit: str
     status: Status
@@ -77,7 +77,8 @@ def _may_see(request: PatientRequest, appointment: Appointment) -> bool:
         return True
     description = f"{appointment.service.name}. {appointment.service.place}"
     is_general = not sensitive_terms.categories_in(description)
-    return bool(appointment.token) and appointment.choice.chart and is_general
+    is_staff_booking = bool(appointment.token) and appointment.booked_by is None
+    return is_staff_booking and appointment.choice.chart and is_general
 
 
 CALLS: Final = {

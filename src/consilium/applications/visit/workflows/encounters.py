@@ -40,7 +40,10 @@ def find_open(candidates: Sequence[Appointment], clinician: bytes, now_ms: int) 
 async def check_in(
     database: Database, booked: Appointment, services: Sequence[hooks.ListedService], now_ms: int
 ) -> Appointment:
-    """Open the Encounter. `booked` is used if the visit has no appointment, or only a retracted one."""
+    """Open the Encounter. `booked` is used if the visit has no appointment, or only a retracted one.
+
+    A check-in on a later day records a visit after the fact, so its date of service stays that of the appointment.
+    """
 
     def update(transaction: DatabaseTransaction) -> Appointment:
         appointment = store.get(transaction, booked.visit)
@@ -53,7 +56,42 @@ async def check_in(
             return appointment
         if appointment.status == "cancelled":
             raise contract.CLOSED("the appointment was cancelled")
-        arrived = replace(appointment, status="arrived", arrived_ms=now_ms)
+        zone = strict.date_zone()
+        is_later_day = day_of(now_ms, zone) > day_of(appointment.end_ms, zone)
+        arrived = replace(
+            appointment, status="arrived", arrived_ms=appointment.start_ms if is_later_day else now_ms
+        )
+        return appointments.save(transaction, model.with_service(arrived, services))
+
+    return await appointments.write(database, update)
+
+
+async def check_in_walk_in(
+    database: Database, walk_in: Appointment, services: Sequence[hooks.ListedService]
+) -> Appointment:
+    """Open the Encounter of a patient without a booking, unless the same one is already open today."""
+    zone, now_ms = strict.date_zone(), walk_in.created_ms
+
+    def is_repeated(earlier: Appointment) -> bool:
+        return earlier.visit == walk_in.visit or (
+            earlier.is_walk_in
+            and earlier.status == "arrived"
+            and (earlier.clinician, earlier.choice) == (walk_in.clinician, walk_in.choice)
+            and day_of(earlier.start_ms, zone) == day_of(now_ms, zone)
+        )
+
+    def update(transaction: DatabaseTransaction) -> Appointment:
+        if earlier := next(filter(is_repeated, store.of_patient(transaction, walk_in.patient)), None):
+            return earlier
+        arrived = replace(
+            walk_in,
+            status="arrived",
+            is_walk_in=True,
+            start_ms=now_ms,
+            end_ms=now_ms,
+            arrived_ms=now_ms,
+            is_self_paid=walk_in.choice.is_self_paid,
+        )
         return appointments.save(transaction, model.with_service(arrived, services))
 
     return await appointments.write(database, update)

@@ -42,9 +42,10 @@ class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """An appointment. `id` is that of its visit on the ledger.
+    """An appointment. `id` is that of its visit on the ledger, unless it is a walk-in.
 
     Attributes:
+        clinician: The clinician's id. It is empty for a walk-in whom any clinician may see.
         is_linked: Whether the clinic knows whose chart the appointment belongs to. Otherwise `patient` is only the
             account that the booking note names, or empty, and a check-in establishes the link.
         death: `attested`, `pending` or `deceased` if the patient's death has been attested.
@@ -59,6 +60,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     clinician: str
     clinician_name: str = ""
     is_in_person: bool = False
+    is_walk_in: bool = False
     is_linked: bool = False
     patient: str = ""
     name: str = ""
@@ -134,7 +136,7 @@ async def entries(
     """Apply the patients' denials, and log the reads.
 
     A patient who has blocked the user leaves only a booked time, which the ledger shows to everyone. In a search by
-    patient, even that is left out, because it would link the time to the patient.
+    patient, even that is left out, because it would link the time to the patient. A walk-in leaves nothing.
     """
     patients = {appointment.patient for appointment in matching if appointment.patient}
     withheld_by_patient = await desk.withheld_categories(patients, None)
@@ -156,7 +158,9 @@ async def entries(
         entry = replace(_entry(appointment), death=deaths.get(appointment.patient))
         return _redacted(entry if has_diagnoses else replace(entry, diagnoses=()), appointment, withheld)
 
-    listed = [entry for entry in matching if not (is_by_patient and entry.patient in hidden)]
+    listed = [
+        entry for entry in matching if not (entry.patient in hidden and (is_by_patient or entry.is_walk_in))
+    ]
     return await asyncio.to_thread(lambda: list(map(describe, listed)))
 
 
@@ -172,6 +176,7 @@ def _entry(appointment: Appointment) -> Entry:
         clinician=appointment.clinician.hex(),
         clinician_name=appointment.clinician_name,
         is_in_person=appointment.choice.is_in_person,
+        is_walk_in=appointment.is_walk_in,
         is_linked=is_linked,
         patient=appointment.patient.hex(),
         name=appointment.name,
@@ -225,8 +230,12 @@ async def _matching_visits(
     visits = await client.visits(
         session, session.identity, max(0, from_ms - contract.LENGTH_MS_MAX), until_ms
     )
-    open_encounters = await appointments.read(
-        database, lambda transaction: store.with_status(transaction, ("arrived",))
+    stored_matches = await appointments.read(
+        database,
+        lambda transaction: [
+            *store.with_status(transaction, ("arrived",)),
+            *store.walk_ins(transaction, from_ms, until_ms),
+        ],
     )
     return (
         [
@@ -234,7 +243,7 @@ async def _matching_visits(
             for details in visits
             if details.visit.until_ms > from_ms and details.visit.from_ms < until_ms
         ],
-        [appointment.visit for appointment in open_encounters],
+        [appointment.visit for appointment in stored_matches],
     )
 
 

@@ -171,6 +171,7 @@ export default {
   "appointments.time": "Zeit",
   "appointments.kind": "Art",
   "appointments.inPerson": "Vor Ort",
+  "appointments.walkIn": "Ohne Termin",
   "appointments.byVideo": "Per Video",
   "appointments.service": "Leistung",
   "appointments.clinician": "Behandelnde Person",
@@ -201,6 +202,8 @@ export default {
   "chartBooking.region.hint": "Geben Sie den Code eines Landes oder Bundesstaats an, etwa DE oder US-CA.",
   "chartBooking.moves": "Die neue Zeit ersetzt den Termin am {when}.",
   "chartBooking.done": "Der Termin ist für {when} gebucht.",
+
+  "walkIn.title": "Ohne Termin anmelden",
 
   "outcome.title": "Ergebnis",
   "outcome.diagnosis": "Hauptdiagnose",

@@ -171,6 +171,7 @@ export default {
   "appointments.time": "Time",
   "appointments.kind": "Type",
   "appointments.inPerson": "In person",
+  "appointments.walkIn": "Walk-in",
   "appointments.byVideo": "By video",
   "appointments.service": "Service",
   "appointments.clinician": "Clinician",
@@ -201,6 +202,8 @@ export default {
   "chartBooking.region.hint": "Use the code of a country or state, such as DE or US-CA.",
   "chartBooking.moves": "The new time replaces the appointment on {when}.",
   "chartBooking.done": "The appointment is booked for {when}.",
+
+  "walkIn.title": "Check in without an appointment",
 
   "outcome.title": "Outcome",
   "outcome.diagnosis": "Principal diagnosis",
