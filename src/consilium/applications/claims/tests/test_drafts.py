@@ -16,7 +16,13 @@ from consilium.applications.claims.database.drafts import DraftTables
 from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.model.drafts import CardChoice, DraftLine, PaymentChoice
 from consilium.applications.claims.privacy import export
-from consilium.applications.claims.routes.desk.claim_form import diagnoses_of
+from consilium.applications.claims.routes.desk.claim_form import (
+    ClaimForm,
+    FormLine,
+    Header,
+    bill_of,
+    diagnoses_of,
+)
 from consilium.applications.claims.routes.desk.draft_review import carry_out, review_of
 from consilium.applications.claims.tests import town as towns
 from consilium.applications.claims.tests.draft_fixtures import COLD, DEPRESSION, finish_encounter
@@ -140,6 +146,22 @@ async def test_a_denied_visit_is_resent_and_a_restored_or_second_draft_is_not_bi
     mixed_currencies = (DraftLine(code="99214", charge="150 USD"), DraftLine(code="90471", charge="20 EUR"))
     clinic.change(second_review.draft, lines=mixed_currencies)
     assert sorted(review.problems for review in await clinic.reviews()) == [[], ["invalid"]]
+
+
+async def test_a_visit_stays_billed_if_a_clerk_replaces_the_service_of_its_denied_claim(clinic):
+    await clinic.share()
+    clinic.finish()
+    await clinic.submit("submit")
+    coverage = (await clinic.review()).coverages[0]
+    for number, code in (("K-1", "99212"), ("K-2", "99211")):
+        (claim,) = (await clinic.town.news(PLAN)).came
+        await clinic.town.payer().answer(parsers.reply(claim, "Wrong service.", TODAY), claim)
+        denied_claim, office = (await clinic.review()).primary_claim, await clinic.office()
+        form = ClaimForm(lines=(FormLine(code=code, day=YESTERDAY, charge="90"),), diagnoses=(COLD.code,))
+        bill = bill_of(form, Header(office.session.identity, number, TODAY), coverage, None, denied_claim)
+        await office.billing.submit(bill, card=coverage)
+        review = await clinic.review()
+        assert (review.action, review.primary_claim.text.bill.total) == (None, 90_00)
 
 
 async def test_a_draft_names_what_it_lacks_and_uses_only_the_patients_own_valid_card(clinic):

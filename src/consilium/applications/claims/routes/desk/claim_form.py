@@ -27,7 +27,7 @@ from consilium.applications.claims.formats.fhir_parties import institution_refer
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model.adjudication import Plan, day_of, listed_price
 from consilium.applications.claims.model.documents import Bill, Line, Word
-from consilium.applications.claims.model.drafts import MODIFIERS_MAX
+from consilium.applications.claims.model.drafts import MODIFIERS_MAX, VISIT_SYSTEM
 from consilium.applications.claims.workflows.draft_content import CPT, ICD_10_CM
 from consilium.formats import Json, coded, encode_document as encoded, lean, money, parts
 from consilium.ledger.api import Refused
@@ -99,7 +99,8 @@ def bill_of(
         if insurance.get("focal") is not False:
             insurance["preAuthRef"] = [number.strip() for number in form.authorisation.split(",")]
     items = _items(form, plan, original_bill, parts(claim.get("item")))
-    claim["item"] = [item | (header.item_elements or {}) for item in items]
+    visit_elements = _visit_elements(parts(claim.get("item")))
+    claim["item"] = [visit_elements | item | (header.item_elements or {}) for item in items]
     (bill,) = read_bills(encoded(lean(document)))
     return bill
 
@@ -175,6 +176,15 @@ def _correction(original_bill: Bill) -> tuple[Json, Json]:
     relationship = coded(f"{write.HL7}ex-relatedclaimrelationship", "prior")
     claim["related"] = [{"claim": write.reference(original_bill.names), "relationship": relationship}]
     return document, claim
+
+
+def _visit_elements(items: list[Json]) -> Json:
+    """Return the elements that tie a claim to a draft. If a correction lost them, the visit would look unbilled."""
+    for item in items:
+        identifiers = parts([reference.get("identifier") for reference in parts(item.get("encounter"))])
+        if any(identifier.get("system") == VISIT_SYSTEM for identifier in identifiers):
+            return {name: item[name] for name in ("encounter", "locationCodeableConcept") if name in item}
+    return {}
 
 
 def _set_diagnoses(claim: Json, codes: tuple[str, ...]) -> None:
