@@ -323,7 +323,7 @@ __all__ = [
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "completion": ("names",),
     "demo_actors": ("acting_as", "patient", "practitioner", "temporary_stores", "visitor"),
-    "filing": ("STORE", "add", "file", "has_declined", "require_institution", "update"),
+    "filing": ("REMOVED_CODE", "STORE", "add", "file", "has_declined", "require_institution", "update"),
     "idempotency_table": ("declare", "files_in", "load_file"),
     "local_times": ("read", "written"),
     "naming": ("current",),

@@ -7,10 +7,11 @@ from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final, Literal
 
-from consilium.appkit import sensitive_terms, sensitivity
+from consilium.appkit import filing, sensitive_terms, sensitivity
 from consilium.applications.messages.model import Message, Thread
 from consilium.client import IDENTITY_SYSTEM
 from consilium.contracts.api import classes
+from consilium.formats import secret_codes
 
 Category = Literal[
     "general",
@@ -42,7 +43,10 @@ def categories_in(thread: Thread, messages: Sequence[Message]) -> list[str]:
 def communication(
     thread: Thread, team_name: str, message: Message, contents: Sequence[bytes], categories: Collection[str]
 ) -> dict[str, Any]:
-    """Return a message as a FHIR Communication. `contents` holds the bytes of its attachments."""
+    """Return a message as a FHIR Communication. `contents` holds the bytes of its attachments.
+
+    A prescription's code lets anyone collect the medicine, so it is removed from the texts.
+    """
     patient_reference, writer = {"reference": f"Patient/{thread.patient}"}, message.writer
     writer_reference = {
         "type": "Practitioner" if writer.capacity == "staff" else "RelatedPerson",
@@ -54,13 +58,13 @@ def communication(
     category_codes = {code for code, name in classes.NAMES.items() if name in categories}
     payload: list[dict[str, Any]] = []
     if thread.medication and message.number == 1:
-        payload.append({"contentString": f"Refill request: {thread.medication}"})
+        payload.append({"contentString": f"Refill request: {_without_codes(thread.medication)}"})
     if message.text.strip():
-        payload.append({"contentString": message.text})
+        payload.append({"contentString": _without_codes(message.text)})
     for attachment, content in zip(message.attachments, contents, strict=True):
         attachment_fields = {
             "contentType": attachment.media_type,
-            "title": attachment.name,
+            "title": _without_codes(attachment.name),
             "size": attachment.size,
         }
         payload.append(
@@ -73,7 +77,7 @@ def communication(
         "status": "completed",
         "medium": [{"coding": [{"system": f"{_CODE_SYSTEMS}/v3-ParticipationMode", "code": "ONLINEWRIT"}]}],
         "subject": patient_reference,
-        "topic": {"text": thread.subject},
+        "topic": {"text": _without_codes(thread.subject)},
         "sent": datetime.fromtimestamp(message.sent_ms / 1000, UTC).isoformat(timespec="milliseconds"),
         "sender": patient_reference
         if writer.capacity == "patient"
@@ -83,3 +87,7 @@ def communication(
         ],
         "payload": payload,
     }
+
+
+def _without_codes(text: str) -> str:
+    return secret_codes.redact(text, filing.REMOVED_CODE)

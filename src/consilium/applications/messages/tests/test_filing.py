@@ -4,10 +4,12 @@ import json
 from typing import get_args
 
 import pytest
+from msgspec.structs import replace
 
 from consilium.applications.messages.formats import filing
 from consilium.applications.messages.model import Attachment, Message, Thread, Writer
 from consilium.contracts.kernel.classes import NAMES
+from consilium.formats import secret_codes
 from consilium.ingest.classification.classifier import classify
 from consilium.ingest.classification.links import SourcedResource
 from consilium.ingest.validation.bundle import parse_bundle
@@ -63,3 +65,14 @@ def test_a_filed_message_from_a_representative_names_them_as_the_sender(name, di
         }
     ]
     assert categories_of(resource) == {"general"}
+
+
+def test_a_filed_message_has_no_prescription_code():
+    code = secret_codes.write(secret_codes.SLIP, bytes(range(16)))
+    sent = message(
+        f"Your code is {code}.", attachments=(Attachment(f"{code}.pdf", "application/pdf", 5, ""),)
+    )
+    thread = replace(THREAD, subject=code, medication=code)
+    resource = filing.communication(thread, "Team", sent, [b"%PDF-"], {"general"})
+    assert code not in json.dumps(resource)
+    assert resource["payload"][1] == {"contentString": "Your code is [code removed]."}
