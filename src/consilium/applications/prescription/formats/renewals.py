@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import uuid
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta
@@ -59,7 +60,7 @@ def copy_order(order: Resource, chart: Sequence[Resource], patient: bytes, now: 
         **_medication_elements(order, chart),
         "subject": {"reference": f"Patient/{patient.hex()}"},
         "authoredOn": now.isoformat(timespec="seconds"),
-        "dosageInstruction": order.get("dosageInstruction"),
+        "dosageInstruction": _undated_dosage(order),
         "dispenseRequest": {
             name: earlier_dispense[name] for name in _DISPENSE_ELEMENTS if name in earlier_dispense
         },
@@ -70,6 +71,19 @@ def copy_order(order: Resource, chart: Sequence[Resource], patient: bytes, now: 
         },
     }
     return {name: value for name, value in request.items() if value}
+
+
+def _undated_dosage(order: Resource) -> list[dict[str, Any]]:
+    """Return an order's dosage, or no steps if it is for fixed dates. Those could end a refill at once."""
+    steps = copy.deepcopy(values.parts(order.get("dosageInstruction")))
+    for timing in (timing for step in steps for timing in values.parts(step.get("timing"))):
+        if "event" in timing:
+            return []
+        for repeat in values.parts(timing.get("repeat")):
+            for period in values.parts(repeat.pop("boundsPeriod", None)):
+                if "end" in period or len(steps) > 1 or not repeat:
+                    return []
+    return steps
 
 
 def restricting_labels(order: Resource) -> list[dict[str, Any]]:

@@ -126,7 +126,7 @@ ROUTES: Final = Routes(
             "cancellations",
             cancellations.cancel,
             "prescribe",
-            "Cancel a prescription in a patient's chart.",
+            "Stop a prescription in a patient's chart, even if a pharmacy holds it or has dispensed it.",
             body=cancellations.Cancellation,
             status=204,
         ),

@@ -1,21 +1,23 @@
-"""Cancel the prescription of a chart entry, and carry cancellations that others have made into the chart."""
+"""Stop the prescription of a chart entry, and carry cancellations that others have made into the chart."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated, Final
 
 import msgspec
 
 from consilium.appkit import Context, JobContext, LazyStore, Report, Request, Response, filing
 from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.formats.slip_files import Kept
-from consilium.applications.prescription.routes import prescriber
 from consilium.applications.prescription.routes.ordering import Id
-from consilium.applications.prescription.routes.shared import exclusive, require_may_cancel, require_readable
+from consilium.applications.prescription.routes.shared import exclusive, require_readable
 from consilium.applications.prescription.workflows import chart_entries
-from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, with_current_state
 from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE, SlipStore
+from consilium.applications.prescription.workflows.status_text import state_of
 from consilium.ledger.api import Refused
 
 FOLLOWED_SLIPS_MAX: Final = 500
@@ -30,7 +32,11 @@ class Cancellation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def cancel(context: Context, request: Request) -> Response:
-    """Cancel a prescription that this institution issued, and update the chart. Repeating this changes nothing."""
+    """Stop a prescription that this institution issued, and update the chart. Repeating this changes nothing.
+
+    The ledger lets the issuer cancel only while no pharmacy holds the prescription, so a held one is suspended. The
+    chart shows it as stopped, as it does one that has been dispensed in full.
+    """
     patient = bytes.fromhex(request.value.patient)
     saved_slips = await LazyStore(context.database, SCHEMA_MODULE).run(
         lambda transaction: SlipTables(transaction).of_patient(patient)
@@ -41,13 +47,25 @@ async def cancel(context: Context, request: Request) -> Response:
         raise contract.UNKNOWN("this institution has no such prescription for the patient")
     dispensing_point = DispensingPoint.at(context.desk)
     async with exclusive(context, slip):
-        status = await require_readable(context.desk, await client.show(context.session, slip))
-        if status.state.state != "cancelled":
-            require_may_cancel(context, status)
-            status = await dispensing_point.with_text(await client.cancel(context.session, status))
+        signed_text = (await require_readable(context.desk, await client.show(context.session, slip))).text
+        if signed_text is None:
+            raise contract.DELETED()
+        status = await with_current_state(context.session, slip, partial(_prevent_dispensing, context))
+        status = await client.show(context.session, status)
+        entry = chart_entries.request(status, signed_text, patient, await context.session.tip_ms())
+        if entry["status"] not in ("cancelled", "stopped"):
+            entry |= {"status": "stopped", "statusReason": {"text": "stopped by the prescriber"}}
+        await filing.update(context.database, "prescription", entry)
         await dispensing_point.save(status)
-        await prescriber.update_chart(context, dispensing_point, status)
     return Response(patients=[patient])
+
+
+async def _prevent_dispensing(context: Context, status: SlipStatus) -> SlipStatus:
+    if status.state.state == "issued":
+        return await client.cancel(context.session, status)
+    if state_of(status, await context.session.tip_ms()) == "claimed":
+        return await client.hold(context.session, status)
+    return status
 
 
 async def follow(context: JobContext) -> None:
@@ -86,7 +104,5 @@ async def _record_end(context: JobContext, saved_slip: Kept) -> None:
     status = await client.look(context.session, saved_slip.slip())
     if status.state.state not in ("cancelled", "replaced", "filled"):
         return
-    status, time_ms = await client.show(context.session, status), await context.session.tip_ms()
-    if status.state.state != "filled":
-        await filing.update(context.database, "prescription", *chart_entries.orders(status, time_ms))
+    status = await client.show(context.session, status)
     await DispensingPoint(context.session, SlipStore(context.database), Report(as_json=True)).save(status)

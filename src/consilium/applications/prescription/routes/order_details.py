@@ -22,7 +22,9 @@ async def completed(
 ) -> Mapping[str, Any]:
     """Return the document of a `$draft` request with the details that the signed prescription needs."""
     document, is_for_chart = dict(parameters.require("request")), parameters.get("chart")
-    if is_for_chart is False:
+    if parameters.get("declined"):
+        if is_for_chart:
+            raise messages.invalid("declined", "cannot be true together with `chart`")
         document = _declined(document)
     is_single = document.get("resourceType") == "MedicationRequest" and isinstance(
         document.get("subject"), dict

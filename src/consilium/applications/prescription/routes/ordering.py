@@ -51,11 +51,15 @@ class Refill(msgspec.Struct, frozen=True):
         parameters: The body for `MedicationRequest/$draft`. Its first parameter is the new MedicationRequest.
         ordered_on: The date of the earlier order.
         is_early: Whether the earlier order's supply should still last.
+        was_stopped: Whether the earlier order was stopped, cancelled or suspended.
+        needs_dosage: Whether the copy lacks a dosage, because the earlier order had none or had one for fixed dates.
     """
 
     parameters: dict[str, Any]
     ordered_on: date | None
     is_early: bool
+    was_stopped: bool
+    needs_dosage: bool
 
 
 async def search_drugs(context: Context, request: Request) -> list[Product]:
@@ -83,8 +87,9 @@ async def prepare_refill(context: Context, request: Request) -> Response:
     if not order:
         raise NO_EARLIER_ORDER("the chart has no such order that you may read")
     now = datetime.fromtimestamp(await context.session.tip_ms() / 1_000, UTC)
+    new_order = renewals.copy_order(order, chart, patient, now)
     parameters: list[dict[str, Any]] = [
-        {"name": "request", "resource": renewals.copy_order(order, chart, patient, now)},
+        {"name": "request", "resource": new_order},
         {"name": "chart", "valueBoolean": True},
     ]
     if query.message:
@@ -94,7 +99,14 @@ async def prepare_refill(context: Context, request: Request) -> Response:
     if ordered_on is not None and now.date() - ordered_on <= timedelta(days=1):
         parameters.append({"name": "not-duplicate", "valueString": f"refill of the order of {ordered_on}"})
     draft_body = {"resourceType": "Parameters", "parameter": parameters}
-    return Response(Refill(draft_body, ordered_on, renewals.is_early(order, now.date())), patients=[patient])
+    refill = Refill(
+        draft_body,
+        ordered_on,
+        is_early=order.get("status") != "cancelled" and renewals.is_early(order, now.date()),
+        was_stopped=order.get("status") in ("cancelled", "on-hold", "stopped"),
+        needs_dosage="dosageInstruction" not in new_order,
+    )
+    return Response(refill, patients=[patient])
 
 
 async def find_refill_request(context: Context, patient: bytes, thread_id: str) -> hooks.RefillRequest:

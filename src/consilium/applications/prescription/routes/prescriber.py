@@ -64,6 +64,7 @@ _DRAFT_PARAMETERS: Final = {
     "prescriber": "valueString",
     "chart": "valueBoolean",
     "country": "valueCode",
+    "declined": "valueBoolean",
     "not-duplicate": "valueString",
     "message": "valueString",
 }

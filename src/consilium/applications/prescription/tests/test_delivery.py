@@ -20,7 +20,7 @@ from consilium.applications.prescription.model.document import with_account
 from consilium.applications.prescription.routes import staff
 from consilium.applications.prescription.tests.client_fixtures import town
 from consilium.applications.prescription.tests.messages import order_for_ada
-from consilium.applications.prescription.workflows import calls, chart_entries
+from consilium.applications.prescription.workflows import calls, chart_entries, issuing, medication_list
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.client import new_id
 from consilium.ledger.errors import Refused
@@ -197,6 +197,16 @@ async def test_a_dispense_is_filed_only_if_asked_and_not_declined(journey, filed
         assert shown.allergies is None
         await staff.reverse(journey.desk, staff.On(code, shown.number))
     assert filed == []
+
+
+@ON_SQLITE
+async def test_listing_the_prescriptions_files_a_cancellation_by_the_patient(journey, filed):
+    status = await journey.prescribe()
+    await journey.practice.save(status)
+    await issuing.file_order(journey.practice, status)
+    await client.cancel(journey.here.harbour, status.slip, as_patient=True)
+    await medication_list.of_slips(journey.practice)
+    assert [entry["status"] for entry in filed] == ["active", "cancelled"]
 
 
 @ON_SQLITE

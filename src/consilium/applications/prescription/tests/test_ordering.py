@@ -91,3 +91,21 @@ def test_a_refill_is_early_until_three_quarters_of_the_supply_have_passed() -> N
         True,
         False,
     ]
+
+
+DAILY = {"frequency": 1, "period": 1, "periodUnit": "d"}
+
+
+@pytest.mark.parametrize(
+    ("timing", "expected_dosage"),
+    [
+        ({"repeat": DAILY | {"boundsPeriod": {"start": "2026-11-01"}}}, [{"timing": {"repeat": DAILY}}]),
+        ({"repeat": DAILY | {"boundsPeriod": {"start": "2026-11-01", "end": "2026-11-07"}}}, None),
+        ({"event": ["2026-11-01"]}, None),
+    ],
+)
+def test_a_refill_does_not_copy_the_dates_of_a_dosage(
+    timing: dict[str, Any], expected_dosage: object
+) -> None:
+    earlier = chart_order("a", dosageInstruction=[{"timing": timing}])
+    assert renewals.copy_order(earlier, [], PATIENT, NOW).get("dosageInstruction") == expected_dosage

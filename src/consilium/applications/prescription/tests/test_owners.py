@@ -9,7 +9,7 @@ from consilium.appkit import Report
 from consilium.applications.prescription import client
 from consilium.applications.prescription.client.order_marks import Review
 from consilium.applications.prescription.database import drafts
-from consilium.applications.prescription.database.schema import PREFIXES, SCHEMA, SLIPS
+from consilium.applications.prescription.database.schema import DELIVERIES, ORDERS, PREFIXES, SCHEMA, SLIPS
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.formats import orders, typed_orders
 from consilium.applications.prescription.model import slip as slips
@@ -107,9 +107,12 @@ async def test_an_upgrade_gives_a_slip_to_the_patient_of_its_draft(database):
         drafts.put(transaction, draft)
         drafts.put(transaction, replace(draft, id="2", code=slips.new().code))
         transaction.execute(STORES.update().where(STORES.c.name == SCHEMA.name).values(version=2))
+        for new_table in (DELIVERIES, ORDERS):  # The released version has neither table.
+            new_table.drop(transaction.connection)
     versions.upgrade(database, SCHEMA)
     assert await store.last_summary(status.slip) is not None
     database.erase(account, [SCHEMA])
     assert [name for name, _ in await store.all_slips()] == [other_name]
     with database.read() as transaction:
-        assert [len(transaction.execute(table.select()).all()) for table in (SLIPS, PREFIXES)] == [1, 1]
+        tables = (SLIPS, PREFIXES, DELIVERIES, ORDERS)
+        assert [len(transaction.execute(table.select()).all()) for table in tables] == [1, 1, 0, 0]

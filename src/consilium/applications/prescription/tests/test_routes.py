@@ -379,6 +379,49 @@ async def test_an_order_is_checked_refilled_and_cancelled_from_the_chart(town: A
     assert [entry["status"] for entry in entries] == ["cancelled", "cancelled"]
 
 
+@pytest.mark.parametrize(
+    ("operation", "task_status"), [("/fhir/Task/$accept", "on-hold"), (DISPENSE, "completed")]
+)
+async def test_a_prescriber_stops_a_prescription_that_has_reached_a_pharmacy(
+    town: Any, operation: str, task_status: str
+) -> None:
+    patient = await town.practice.patient("Lise", f"Meitner-{task_status}")
+    own = SimpleNamespace(**vars(town) | {"ada": patient})
+    token = parameters(token=await signed(own, await drafted(own, chart=True)))
+    assert (await town.counter.post(operation, token)).status == 200
+    await town.cluster.wait_level()
+    (entry,) = await chart(town.ehr, patient, "MedicationRequest", 1)
+    for _ in range(2):
+        body = {"patient": patient.hex(), "order": entry["identifier"][0]["value"]}
+        reply = await town.ehr.post("/apps/prescription/cancellations", body)
+        assert reply.status == 204, reply.text
+    await town.cluster.wait_level()
+    assert (
+        of_type((await town.counter.post("/fhir/Task/$fetch", token)).json, "Task")[0]["status"]
+        == task_status
+    )
+    assert [entry["status"] for entry in await chart(town.ehr, patient, "MedicationRequest", 1)] == [
+        "stopped"
+    ]
+    query = {"patient": patient.hex(), "order": f"MedicationRequest/{entry['id']}"}
+    assert (await town.ehr.post(REFILLS, query)).json["was_stopped"]
+
+
+async def test_only_a_declined_order_keeps_its_dispense_out_of_the_chart(town: Any) -> None:
+    patient = await town.practice.patient("Tu", "Youyou")
+    own = SimpleNamespace(**vars(town) | {"ada": patient})
+    request = order(patient, town.session.clock_ms)
+    assert (await town.ehr.post(DRAFT, parameters(request=request, chart=True, declined=True))).status == 400
+    for quantity, choice in ((5, {"declined": True}), (6, {"chart": False})):
+        body = parameters(
+            token=await signed(own, await drafted(own, **choice)), quantity={"value": quantity}, chart=True
+        )
+        assert (await town.counter.post(DISPENSE, body, key=f"declined-{quantity}")).status == 200
+    dispenses = await chart(town.counter, patient, "MedicationDispense", 1)
+    assert [dispense["quantity"]["value"] for dispense in dispenses] == [6]
+    assert await chart(town.ehr, patient, "MedicationRequest", 0) == []
+
+
 async def test_a_cancellation_by_the_patient_reaches_the_chart(town: Any) -> None:
     patient = await town.practice.patient("Dorothy", "Hodgkin")
     own = SimpleNamespace(**vars(town) | {"ada": patient})

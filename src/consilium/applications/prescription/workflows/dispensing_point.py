@@ -40,7 +40,12 @@ from consilium.applications.prescription.formats.slip_files import FOLDER, Kept
 from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
-from consilium.applications.prescription.workflows import delivery, dispense_entries, status_text
+from consilium.applications.prescription.workflows import (
+    chart_entries,
+    delivery,
+    dispense_entries,
+    status_text,
+)
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client import IDENTITY_SYSTEM, Outbox, RefusedByLedger, Session, Wallet, is_erased
 from consilium.ledger.api import Refused
@@ -244,8 +249,9 @@ class DispensingPoint:
     ) -> tuple[str, Seen]:
         """Save a slip's current state, and return its local name and its summary for lists.
 
-        This also completes an interrupted delivery, ends the patient's order, and files a reversal in the chart.
-        `account` is the patient whom the caller has identified. It applies if the prescription names none.
+        This also completes an interrupted delivery, ends the patient's order, and files a cancellation or a reversal
+        in the chart. `account` is the patient whom the caller has identified. It applies if the prescription names
+        none.
         """
         status = await self.with_text(status)
         time_ms, previous_summary = await self.session.tip_ms(), await self.slips.last_summary(status.slip)
@@ -255,6 +261,9 @@ class DispensingPoint:
         owner = self._owner(status, account)
         if owner is not None and await is_erased(self.session, owner):
             return await self.slips.discard(status.slip), summary
+        # The chart comes first, because nothing examines a slip again once its saved summary says that it has ended.
+        if previous_summary is not None and previous_summary.state != summary.state:
+            await self._file_cancellation(status, time_ms)
         local_name = await self.slips.for_patient(owner).save_summary(
             status.slip, summary, save_full_slip=save_full_slip
         )
@@ -280,6 +289,12 @@ class DispensingPoint:
         resources = await asyncio.to_thread(dispense_entries.dispenses, status, self.session.identity, owner)
         if new_resources := [resource for key, resource in resources.items() if key in dispense_ids]:
             await filing.file(self.slips.location, APPLICATION, *new_resources)
+
+    async def _file_cancellation(self, status: SlipStatus, time_ms: int) -> None:
+        """Update the chart entry of this institution's prescription if anyone has cancelled or replaced it."""
+        is_own = self.slips.is_in_database and status.state.clinic == self.session.identity
+        if is_own and status.state.state in ("cancelled", "replaced"):
+            await filing.update(self.slips.location, APPLICATION, *chart_entries.orders(status, time_ms))
 
     async def _file_reversal(self, status: SlipStatus, owner: bytes | None) -> None:
         """If this pharmacy has just reversed a dispensing that it had filed, mark it as cancelled in the chart."""

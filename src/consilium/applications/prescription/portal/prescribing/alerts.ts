@@ -54,6 +54,11 @@ export class Alerts extends Part {
     if (changed.has("patient") || changed.has("order") || (changed.has("chartVersion") && this.chartVersion)) void this.#check();
   }
 
+  /** The prescriber's reason for overriding a critical alert. It is empty if there is no such alert. */
+  get overrideReason(): string {
+    return [this.#reason?.display, this.#comment.trim()].filter(Boolean).join(": ");
+  }
+
   /** Records in the chart that the prescriber goes ahead despite the alerts. Repeating it has no second effect. */
   async recordOverrides(): Promise<void> {
     this.#decidedAt ||= new Date().toISOString();

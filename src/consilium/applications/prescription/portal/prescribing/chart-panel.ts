@@ -25,6 +25,8 @@ interface Refill {
   parameters: { parameter: Parameter[] };
   ordered_on: string | null;
   is_early: boolean;
+  was_stopped: boolean;
+  needs_dosage: boolean;
 }
 
 class ChartPrescribing extends Part {
@@ -76,8 +78,9 @@ class ChartPrescribing extends Part {
   #origin(): unknown {
     const refill = this.#refill;
     if (!refill) return html`<p>${t("prescribe.noEarlierOrder", { medication: this.values.medication ?? "" })}</p>`;
+    const warnings = [refill.was_stopped && "prescribe.wasStopped", refill.is_early && "prescribe.early", refill.needs_dosage && "prescribe.needsDosage"];
     return html`<p>${refill.ordered_on ? t("prescribe.copied", { date: formatDate(refill.ordered_on) }) : t("prescribe.copiedUndated")}</p>
-      ${refill.is_early ? html`<p class="cds-card tone-warning">${t("prescribe.early")}</p>` : nothing}`;
+      ${warnings.map((key) => key ? html`<p class="cds-card tone-warning">${t(key)}</p>` : nothing)}`;
   }
 
   #footer(state: OrderState): unknown {
@@ -103,7 +106,7 @@ class ChartPrescribing extends Part {
       this.#attempt = null;
     }
     if (!this.#attempt) {
-      const draft = await createDraft(shift, source.purpose, await this.#parameters(order, state)).catch((error: unknown) => this.#askForReason(error));
+      const draft = await createDraft(shift, source.purpose, await this.#parameters(order, state, alerts?.overrideReason)).catch((error: unknown) => this.#askForReason(error));
       require(accountOf(readDraft(draft.text).prescription.patient) === patient, "prescription.text_differs");
       const { medicationCodeableConcept, contained, dosageInstruction, dispenseRequest } = order;
       const signedText = signDraft(shift, wallet, draft.text, { medicationCodeableConcept, contained, dosageInstruction, dispenseRequest });
@@ -124,22 +127,24 @@ class ChartPrescribing extends Part {
     throw error;
   }
 
-  async #parameters(order: Order, { validityDays, country }: OrderState): Promise<Parameter[]> {
+  async #parameters(order: Order, { validityDays, country }: OrderState, overrideReason?: string): Promise<Parameter[]> {
     const { shift, patient, patientName, encounter } = this.page;
     const { timeMs } = await shift.session.stateAt("rules");
     const validityPeriod = validityDays ? { end: new Date(timeMs + validityDays * DAY_MS).toISOString().slice(0, 10) } : undefined;
+    // The chart gets no override for a declined order, so the signed prescription keeps the reason.
+    const notes = [isCoded(order) ? "" : FREE_TEXT_NOTE, this.#isDeclined && overrideReason ? `Alert overridden: ${overrideReason}` : ""].filter(Boolean);
     const resource = {
       resourceType: "MedicationRequest", status: "active", intent: "order", ...order, id: crypto.randomUUID(),
       subject: { reference: `Patient/${patient}`, display: patientName || undefined },
       encounter: encounter ?? undefined,
       authoredOn: new Date(timeMs).toISOString(),
       dispenseRequest: { ...order.dispenseRequest, validityPeriod },
-      note: isCoded(order) ? undefined : [{ text: FREE_TEXT_NOTE }],
+      note: notes.length ? notes.map((text) => ({ text })) : undefined,
     };
     const reason = this.#duplicateReason?.trim() || this.#refill?.parameters.parameter.find(({ name }) => name === "not-duplicate")?.valueString;
     return [
       { name: "request", resource },
-      { name: "chart", valueBoolean: !this.#isDeclined },
+      { name: this.#isDeclined ? "declined" : "chart", valueBoolean: true },
       ...(country ? [{ name: "country", valueCode: country }] : []),
       ...(reason ? [{ name: "not-duplicate", valueString: reason }] : []),
       ...(this.values.message ? [{ name: "message", valueString: this.values.message }] : []),

@@ -36,7 +36,7 @@ function initialValues(productText: string, earlier?: Order): OrderValues {
   const doseUnit = unitOf(productText);
   const { quantity, numberOfRepeatsAllowed = 0 } = earlier?.dispenseRequest ?? {};
   return {
-    dose: doseUnit ? "1" : "", doseUnit, frequency: "", isAsNeeded: false, route: "", instructions: "", supplyDays: DEFAULT_SUPPLY_DAYS,
+    dose: doseUnit ? "1" : "", doseUnit, frequency: "", isAsNeeded: false, route: "", instructions: "", courseDays: "", supplyDays: DEFAULT_SUPPLY_DAYS,
     quantity: String(quantity?.value ?? ""), quantityUnit: quantity?.unit ?? "", repeats: String(numberOfRepeatsAllowed),
   };
 }
@@ -107,7 +107,7 @@ class OrderForm extends Part {
     return html`${earlierDosage ? html`<p>${t("prescribe.earlierDosage", { dosage: earlierDosage })}</p>` : nothing}
       <div class="order-fields">${this.#number("dose")}${this.#choice("doseUnit", unitChoices(UNITS))}
         ${this.#choice("frequency", Object.keys(FREQUENCIES).map((key) => [key, t(`prescribe.frequency.${key}`)]))}
-        ${this.#choice("route", ROUTES.map((route) => [route, t(`prescribe.route.${route}`)]))}</div>
+        ${this.#choice("route", ROUTES.map((route) => [route, t(`prescribe.route.${route}`)]))}${this.#number("courseDays")}</div>
       <label class="check"><input type="checkbox" .checked=${values.isAsNeeded}
         @change=${() => this.#update(() => (values.isAsNeeded = !values.isAsNeeded))}> ${t("prescribe.asNeeded")}</label>
       <label>${t("prescribe.instructions")}<input maxlength=${INSTRUCTIONS_CHARS_MAX} autocomplete="off" .value=${values.instructions} @input=${this.#setter("instructions")}></label>`;
@@ -118,7 +118,7 @@ class OrderForm extends Part {
     const units = [...new Set([...UNITS, ...PACK_UNITS, this.earlier?.dispenseRequest?.quantity?.unit ?? ""])].filter(Boolean);
     const validities: Choices = VALIDITY_DAYS.map((count) => [String(count), t("prescribe.days.some", { count })]);
     return html`<div class="order-fields">
-        ${this.#keepsDosage || values.quantity.trim() ? nothing : this.#number("supplyDays")}${this.#number("quantity", String(calculatedQuantity(values) || ""))}
+        ${this.#keepsDosage || values.quantity.trim() || values.courseDays.trim() ? nothing : this.#number("supplyDays")}${this.#number("quantity", String(calculatedQuantity(values) || ""))}
         ${this.#choice("quantityUnit", unitChoices(units), t("prescribe.quantityUnit.same"))}${this.#number("repeats")}</div>
       <details><summary>${t("prescribe.more")}</summary>
         ${select(t("prescribe.days"), "days", [["0", t("prescribe.days.rules")], ...validities], this.#validityDays,

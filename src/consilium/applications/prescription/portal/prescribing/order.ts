@@ -28,8 +28,10 @@ export interface OrderValues {
   isAsNeeded: boolean;
   route: string;
   instructions: string;
+  /** The length of a course. If it is empty, the treatment has no end. */
+  courseDays: string;
   supplyDays: string;
-  /** If it is empty, the quantity is calculated from the dosage and `supplyDays`. */
+  /** If it is empty, the quantity is calculated from the dosage and `courseDays` or `supplyDays`. */
   quantity: string;
   quantityUnit: string;
   repeats: string;
@@ -70,16 +72,20 @@ export function unitOf(nameAndForm: string): string {
   return /\b(capsules?|caps)\b|kapseln?\b/i.test(nameAndForm) ? "capsule" : "";
 }
 
-/** Returns the Dosage, or null if the dose, its unit or the frequency is missing. */
+const durationOf = (days: number) => ({ value: days, unit: "days", system: "http://unitsofmeasure.org", code: "d" });
+
+/** Returns the Dosage, or null if the dose, its unit or the frequency is missing, or if the course's length is invalid. */
 export function dosageOf(values: OrderValues, routeText: string): object | null {
   const value = positiveNumber(values.dose);
   const schedule = FREQUENCIES[values.frequency];
   if (!value || !values.doseUnit || schedule === undefined) return null;
+  const courseDays = positiveNumber(values.courseDays);
+  if (values.courseDays.trim() && !Number.isInteger(courseDays)) return null;
   const isPlural = value > 1 && /^[a-z]{4,}$/.test(values.doseUnit);
   const unit = isPlural ? `${values.doseUnit}${values.doseUnit === "patch" ? "es" : "s"}` : values.doseUnit;
   return {
     ...(values.instructions.trim() && { patientInstruction: values.instructions.trim() }),
-    timing: { repeat: schedule ?? { count: 1 } },
+    timing: { repeat: schedule ? { ...schedule, ...(courseDays && { boundsDuration: durationOf(courseDays) }) } : { count: 1 } },
     ...(values.isAsNeeded && { asNeededBoolean: true }),
     ...(routeText && { route: { text: routeText } }),
     doseAndRate: [{ doseQuantity: { value, unit } }],
@@ -93,11 +99,11 @@ function dosesPerDay(schedule: Schedule): number {
 /** Removes the error of binary fractions, so that 3 × 0.1 is not rounded up as 0.30000000000000004. */
 const exact = (value: number): number => Number(value.toFixed(6));
 
-/** Returns the quantity that lasts for `supplyDays`, or NaN if it cannot be calculated. */
+/** Returns the quantity that lasts for the course, or else for `supplyDays`, or NaN if it cannot be calculated. */
 export function calculatedQuantity(values: OrderValues): number {
   const schedule = FREQUENCIES[values.frequency];
   if (schedule === undefined || (values.quantityUnit || values.doseUnit) !== values.doseUnit) return NaN;
-  const doseCount = schedule ? Math.ceil(exact(positiveNumber(values.supplyDays) * dosesPerDay(schedule))) : 1;
+  const doseCount = schedule ? Math.ceil(exact(positiveNumber(values.courseDays.trim() || values.supplyDays) * dosesPerDay(schedule))) : 1;
   return Math.ceil(exact(doseCount * positiveNumber(values.dose)));
 }
 
@@ -112,7 +118,7 @@ export function dispenseRequestOf(values: OrderValues): DispenseRequest | null {
   return {
     quantity: { value, ...(unit && { unit }) },
     numberOfRepeatsAllowed: repeats,
-    ...(days > 0 && days <= SUPPLY_DAYS_MAX && { expectedSupplyDuration: { value: days, unit: "days", system: "http://unitsofmeasure.org", code: "d" } }),
+    ...(days > 0 && days <= SUPPLY_DAYS_MAX && { expectedSupplyDuration: durationOf(days) }),
   };
 }
 
