@@ -78,7 +78,7 @@ export abstract class AuditPage extends WorkPage {
         { name: "last_day", type: "date", label: t("audit.lastDay"), value: this.results.last_day },
         { name: "person", label: t("audit.person"), optional: true, maxLength: 200, value: person },
         ...(withPatient || patient ? [{ name: "patient", type: "patient" as const, label: t("audit.patient"), hint: "", optional: true, shift: this.shift, isNetworkWide: true,
-          value: searchedPatients.get(this.shift), pick: (picked: FoundPatient | null) => (this.#pickedPatient = picked) }] : []),
+          findsErased: true, value: searchedPatients.get(this.shift), pick: (picked: FoundPatient | null) => (this.#pickedPatient = picked) }] : []),
       ],
       submit: async (values) => {
         const search = Object.fromEntries(["first_day", "last_day", "person", "patient"].map((name) => [name, values.text(name)]));

@@ -13,7 +13,7 @@ import type { SourceRecord } from "../records/source.ts";
 import type { Shift } from "../shift/shift.js";
 import { personOf } from "../work/chart-source.js";
 import { banner } from "../work/patient.js";
-import { correctionPatch, type EditableValue, editableValues, type PatchOperation, withdrawalPatch } from "./record-edits.ts";
+import { correctionPatch, type EditableValue, editableValues, ORDER_TYPES, type PatchOperation, withdrawalPatch } from "./record-edits.ts";
 import { t } from "./texts.ts";
 
 function fieldOf({ path, label, detail, kind, value, choices = [] }: EditableValue): Field {
@@ -72,7 +72,8 @@ class RecordEditor extends Part {
     const context = contextOf(source, [record], false);
     const entry = context.chart.entry(record.recordId);
     return html`${entry ? html`<div class="card"><ul class="lines"><li><div class="heading">${entryHeading(context, entry)}</div></li></ul></div>` : nothing}
-      <p>${t("correct.effect")}</p>${this.#correction(record)}${record.resource.resourceType === "Patient" ? nothing : this.#withdrawal(record)}`;
+      <p>${t("correct.effect")}</p>${ORDER_TYPES.has(record.resource.resourceType) ? html`<p class="inset-text">${t("correct.order")}</p>` : nothing}
+      ${this.#correction(record)}${record.resource.resourceType === "Patient" ? nothing : this.#withdrawal(record)}`;
   }
 
   #correction(record: SourceRecord): unknown {

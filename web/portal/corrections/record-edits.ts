@@ -25,7 +25,7 @@ const VERIFICATION_SUFFIXES: Record<string, string> = { AllergyIntolerance: "ver
 const TYPES_WITH_ERROR_STATUS = new Set(["CarePlan", "Device", "DiagnosticReport", "DocumentReference", "Encounter", "FamilyMemberHistory", "Flag",
   "ImagingStudy", "Immunization", "MedicationAdministration", "MedicationDispense", "MedicationRequest", "MedicationStatement", "Observation", "Procedure", "ServiceRequest"]);
 /** A changed order needs a new signature and new checks, so it can only be withdrawn. */
-const ORDER_TYPES = new Set(["MedicationDispense", "MedicationRequest", "ServiceRequest"]);
+export const ORDER_TYPES = new Set(["MedicationDispense", "MedicationRequest", "ServiceRequest"]);
 
 const EDITABLE: [RegExp, EditableValue["kind"], string][] = [
   [/^\/(code|vaccineCode|medicationCodeableConcept)$/, "concept", "name"],
@@ -57,8 +57,8 @@ function* pathsIn(element: unknown, path = ""): Generator<string> {
 function describeValue(resource: Resource, path: string, kind: EditableValue["kind"], label: string): EditableValue {
   const element = valueAt(resource, path);
   const component = /^\/component\/\d+/.exec(path)?.[0];
-  const unit = kind === "number" ? valueAt(resource, path.replace(/value$/, "unit")) : "";
-  const detail = [component && conceptText(valueAt(resource, `${component}/code`)), unit].filter(Boolean).join(", ");
+  const quantity = kind === "number" ? (valueAt(resource, path.replace(/\/value$/, "")) as { comparator?: string; unit?: string; code?: string }) : {};
+  const detail = [component && conceptText(valueAt(resource, `${component}/code`)), quantity.comparator, quantity.unit ?? quantity.code].filter(Boolean).join(", ");
   // A date field cannot show a year or a month alone.
   if (kind === "date") return { path, label, detail, kind: String(element).length < 10 ? "text" : kind, value: String(element).slice(0, 10) };
   return { path, label, detail, kind, value: kind === "concept" ? conceptText(element) : String(element) };
@@ -69,6 +69,10 @@ export function editableValues(resource: Resource): EditableValue[] {
   if (ORDER_TYPES.has(resource.resourceType)) return [];
   const values = [...pathsIn(resource)].flatMap((path) =>
     EDITABLE.filter(([pattern]) => pattern.test(path)).map(([, kind, label]) => describeValue(resource, path, kind, label)));
+  // A name without parts has only its text. Otherwise the text is derived, and a correction removes it.
+  for (const [index, name] of (resource.resourceType === "Patient" ? ((resource.name ?? []) as Record<string, unknown>[]) : []).entries()) {
+    if (name.text && !name.family && !name.given) values.push(describeValue(resource, `/name/${index}/text`, "text", "name"));
+  }
   const choice = (path: string, label: string, value: unknown, choices: string[]): void =>
     void values.push({ path, label, detail: "", kind: "choice", value: choices.includes(String(value)) ? String(value) : "", choices });
   if (resource.resourceType === "Patient") choice("/gender", "sex", resource.gender, ["female", "male", "other", "unknown"]);
@@ -81,6 +85,8 @@ const removals = (resource: Resource, paths: string[]): PatchOperation[] =>
 
 function newElement(resource: Resource, { path, kind }: EditableValue, text: string): unknown {
   if (path === "/clinicalStatus") return { coding: [{ system: `${STATUS_SYSTEMS[resource.resourceType]}-clinical`, code: text }] };
+  // The form shows only the day, so the time of day stays as it was recorded.
+  if (kind === "date") return text + String(valueAt(resource, path)).slice(10);
   // The old code must not stay beside the new name, because checks would still use it.
   return kind === "concept" ? { text } : kind === "number" ? Number(text) : text;
 }
@@ -88,8 +94,8 @@ function newElement(resource: Resource, { path, kind }: EditableValue, text: str
 /** Returns the elements that were derived from a value, and that would contradict its correction. */
 function derivedPaths({ path }: EditableValue): string[] {
   const measurement = /^(.*)\/value(Quantity|String|CodeableConcept)/.exec(path)?.[1];
-  const nameOrAddress = /^\/(name|address)\/\d+/.exec(path)?.[0];
-  return ["/text", ...(measurement === undefined ? [] : ["/interpretation", `${measurement}/interpretation`]), ...(nameOrAddress ? [`${nameOrAddress}/text`] : [])];
+  const nameOrAddress = /^\/(name|address)\/\d+(?=\/(?!text))/.exec(path)?.[0];
+  return ["/text", ...(path === "/birthDate" ? ["/_birthDate"] : []), ...(measurement === undefined ? [] : ["/interpretation", `${measurement}/interpretation`]), ...(nameOrAddress ? [`${nameOrAddress}/text`] : [])];
 }
 
 /** Returns the patch for the values that the clinician has changed. */

@@ -32,7 +32,7 @@ export type Field = BaseField &
     | { type: "checkbox"; value?: boolean }
     | { type: "file"; accept?: string; maxBytes?: number }
     /** The value of a `patient` field is the id of the account that the user has picked. */
-    | ({ type: "patient" } & Pick<PickerOptions, "shift" | "value" | "pick" | "isNetworkWide">)
+    | ({ type: "patient" } & Pick<PickerOptions, "shift" | "value" | "pick" | "isNetworkWide" | "findsErased">)
   );
 
 /** A comma before exactly three digits is rejected, because it may be a thousands separator. */

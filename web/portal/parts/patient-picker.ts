@@ -5,14 +5,14 @@ import type { Shift } from "../shift/shift.js";
 import { camera } from "./camera.js";
 import { recordedDay } from "./language.js";
 import { Part } from "./part.js";
-import { type FoundPatient, type SearchResult, searchPatients } from "./patient-search.ts";
+import { type FoundPatient, type SearchResult, type SearchScope, searchPatients } from "./patient-search.ts";
 import "./refusal.js";
 import { tag } from "./tag.ts";
 import { t } from "./work-texts.ts";
 
 export { findPatient, type FoundPatient } from "./patient-search.ts";
 
-export interface PickerOptions {
+export interface PickerOptions extends SearchScope {
   shift: Shift;
   /** Called with the patient whom the user has picked, and with null if the user takes the choice back. */
   pick?: (patient: FoundPatient | null) => unknown;
@@ -22,8 +22,6 @@ export interface PickerOptions {
   name?: string;
   /** The patient who is chosen at first. */
   value?: FoundPatient | null;
-  /** Also finds other institutions' patients by card, one-time key, national identifier or ledger id. */
-  isNetworkWide?: boolean;
   /** The id of the search box, and an error message of the surrounding form. */
   id?: string;
   error?: string;
@@ -83,7 +81,7 @@ class PatientPicker extends Part {
     let [result, failure]: [SearchResult | null, unknown] = [null, null];
     this.isBusy = true;
     try {
-      result = await searchPatients(this.options.shift, text, this.options.isNetworkWide);
+      result = await searchPatients(this.options.shift, text, this.options);
     } catch (error) {
       failure = error;
     }
@@ -142,8 +140,9 @@ class PatientPicker extends Part {
 }
 customElements.define("cs-patient-picker", PatientPicker);
 
-function describe({ name, born, sex, numbers, deceased, linked, isElsewhere }: FoundPatient): TemplateResult {
-  const details = [born && t("picker.born", { date: recordedDay(born) }), SEXES.has(sex) && t(`picker.sex.${sex}`), ...numbers];
+function describe({ name, other_names: otherNames, born, sex, numbers, deceased, linked, isElsewhere }: FoundPatient): TemplateResult {
+  const details = [born && t("picker.born", { date: recordedDay(born) }), SEXES.has(sex) && t(`picker.sex.${sex}`), ...numbers,
+    otherNames?.length && t("picker.otherNames", { names: otherNames.join(", ") })];
   return html`<b><bdi>${name || t(isElsewhere ? "picker.elsewhere" : "picker.nameless")}</bdi></b>
     ${deceased ? tag(t("picker.deceased"), "bad") : nothing} ${linked?.length ? tag(t("picker.linked"), "neutral") : nothing}
     <span class="patient-details">${isElsewhere ? t("picker.elsewhere.check") : details.filter(Boolean).join(" · ")}</span>`;

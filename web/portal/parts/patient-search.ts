@@ -8,6 +8,8 @@ export interface FoundPatient {
   /** The account's id on the ledger. */
   id: string;
   name: string;
+  /** A maiden name, for example. */
+  other_names?: string[];
   born: string;
   sex: string;
   numbers: string[];
@@ -25,6 +27,13 @@ export interface SearchResult {
   notes: string[];
 }
 
+export interface SearchScope {
+  /** Also finds other institutions' patients by card, one-time key, national identifier or ledger id. */
+  isNetworkWide?: boolean;
+  /** Lets a network-wide search find an erased account by its ledger id, because its access log remains. */
+  findsErased?: boolean;
+}
+
 interface MatchEntry {
   search?: { mode?: string };
   resource: { id: string; issue?: { details?: { text?: string } }[] };
@@ -34,7 +43,7 @@ interface MatchEntry {
 const NETWORK_CODE = /^[a-z][a-z-]+:.+|^[a-z\d]{4}(?:[ -][a-z\d]{4}){2}$|^(?=.*\d)[a-z\d]{12}$|^(?:[a-z\d][\s-]*){152}$/i;
 
 /** Searches the institution's own patients. If none matches, a network-wide search also asks the other institutions. */
-export async function searchPatients(shift: Shift, text: string, isNetworkWide = false): Promise<SearchResult> {
+export async function searchPatients(shift: Shift, text: string, { isNetworkWide, findsErased }: SearchScope = {}): Promise<SearchResult> {
   // Patients' forms import the picker too, and must not load the staff's modules with it.
   const { idIn, remember } = await import("../work/chart-source.js");
   const { fhir } = shift;
@@ -43,7 +52,7 @@ export async function searchPatients(shift: Shift, text: string, isNetworkWide =
   const notes = response.is_complete ? [] : [t("picker.incomplete")];
   if (response.patients.length || !isNetworkWide) return { patients: response.patients, notes };
   const typedId = idIn(text);
-  const { id, warnings } = typedId ? { id: (await patientExists(shift.session, typedId)) ? typedId : "", warnings: [] } : await matchOnNetwork(shift, text);
+  const { id, warnings } = typedId ? { id: (await patientExists(shift.session, typedId, findsErased)) ? typedId : "", warnings: [] } : await matchOnNetwork(shift, text);
   const patients = id ? [(!typedId && (await findPatient(shift, id))) || unregisteredPatient(id)] : [];
   return { patients, notes: [...notes, ...warnings] };
 }
@@ -62,8 +71,8 @@ export async function findPatient(shift: Shift, id: string): Promise<FoundPatien
   return (await searchPatients(shift, id)).patients.find((patient) => patient.id === id) ?? null;
 }
 
-/** Returns whether an id belongs to a patient of the network who has not been erased. */
-export async function patientExists(session: Session, id: string): Promise<boolean> {
+/** Returns whether an id belongs to a patient of the network. An erased patient counts only with `includesErased`. */
+export async function patientExists(session: Session, id: string, includesErased = false): Promise<boolean> {
   const [account, erasure] = await Promise.all([session.state("identity", id), session.state("erased_patient", id)]);
-  return account?.kind === "patient" && !erasure;
+  return account?.kind === "patient" && (includesErased || !erasure);
 }

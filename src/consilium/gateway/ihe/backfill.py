@@ -53,17 +53,18 @@ class IndexBackfill:
 
     async def _index(self, account: bytes) -> None:
         try:
-            patient_record = await self._newest_patient(account)
+            patient_records = await self._patient_records(account)
         except Refused as refusal:
             if is_transient_error(refusal):
                 raise
             _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
             return
-        if patient_record is not None:
-            await self._database.run(patient_index.add_recorded, self._database, account, *patient_record)
+        if patient_records:
+            await self._database.run(patient_index.add_recorded, self._database, account, patient_records)
 
-    async def _newest_patient(self, account: bytes) -> tuple[bytes, bytes] | None:
-        """Return the id and content of the institution's newest Patient record.
+    async def _patient_records(self, account: bytes) -> dict[bytes, bytes]:
+        """Return the content of the institution's newest Patient record by its id, and then that of any others that
+        the journal knows as Patients.
 
         A record must be decrypted to learn its type, so those that the journal knows as another type come last.
         """
@@ -78,6 +79,8 @@ class IndexBackfill:
         other_ids = {
             fingerprint.record for fingerprint in fingerprints if fingerprint.kind not in ("", "Patient")
         }
+        patient_ids = {fingerprint.record for fingerprint in fingerprints if fingerprint.kind == "Patient"}
+        patient_records: dict[bytes, bytes] = {}
         # A file usually begins with its Patient.
         for own_line in sorted(
             newest_lines(record_lines, own_lines),
@@ -87,7 +90,9 @@ class IndexBackfill:
                 record_line.position,
             ),
         ):
+            if patient_records and own_line.record not in patient_ids:
+                continue
             record = await read_own_record(session, own_line.record)
             if record is not None and record.resource.get("resourceType") == "Patient":
-                return own_line.record, record.raw
-        return None
+                patient_records[own_line.record] = record.raw
+        return patient_records

@@ -18,7 +18,7 @@ from consilium.client.certified_state import judge_all
 from consilium.client.rpc.disclosure_log import NAME_LOOKUP
 from consilium.client.session import Session
 from consilium.contracts.people.vital_status import has_died
-from consilium.formats.fhir.patient_details import name_of, phones_of
+from consilium.formats.fhir.patient_details import name_of, names_of, phones_of
 from consilium.formats.fhir.values import parts, text
 from consilium.formats.text_search import folded
 from consilium.gateway.charts.chart import Entry
@@ -49,10 +49,14 @@ class SearchRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class FoundPatient(msgspec.Struct, frozen=True):
-    """One person. `linked` lists their other matching accounts, and `numbers` has the record numbers of all of them."""
+    """One person. `linked` lists their other matching accounts, and `numbers` has the record numbers of all of them.
+
+    `other_names`, such as a maiden name, can explain why the person matches.
+    """
 
     id: str
     name: str
+    other_names: list[str]
     born: str
     sex: str
     numbers: list[str]
@@ -121,7 +125,7 @@ class StaffPatientSearch:
             if disclosure not in withheld
         ]
 
-    async def _people(self, matches: Mapping[bytes, Mapping[str, Any]]) -> list[FoundPatient]:
+    async def _people(self, matches: Mapping[bytes, Sequence[Mapping[str, Any]]]) -> list[FoundPatient]:
         """Describe each group of linked accounts as one person, under the account that matches best."""
         groups = await self._linked_groups(list(matches))
         now_ms = self._institution.clock_ms
@@ -129,16 +133,18 @@ class StaffPatientSearch:
         deaths = dict(zip(matches, await judge_all(self._institution.rpc.states, rules), strict=True))
         people = []
         for accounts in groups:
-            resources = [matches[account] for account in accounts]
+            resources = [resource for account in accounts for resource in matches[account]]
+            names = dict.fromkeys(name for resource in resources for name in names_of(resource))
             numbers = (number for resource in resources for number in self._record_numbers(resource))
             person_found = FoundPatient(
                 id=accounts[0].hex(),
-                name=name_of(resources[0]),
-                born=text(resources[0].get("birthDate")),
-                sex=text(resources[0].get("gender")),
+                name=next(iter(names), ""),
+                other_names=list(names)[1:],
+                born=_first_value(resources, "birthDate"),
+                sex=_first_value(resources, "gender"),
                 numbers=list(dict.fromkeys(numbers)),
                 phones=list(dict.fromkeys(phone for resource in resources for phone in phones_of(resource))),
-                deceased=any(deaths[account] or _is_deceased(matches[account]) for account in accounts),
+                deceased=any(deaths[account] for account in accounts) or any(map(_is_deceased, resources)),
                 linked=[account.hex() for account in accounts[1:]],
             )
             people.append(person_found)
@@ -175,24 +181,30 @@ class StaffPatientSearch:
 
 def _ranked_matches(
     entries: Sequence[Entry], search_text: SearchText, exact_text: SearchText
-) -> dict[bytes, Mapping[str, Any]]:
-    """Return each matching account's Patient resource, with whole names before prefixes, and then by name."""
-    ranked_entries = []
-    for entry in entries:
-        terms = terms_of(entry.resource)
-        if entry.patient == search_text.account or search_text.matches(terms):
-            is_inactive = entry.resource.get("active") is False
-            rank = (
+) -> dict[bytes, list[Mapping[str, Any]]]:
+    """Return each matching account's Patient resources, with whole names before prefixes, and then by name.
+
+    An account can have several Patient resources, for example after an import. The one that its chart shows is first.
+    """
+    resources_by_account: dict[bytes, list[Mapping[str, Any]]] = {}
+    for entry in sorted(entries, key=lambda entry: entry.id != entry.patient.hex()):
+        resources_by_account.setdefault(entry.patient, []).append(entry.resource)
+    ranks = {}
+    for account, resources in resources_by_account.items():
+        terms = {term for resource in resources for term in terms_of(resource)}
+        if account == search_text.account or search_text.matches(terms):
+            is_inactive = resources[0].get("active") is False
+            ranks[account] = (
                 not exact_text.matches(terms),
                 is_inactive,
-                folded(name_of(entry.resource)),
-                entry.patient,
+                folded(name_of(resources[0])),
+                account,
             )
-            ranked_entries.append((rank, entry))
-    matches: dict[bytes, Mapping[str, Any]] = {}
-    for _, entry in sorted(ranked_entries, key=lambda ranked_entry: ranked_entry[0]):
-        matches.setdefault(entry.patient, entry.resource)
-    return matches
+    return {account: resources_by_account[account] for account in sorted(ranks, key=ranks.__getitem__)}
+
+
+def _first_value(patients: Sequence[Mapping[str, Any]], element: str) -> str:
+    return next((text(patient[element]) for patient in patients if element in patient), "")
 
 
 def _is_deceased(patient: Mapping[str, Any]) -> bool:

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import date
+from itertools import combinations
 from typing import Final
 
 from consilium.formats.typed_dates import possible_days
-from consilium.ingest.matching.name_words import typed_words
+from consilium.ingest.matching.name_words import WORD_CHARS_MAX, typed_words
 from consilium.ingest.matching.search_terms import (
     NAME_PARTS,
     Term,
@@ -26,6 +27,8 @@ from consilium.ingest.matching.search_terms import (
 )
 
 WORDS_MAX: Final = 12
+JOINED_WORDS_MAX: Final = 6
+"""A search tries to join neighbours only among this many words, because each attempt is a query."""
 _BIRTH_WINDOW: Final = (date(1900, 1, 1), date(2099, 12, 31))
 _YEAR: Final = re.compile(r"(?:18|19|20)[0-9]{2}")
 _YEAR_LAST: Final = re.compile(r"([0-9]{2})([0-9]{2})([0-9]{4})")
@@ -34,6 +37,11 @@ _SPANISH_DATE: Final = re.compile(r"\b([0-9]{1,2}) de (\w+) del? (?=[0-9])", re.
 _EAST_ASIAN_DATE: Final = re.compile(r"([0-9]{4}) ?[年년] ?([0-9]{1,2}) ?[月월] ?([0-9]{1,2}) ?[日일]?")
 _JOINED_DATE: Final = re.compile(r"\b([0-9]{1,2})([^\W\d_]{3})([0-9]{4})\b")
 _LABEL: Final = re.compile(r"(?:\b(?:born|dob|geb|mrn)\b[.:]?|[*#]) ?(?=[0-9])", re.IGNORECASE)
+_TITLES: Final = re.compile(
+    r"^(?:(?:mr|mrs|ms|miss|mx|herr|frau|dr|prof|med)(?:\. ?| ))+(?=[^\W\d_]{2})", re.IGNORECASE
+)
+_NAME_NOTE: Final = re.compile(r"(?<=\w)[ ,(]+(?:(?:geb|n[ée]e|born)\.?(?= \w)|[js]r\b\.?)", re.IGNORECASE)
+_NAME_SEPARATOR: Final = re.compile("[-\u2010-\u2014]")
 _LEDGER_ID: Final = re.compile(r"(?:.*patient/)?([0-9a-f]{32})")
 
 
@@ -65,10 +73,11 @@ def read_search_text(text: str, *, whole_words: bool = False) -> SearchText:
     system, _, number = text.rpartition("|")
     meanings = [
         [frozenset({identifier_term(system, number)}) if system else _number_terms(number)],
-        [*birth_groups, *(group for token in tokens for group in _groups(token, whole_words))],
+        *(
+            [*birth_groups, *(group for token in variant for group in _groups(token, whole_words))]
+            for variant in _variants(tokens)
+        ),
     ]
-    if len(tokens) > 1:  # The spaces may be inside one name or number, as in `O Brien` or `410 0202`.
-        meanings.append([*birth_groups, *_groups("".join(tokens), whole_words)])
     ranked_meanings = (tuple(sorted(groups, key=_breadth)[:WORDS_MAX]) for groups in meanings if groups)
     ledger_id = _LEDGER_ID.fullmatch(re.sub(r"[\s-]", "", text.lower()))
     return SearchText(
@@ -78,8 +87,12 @@ def read_search_text(text: str, *, whole_words: bool = False) -> SearchText:
 
 
 def _tokens(text: str) -> list[str]:
-    """Split a text at spaces and commas, after rewriting the forms of dates that `possible_days` does not read."""
-    text = _EAST_ASIAN_DATE.sub(r" \1-\2-\3 ", _LABEL.sub(" ", text))
+    """Split a text at spaces and commas.
+
+    This first drops words such as `Mrs` and `née`, and rewrites the forms of dates that `possible_days` does not read.
+    """
+    text = _TITLES.sub("", _NAME_NOTE.sub(" ", _LABEL.sub(" ", text)))
+    text = _EAST_ASIAN_DATE.sub(r" \1-\2-\3 ", text)
     text = _JOINED_DATE.sub(r"\1 \2 \3", _SPANISH_DATE.sub(r"\1 \2 ", _ORDINAL.sub(r"\1", text)))
     return re.sub(r"[,;()]", " ", text).split()
 
@@ -96,10 +109,40 @@ def _take_date(tokens: Sequence[str]) -> tuple[Sequence[str], frozenset[Term]]:
     return tokens, frozenset()
 
 
+def _variants(tokens: Sequence[str]) -> Iterator[list[str]]:
+    """Yield the tokens, and then the tokens with a run of neighbours joined.
+
+    A space or a hyphen may be inside one name or number, as in `Anne-Marie` for `Annemarie`, or `410 0202`.
+    """
+    words = [
+        word
+        for token in tokens
+        for word in ([token] if _has_digit(token) else _NAME_SEPARATOR.split(token))
+        if word
+    ]
+    yield words
+    for start, end in combinations(range(min(len(words), JOINED_WORDS_MAX) + 1), 2):
+        if end - start > 1 and _is_compared_whole(words[start:end]):
+            yield [*words[:start], "".join(words[start:end]), *words[end:]]
+
+
+def _is_compared_whole(words: Sequence[str]) -> bool:
+    """Return whether the last word still counts if the words are joined. The index cuts long names off."""
+    return words[0][0].isdecimal() or all(
+        len(spelling) < WORD_CHARS_MAX
+        for spellings in typed_words("".join(words[:-1]))
+        for spelling in spellings
+    )
+
+
+def _has_digit(token: str) -> bool:
+    return any(character.isdecimal() for character in token)
+
+
 def _groups(token: str, whole_words: bool) -> list[frozenset[Term]]:
     """Return the groups that a token needs. A token with a digit is a number or a date, or a test patient's name."""
     name_groups = [_name_terms(spellings, whole_words) for spellings in typed_words(token)]
-    if not any(character.isdecimal() for character in token):
+    if not _has_digit(token):
         return name_groups
     is_name = len(name_groups) == 1 and token[0].isalpha()
     year_terms = {Term("birthdate", token)} if _YEAR.fullmatch(token) else set()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 import sqlalchemy as sa
@@ -31,12 +31,14 @@ def add_terms(transaction: DatabaseTransaction, patient: PatientRef, resource: b
             transaction.insert_new(TERMS, [{"term": term_hash, "patient": patient} for term_hash in hashes])
 
 
-def add_recorded(database: Database, account: bytes, record_id: bytes, resource: bytes) -> None:
-    """Durably index a Patient record from the ledger, unless the account has been erased meanwhile."""
+def add_recorded(database: Database, account: bytes, resources_by_id: Mapping[bytes, bytes]) -> None:
+    """Durably index an account's Patient records, the newest first, unless the account has been erased meanwhile."""
     patient = database.patient_ref(account)
     with database.write() as transaction:
         if transaction.execute(ACCOUNTS.select().where(ACCOUNTS.c.patient == patient)).first() is not None:
-            add_terms(transaction, patient, resource)
+            for resource in resources_by_id.values():
+                add_terms(transaction, patient, resource)
+            record_id = next(iter(resources_by_id))
             transaction.upsert(
                 PATIENT_RECORDS, {"patient": patient, "record": transaction.encrypt(patient, record_id)}
             )

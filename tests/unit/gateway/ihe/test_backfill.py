@@ -58,7 +58,7 @@ async def test_an_erasure_permanently_removes_a_patient_from_the_index(desk, jou
     database, (account, other) = journal.database, journal.unindexed(b"", 9)
     await backfill.IndexBackfill(journal, desk.care.north).run()
     database.erase(account, [SCHEMA])
-    patient_index.add_recorded(database, account, bytes(16), b'{"gender": "female"}')
+    patient_index.add_recorded(database, account, {bytes(16): b'{"gender": "female"}'})
     with database.read() as transaction:
         for table in (TERMS, PATIENT_RECORDS):
             assert {row.patient for row in transaction.execute(table.select())} == {

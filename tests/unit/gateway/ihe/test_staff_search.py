@@ -16,7 +16,7 @@ from consilium.ingest.matching import patient_index, search_terms
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.tables import SCHEMA
 from consilium.testkit.memory.chain import wallet_of
-from tests.unit.gateway.writes.desk import person
+from tests.unit.gateway.writes.desk import PATCH, person
 
 pytestmark = pytest.mark.integration
 
@@ -52,7 +52,7 @@ async def test_staff_find_each_person_once_unless_they_are_hidden(desk, monkeypa
         person("p3", "70116", "Lister", "1990-07-01"),
     )
     details = {"id": li.hex(), "name": "Nora Li", "born": "1961-04-12", "sex": "", "numbers": [UUID]}
-    details |= {"phones": ["555-0100"], "deceased": False, "linked": []}
+    details |= {"phones": ["555-0100"], "other_names": [], "deceased": False, "linked": []}
     for text in (UUID, UUID.replace("-", ""), li.hex(), "12.4.1961", "li nor 1961"):
         assert await search(desk, text) == {"patients": [details], "is_complete": True}, text
     for text in ("f" * 32, desk.who, "Voss", "..."):
@@ -90,8 +90,31 @@ async def test_an_index_without_prefixes_gains_them(desk, monkeypatch):
         patch.setattr(search_terms, "NAME_WORDS_MAX", 0)
         patch.setattr(patient_index, "TERMS_VERSION", 1)
         await register(desk, person("p1", "81221"))
+        await register(
+            desk, person("p2", "81221") | {"name": [{"family": "Udall", "given": ["Nora", "Ida"]}]}
+        )
+        await register(desk, person("p3", "81221"))
     assert await search(desk, "Uda") == {"patients": [], "is_complete": False}
     assert await numbers(desk, "81221") == [["81221"]]
     await IndexBackfill(IntakeJournal(desk.writes.store.database), desk.care.north).run()
-    assert await numbers(desk, "Uda") == [["81221"]]
+    assert await numbers(desk, "Uda") == await numbers(desk, "Ida") == [["81221"]]
     assert (await search(desk, "Uda"))["is_complete"]
+
+
+async def test_a_match_shows_the_current_name_and_follows_corrections(desk):
+    names = [
+        {"use": "maiden", "family": "Schmidt", "given": ["Nora"]},
+        {"family": "Muler", "given": ["Nora"]},
+    ]
+    (account,) = await register(desk, person("p1", "81221") | {"name": names})
+    (match,) = (await search(desk, "Schmidt"))["patients"]
+    assert (match["name"], match["other_names"], match["deceased"]) == ("Nora Muler", ["Nora Schmidt"], False)
+
+    desk.log_in("portal")
+    changes = {"/name/1/family": "Müller", "/birthDate": "1961-12-04", "/deceasedDateTime": "2020-01-05"}
+    patch = [{"op": "add", "path": path, "value": value} for path, value in changes.items()]
+    await desk.send("PATCH", f"Patient/{account.hex()}", patch, 200, PATCH)
+    await desk.record()
+    (match,) = (await search(desk, "Mueller 4.12.1961"))["patients"]
+    assert (match["name"], match["deceased"]) == ("Nora Müller", True)
+    assert await numbers(desk, "Muler") == await numbers(desk, "12.4.1961") == []

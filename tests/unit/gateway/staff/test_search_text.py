@@ -33,6 +33,10 @@ NAMES = {
     ],
     ("van der Berg", "Jan"): ["berg", "vanderberg", "Van Der Berg Jan"],
     ("McCullough561", "Evelyn12"): ["mccullough", "Mc Cullough", "cullough evelyn", "Evelyn12"],
+    ("Alhassan", "Annemarie"): ["Al-Hassan", "Anne-Marie Al", "Al Hassan, Annemarie", "Anne Marie Alhassan"],
+    ("Vanderberg", "Xiaoming"): ["Xiaoming van der Berg", "Vanderberg Xiao Ming"],
+    ("عبدالله", "محمد"): ["محمد عبد الله"],
+    ("Herr", "Anna"): ["Herr", "Herr, Anna", "Anna Herr", "Frau Dr. med. Anna Herr", "Mrs. Herr", "Herr Jr."],
     ("Ng", "O"): ["ng", "o ng"],
     ("Wolfeschlegelsteinhausen", "Hubert"): ["Wolfeschlegelsteinhausen", "wolfeschlegels"],
     ("Иванова", "Алёна"): ["иванов", "алена ИВАН"],
@@ -62,6 +66,20 @@ def test_a_date_of_birth_and_a_record_number_are_found_in_their_usual_forms():
 def test_every_part_of_the_text_must_match():
     texts = ["Joe", "field", "John Smith", "whit 4.11.1951", "11.3.1951", "410020", "urn:other|04100202"]
     assert [text for text in (*texts, "", " - ", "0", "%", "|") if finds(text, "Whitfield", "John")] == []
+
+
+def test_the_words_after_a_long_name_must_match_too():
+    for family in ("Papadopoulos", "Müllerschön"):
+        assert finds(f"{family} Nikos", family, "Nikos")
+        assert not finds(f"{family} Maria", family, "Nikos")
+        assert not finds(f"{family} 4100203", family, "Nikos")
+
+
+def test_a_maiden_name_is_found_alone_or_with_the_current_name():
+    names = [{"use": "maiden", "family": "Schmidt"}, {"family": "Müller", "given": ["Anna"]}]
+    terms = terms_of({"name": names})
+    for text in ("Anna Schmidt", "Müller, geb. Schmidt", "Anna Müller (née Schmidt)"):
+        assert read_search_text(text).matches(terms), text
 
 
 @settings(max_examples=50)

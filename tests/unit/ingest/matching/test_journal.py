@@ -104,7 +104,7 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
     recorded = fingerprint(b"a record's own id")
     journal.note_recorded(ACCOUNT, BUNDLE, [recorded], {recorded.record: b"what was before it"})
     journal.place(ACCOUNT, {"https://ehr.example/Observation/7": 1})
-    add_recorded(database, ACCOUNT, recorded.record, b'{"name": [{"family": "Northfield"}]}')
+    add_recorded(database, ACCOUNT, {recorded.record: b'{"name": [{"family": "Northfield"}]}'})
     assert journal.find_person(ACCOUNT) == KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD)
     assert journal.known_by(BOB) == journal.known_by(ADA) == [journal.find_person(ACCOUNT)]
     assert (journal.confirmations(ACCOUNT), journal.marks(ACCOUNT)) == ([confirmed], {b"m" * 16})

@@ -32,6 +32,7 @@ export default {
   "correct.gone": "Diese Fassung des Eintrags steht nicht in der Akte. Sie wurde berichtigt oder entfernt, oder Sie dürfen sie nicht lesen.",
   "correct.foreign": "Nur die Einrichtung, die diesen Eintrag geschrieben hat, kann ihn berichtigen.",
   "correct.effect": "Die frühere Fassung bleibt im Verlauf des Eintrags. Wenn ein anderes System ihn gesendet hat, berichtigen Sie ihn auch dort.",
+  "correct.order": "Eine Verordnung lässt sich nur zurückziehen. Das ändert die Akte, verhindert aber keine Abgabe in der Apotheke. Stornieren Sie deshalb auch das Rezept.",
   "correct.uncoded": "Eine neue Bezeichnung hat keinen Code. Automatische Prüfungen können sie deshalb übersehen.",
   "correct.save": "Berichtigung speichern",
   "correct.unchanged": "Sie haben nichts geändert.",

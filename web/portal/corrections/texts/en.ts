@@ -32,6 +32,7 @@ export default {
   "correct.gone": "This version of the record is not in the chart. It has been corrected or removed, or you may not read it.",
   "correct.foreign": "Only the institution that wrote this record can correct it.",
   "correct.effect": "The earlier version stays in the record’s history. If another system sent the record, correct it there too.",
+  "correct.order": "An order can only be withdrawn. This changes the chart, and does not stop a pharmacy from dispensing, so cancel the prescription too.",
   "correct.uncoded": "A new name has no code, so automatic checks may miss it.",
   "correct.save": "Save the correction",
   "correct.unchanged": "You have not changed anything.",

@@ -45,6 +45,7 @@ export default {
   "picker.nameless": "Name unbekannt",
   "picker.elsewhere": "Eine Person, die diese Einrichtung nicht aufgenommen hat",
   "picker.elsewhere.check": "Vergleichen Sie Namen und Geburtsdatum mit der Akte.",
+  "picker.otherNames": "auch geführt als {names}",
   "picker.born": "geboren am {date}",
   "picker.sex.female": "weiblich",
   "picker.sex.male": "männlich",

@@ -45,6 +45,7 @@ export default {
   "picker.nameless": "Name unknown",
   "picker.elsewhere": "A patient whom this institution has not registered",
   "picker.elsewhere.check": "Compare the name and the date of birth with the chart.",
+  "picker.otherNames": "also recorded as {names}",
   "picker.born": "born {date}",
   "picker.sex.female": "female",
   "picker.sex.male": "male",

@@ -98,8 +98,8 @@ async def seed(demo: DemoNetwork) -> None:
         await gateway.begin()
         await store.change(http_use.mark_used)
     demo.show_code(NURSE, {"en": "A serial number", "de": "Eine Seriennummer"}, CASES[1].serial)
-    record_number = "{system}|{value}".format(**demo.patients[len(CASES)].identifier)
-    demo.show_code(NURSE, {"en": "A record number", "de": "Eine Patientennummer"}, record_number)
+    label = {"en": "A patient without a device", "de": "Eine Person ohne Gerät"}
+    demo.show_code(NURSE, label, demo.patients[len(CASES)].name)
 
 
 def _reading(case: Case, days_ago: int, now_ms: int) -> Reading:

@@ -6,6 +6,7 @@ import pytest
 from playwright.async_api import expect
 
 from consilium.appkit import DemoSite
+from consilium.cli.demo.roles.seeding import DOCTOR
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
@@ -18,16 +19,23 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
 async def test_the_nurse_closes_an_alert_and_replaces_a_silent_device(visitor, tmp_path):
-    async with demo_of(tmp_path, "devices", nodes=[DemoSite.HOSPITAL], people=few_people(5)) as demo:
+    async with demo_of(
+        tmp_path, "devices", "messages", nodes=[DemoSite.HOSPITAL], people=few_people(5, DOCTOR)
+    ) as demo:
         await demo.log_in(visitor, "monitoring-nurse")
         page, (_, hypertensive, _, silent, *_) = visitor.page, demo.network.patients
         await expect(page.locator("tbody tr")).to_have_count(3)
         await visitor.look("alerts")
         await page.get_by_role("button", name=f"Acknowledge: {hypertensive.name}").click()
         await expect(page.get_by_text("The values are rising.").first).to_be_visible()
-        links = {"Open the chart": f"#/chart/{hypertensive.account.hex()}", "Call +1": "tel:+12175550101"}
-        for name, address in links.items():
-            await expect(page.get_by_role("link", name=name)).to_have_attribute("href", address)
+        await expect(page.get_by_role("link", name="Call +1")).to_have_attribute("href", "tel:+12175550101")
+        await page.get_by_role("link", name="Open the chart").click()
+        await page.locator("cs-chart").get_by_role("heading", name=hypertensive.name).wait_for()
+        await page.go_back()
+        await page.get_by_role("link", name="Read or send messages").click()
+        await page.get_by_label("Subject").wait_for()
+        await expect(page.get_by_role("heading", name=hypertensive.name).first).to_be_visible()
+        await page.go_back()
         await visitor.look("alert")
         await page.get_by_label("What did you do?").fill("I called the patient, and informed the doctor.")
         await page.get_by_role("button", name="Close the alert").click()
