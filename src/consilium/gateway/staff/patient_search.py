@@ -7,6 +7,7 @@ or who has blocked the requester, gets the same answer as one who does not exist
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Annotated, Any, Final
@@ -127,7 +128,7 @@ class StaffPatientSearch:
 
     async def _people(self, matches: Mapping[bytes, Sequence[Mapping[str, Any]]]) -> list[FoundPatient]:
         """Describe each group of linked accounts as one person, under the account that matches best."""
-        groups = await self._linked_groups(list(matches))
+        groups = await self._linked_groups(list(matches), _possible_duplicates(matches))
         now_ms = self._institution.clock_ms
         rules = [partial(has_died, patient=account, time_ms=now_ms) for account in matches]
         deaths = dict(zip(matches, await judge_all(self._institution.rpc.states, rules), strict=True))
@@ -150,15 +151,18 @@ class StaffPatientSearch:
             people.append(person_found)
         return people
 
-    async def _linked_groups(self, accounts: Sequence[bytes]) -> list[list[bytes]]:
+    async def _linked_groups(
+        self, accounts: Sequence[bytes], possible_duplicates: Sequence[bytes]
+    ) -> list[list[bytes]]:
         """Group accounts by their links, and keep their order.
 
         A link counts if the gateway has verified it in a chart, or if both managed wallets have recorded it. One wallet
-        is not enough, because the other account may have withdrawn a wrong link.
+        is not enough, because the other account may have withdrawn a wrong link. Reading a wallet's links is
+        slow, so only the wallets of `possible_duplicates` are opened.
         """
         if len(accounts) < 2:
             return [[account] for account in accounts]
-        recorded_links = await managed_links(self._directory.database, self._institution, accounts)
+        recorded_links = await managed_links(self._directory.database, self._institution, possible_duplicates)
         group_by_account = {account: {account} for account in accounts}
         for account in accounts:
             mutual_links = {
@@ -201,6 +205,16 @@ def _ranked_matches(
                 account,
             )
     return {account: resources_by_account[account] for account in sorted(ranks, key=ranks.__getitem__)}
+
+
+def _possible_duplicates(matches: Mapping[bytes, Sequence[Mapping[str, Any]]]) -> list[bytes]:
+    """Return the accounts that share their name or their date of birth with another match."""
+    details = {
+        account: {folded(name_of(resources[0])), _first_value(resources, "birthDate")}
+        for account, resources in matches.items()
+    }
+    counts = Counter(detail for account_details in details.values() for detail in account_details)
+    return [account for account in matches if any(counts[detail] > 1 for detail in details[account])]
 
 
 def _first_value(patients: Sequence[Mapping[str, Any]], element: str) -> str:

@@ -14,6 +14,7 @@ from tests.portal.conftest import (
     visitor as visitor,
 )
 from tests.portal.demo import demo_of, few_people
+from tests.portal.picker import pick_patient
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -45,6 +46,7 @@ async def test_the_coordinator_does_the_daily_tasks(visitor, tmp_path):
         await page.get_by_role("link", name="All participants").click()
         await page.get_by_role("link", name="Add a participant").click()
         await page.get_by_label("Name or screening number").fill(NAME)
+        await pick_patient(page, demo.network.patients[-1].name, demo.network.patients[-1].name)
         await page.get_by_label("The form version shown above").check()
         await visitor.look("trial-new-participant")
         await press(page, "Record consent", re.compile("^TRIAL-"))
