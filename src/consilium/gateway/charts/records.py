@@ -400,12 +400,17 @@ class ChartReader:
 
 
 async def read_own_records(
-    requester: FhirRequester, patient: bytes, institution: bytes, record_ids: Collection[bytes]
+    requester: FhirRequester,
+    patient: bytes,
+    institution: bytes,
+    record_ids: Collection[bytes],
+    *,
+    current_only: bool = False,
 ) -> OpenChart:
     """Return a chart with only some of the institution's own records and their later versions.
 
     The chart is not cached, and the node logs the read. It is incomplete if a current record did not open, also if the
-    patient has denied it to the reader.
+    patient has denied it to the reader. With `current_only`, no earlier version is read, so each resource is version 1.
     """
     session = requester.session
     record_lines = await records_of(session.rpc, patient) if record_ids else []
@@ -419,6 +424,9 @@ async def read_own_records(
     record_ids = {
         version for record_id in record_ids for version in _version_chain(record_id, successor_by_record)
     }
+    current_ids = {record_line.record for record_line in newest_lines(record_lines, shown_lines)}
+    if current_only:
+        record_ids &= current_ids
     own_ids = [
         record_line.record
         for record_line in shown_lines
@@ -429,7 +437,6 @@ async def read_own_records(
     reads = [(record, None) for record in own_opened]
 
     def assemble() -> OpenChart:
-        current_ids = {record_line.record for record_line in newest_lines(record_lines, shown_lines)}
         assembled_chart = assemble_chart(
             session.chain_id, patient, institution, _chart_records(record_lines, current_ids, reads)
         )

@@ -136,10 +136,13 @@ class PatientDirectory:
                 unknown_systems.remove(domain)
         return unknown_systems
 
-    async def demographics(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def demographics(
+        self, requester: FhirRequester, patients: Sequence[bytes], *, current_only: bool = False
+    ) -> list[OpenChart]:
         """Return charts with only the institution's own Patient resources. Patients without one are omitted.
 
-        If a Patient resource could not be retrieved, its chart is empty and incomplete.
+        If a Patient resource could not be retrieved, its chart is empty and incomplete. A caller that needs
+        no version numbers passes `current_only`, so that the patient's log does not count earlier versions as read.
 
         Raises:
             Refused: `gateway.unreachable`.
@@ -148,7 +151,7 @@ class PatientDirectory:
 
         async def read(patient: bytes) -> OpenChart:
             async with semaphore:
-                chart = await scoped(await self._read(requester, patient), requester.scopes)
+                chart = await scoped(await self._read(requester, patient, current_only), requester.scopes)
                 return await self._pending_writes.with_writes(requester, chart)
 
         try:
@@ -182,7 +185,7 @@ class PatientDirectory:
         patient_entry = charts[0].find("Patient", patient.hex()) if charts else None
         return patient_entry or placeholder_patient(patient)
 
-    async def _read(self, requester: FhirRequester, patient: bytes) -> OpenChart:
+    async def _read(self, requester: FhirRequester, patient: bytes, current_only: bool) -> OpenChart:
         journal_records = await self._query(self._journal.recorded, patient)
         record_ids = {
             journal_record.record for journal_record in journal_records if journal_record.kind == "Patient"
@@ -192,7 +195,9 @@ class PatientDirectory:
         record_ids = record_ids or {
             journal_record.record for journal_record in journal_records if not journal_record.kind
         }
-        return await read_own_records(requester, patient, self._pending_writes.institution, record_ids)
+        return await read_own_records(
+            requester, patient, self._pending_writes.institution, record_ids, current_only=current_only
+        )
 
     def _by_record_number(self, identifiers: Sequence[Term]) -> list[bytes]:
         """Find patients by record number, which also works for those who are not in the index."""

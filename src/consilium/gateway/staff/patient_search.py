@@ -103,10 +103,11 @@ class StaffPatientSearch:
             search_text, is_complete = exact_text, False
             if not (accounts := await self._candidates(requester, search_text)):
                 raise
-        charts = await self._directory.demographics(requester, accounts)
+        charts = await self._directory.demographics(requester, accounts, current_only=True)
         entries = await self._released(requester, [entry for chart in charts for entry in chart])
         matches = await asyncio.to_thread(_ranked_matches, entries, search_text, exact_text)
-        request_facts.report_access(source=NAME_LOOKUP, read=matches)
+        # The node has logged the read of every candidate, also of one whose outdated term no longer matches.
+        request_facts.report_access(source=NAME_LOOKUP, read={entry.patient for entry in entries})
         return await self._people(matches), is_complete and not any(chart.is_incomplete for chart in charts)
 
     async def _candidates(self, requester: FhirRequester, search_text: SearchText) -> list[bytes]:

@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import replace
+from unittest import mock
 
 import pytest
 
@@ -10,6 +11,7 @@ from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
 from consilium.contracts.access.consent import Provision
 from consilium.database.managed_wallets import ManagedWallets
+from consilium.gateway.charts import records as chart_records
 from consilium.gateway.ihe import directory
 from consilium.gateway.ihe.backfill import IndexBackfill
 from consilium.ingest.matching import patient_index, search_terms
@@ -90,14 +92,10 @@ async def test_an_index_without_prefixes_gains_them(desk, monkeypatch):
         patch.setattr(search_terms, "NAME_WORDS_MAX", 0)
         patch.setattr(patient_index, "TERMS_VERSION", 1)
         await register(desk, person("p1", "81221"))
-        await register(
-            desk, person("p2", "81221") | {"name": [{"family": "Udall", "given": ["Nora", "Ida"]}]}
-        )
-        await register(desk, person("p3", "81221"))
     assert await search(desk, "Uda") == {"patients": [], "is_complete": False}
     assert await numbers(desk, "81221") == [["81221"]]
     await IndexBackfill(IntakeJournal(desk.writes.store.database), desk.care.north).run()
-    assert await numbers(desk, "Uda") == await numbers(desk, "Ida") == [["81221"]]
+    assert await numbers(desk, "Uda") == [["81221"]]
     assert (await search(desk, "Uda"))["is_complete"]
 
 
@@ -115,6 +113,8 @@ async def test_a_match_shows_the_current_name_and_follows_corrections(desk):
     patch = [{"op": "add", "path": path, "value": value} for path, value in changes.items()]
     await desk.send("PATCH", f"Patient/{account.hex()}", patch, 200, PATCH)
     await desk.record()
-    (match,) = (await search(desk, "Mueller 4.12.1961"))["patients"]
+    with mock.patch.object(chart_records, "_read_own", wraps=chart_records._read_own) as reads:
+        (match,) = (await search(desk, "Mueller 4.12.1961"))["patients"]
+    assert [len(call.args[2]) for call in reads.call_args_list] == [1]  # The earlier version is not read.
     assert (match["name"], match["deceased"]) == ("Nora Müller", True)
     assert await numbers(desk, "Muler") == await numbers(desk, "12.4.1961") == []

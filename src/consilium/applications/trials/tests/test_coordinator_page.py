@@ -46,7 +46,6 @@ async def test_the_coordinator_does_the_daily_tasks(visitor, tmp_path):
         await page.get_by_role("link", name="All participants").click()
         await page.get_by_role("link", name="Add a participant").click()
         await page.get_by_label("Name or screening number").fill(NAME)
-        await pick_patient(page, demo.network.patients[-1].name, demo.network.patients[-1].name)
         await page.get_by_label("The form version shown above").check()
         await visitor.look("trial-new-participant")
         await press(page, "Record consent", re.compile("^TRIAL-"))
@@ -80,6 +79,14 @@ async def test_the_coordinator_does_the_daily_tasks(visitor, tmp_path):
         await page.get_by_role("link", name="Recruitment").click()
         await page.get_by_text("555-0142").wait_for()
         await visitor.look("trial-recruitment")
+        await page.get_by_role("link", name="Record consent").click()
+        volunteer = demo.network.patients[-1]
+        await page.get_by_label("Name or screening number").fill("S-17")
+        await pick_patient(page, volunteer.name, volunteer.name)
+        await page.get_by_label("The form version shown above").check()
+        await press(page, "Record consent", re.compile("^TRIAL-"))
+        await page.get_by_role("link", name="Continue to enrolment").click()
+        await page.get_by_role("heading", name=volunteer.name).wait_for()
 
         sponsor, site = demo.network.session(DemoSite.UNIVERSITY), demo.network.session(DemoSite.HOSPITAL)
         (trial,) = await queries.subjects(site, site.identity, "trials.admitted", 0)
