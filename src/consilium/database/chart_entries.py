@@ -122,6 +122,7 @@ def add(transaction: DatabaseTransaction, name: Name, content: bytes, problem: s
     """
     database, digest, newest = transaction.database, hashlib.sha256(content).digest(), find(transaction, name)
     if newest is None and TOPICS.get(name.resource_type) in choice_of(transaction, name.patient).topics:
+        _leave_out(transaction, name)
         return None
     if newest is not None and (newest.is_erased or newest.digest == digest):
         return None if newest.is_erased else newest.first_record
@@ -187,7 +188,7 @@ def decline(
     for entry in entries:
         if entry.name in unreleased_names:
             remove(transaction, entry)
-            transaction.execute(RESOURCES.delete().where(RESOURCES.c.name == _name_key(database, entry.name)))
+            _leave_out(transaction, entry.name)
 
 
 def erase_copies(
@@ -217,6 +218,12 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
 def _resources_of(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[bytes, FiledResource]]:
     for row in transaction.rows_of(RESOURCES, patient):
         yield row.name, transaction.unpack(row.value, FiledResource)
+
+
+def _leave_out(transaction: DatabaseTransaction, name: Name) -> None:
+    """Treat a declined resource as erased, so that it stays out of the chart if the patient allows its topic again."""
+    resource = FiledResource(b"", b"", 0, b"", is_erased=True)
+    _save(transaction, _name_key(transaction.database, name), name.patient, resource)
 
 
 def _save(transaction: DatabaseTransaction, name_key: bytes, patient: bytes, resource: FiledResource) -> None:

@@ -191,6 +191,17 @@ async def test_erasures_remove_waiting_entries_and_refuse_later_ones(clinic):
     assert clinic.transact(chart_entries.waiting_for) == []
 
 
+async def test_a_declined_entry_stays_out_after_the_patient_allows_its_topic_again(clinic):
+    await clinic.file(clinic.order("waiting"))
+    clinic.transact(chart_entries.decline, ["medications"])
+    await clinic.file(clinic.order("declined"))
+    clinic.transact(chart_entries.decline, [])
+    *earlier_orders, new_order = await clinic.file(*map(clinic.order, ("waiting", "declined", "new")))
+    assert earlier_orders == ["", ""]
+    await clinic.record()
+    assert await clinic.shown() == [(new_order, "1", "active")]
+
+
 async def test_denials_and_patient_apps_do_not_get_waiting_entries(clinic):
     general, sensitive = await clinic.file(clinic.order(), clinic.order("rx-2", meta=HIV_LABEL))
     for denied, references in (
