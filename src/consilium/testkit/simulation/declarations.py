@@ -13,8 +13,9 @@
 
         async def run(self, world): ...
 
-The simulator loads every module of `testkit.simulation.actions`, and each application's `tests/simulation.py`. Each
-module is a group. Its constant `FREQUENCY` is the share of stories that have its actions.
+The simulator loads every module of `testkit.simulation.actions`, and each application's `tests/simulation.py` and
+`tests/simulation_GROUP.py`. Each module is a group. Its constant `FREQUENCY` is the share of stories
+that have its actions.
 """
 
 from __future__ import annotations
@@ -161,6 +162,8 @@ def load_catalogue(extra_modules: Sequence[ModuleType] = ()) -> Catalogue:
     for name, plugin in plugins.installed().items():
         if (plugin.folder / "tests" / "simulation.py").is_file():
             catalogue.add(name, import_module(f"{plugin.package}.tests.simulation"))
+        for path in sorted(plugin.folder.glob("tests/simulation_*.py")):
+            catalogue.add(path.stem.partition("_")[2], import_module(f"{plugin.package}.tests.{path.stem}"))
     for module in extra_modules:
         catalogue.add(module.__name__.rpartition(".")[2], module)
     return catalogue

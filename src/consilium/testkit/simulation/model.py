@@ -18,7 +18,7 @@ CATEGORIES: Final = frozenset({GENERAL, "hiv", "psychiatry"})
 """The categories that the stories use. A provision that has all of them covers every category."""
 FULL_ROLES: Final = frozenset({"clinician", "unassigned"})
 LIMITED_ROLES: Final[dict[str, tuple[str, ...]]] = {
-    "prescription.pharmacist": ("AllergyIntolerance", "Immunization", "Observation"),
+    "prescription.pharmacist": ("AllergyIntolerance", "Immunization", "MedicationRequest", "Observation"),
     "claims.billing-clerk": ("Condition",),
     "recovery.receptionist": (),
 }
@@ -90,6 +90,8 @@ class Item:
         replaced: Whether a correction or a deletion has followed it, so that it is only in the history.
         corrects: The item's previous version.
         writer: The person who sent it to a gateway, and can read it there until it is on the ledger.
+        source: The application's item for which this chart entry was filed. Its readers also receive the marker.
+        filed: Whether such an entry is in the chart or waits for its batch.
     """
 
     marker: str
@@ -105,6 +107,8 @@ class Item:
     replaced: Fact = field(default_factory=Fact)
     corrects: Item | None = None
     writer: str = ""
+    source: Item | None = None
+    filed: Fact = field(default_factory=lambda: Fact(True))
 
     @property
     def first_version(self) -> Item:
@@ -222,7 +226,7 @@ class Model:
             has_access = all_of(_role_allows(reader, item), self._staff_may_read(reader, item))
         else:
             has_access = reader.name == item.patient or self._relative_may_read(reader, item)
-        return all_of(has_access, negate(reader.suspended.holds), negate(item.erased.holds))
+        return all_of(has_access, item.filed.holds, negate(reader.suspended.holds), negate(item.erased.holds))
 
     def owes(self, reader_name: str, item: Item) -> bool:
         """Return whether a complete read must include an item."""

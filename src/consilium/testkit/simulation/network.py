@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 import traceback
 from collections.abc import Callable, Coroutine, Iterable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -23,6 +24,8 @@ from consilium.config.loader import Config
 from consilium.config.reload import ENDPOINT, ConfigReloader
 from consilium.config.simulated_clock import reach
 from consilium.contracts.registry import SHARED
+from consilium.database import layout
+from consilium.database.chart_entries import WAITING
 from consilium.gateway.app.endpoint_process import run_endpoint
 from consilium.gateway.app.sidecar import SidecarConfig
 from consilium.ledger.errors import Refused
@@ -107,6 +110,15 @@ class Institution:
     def configure(self, changes: dict[str, Any]) -> None:
         """Change settings such as `gateway.deny_unassigned`. A process reads them when it starts."""
         change_config(self.folder / CONFIG_FILE, changes, {})
+
+    def batched_entry_count(self) -> int:
+        """Return the number of filed chart entries that wait for a later batch."""
+        uri = f"file:{self.folder / layout.FOLDER / layout.DATA_FILE}?mode=ro"
+        with suppress(sqlite3.OperationalError), closing(sqlite3.connect(uri, uri=True)) as connection:
+            return int(
+                connection.execute(f"SELECT count(*) FROM {WAITING.name} WHERE is_batched").fetchone()[0]
+            )
+        return 0
 
     def reload_wallet(self) -> None:
         """Open the institution's wallet again after a command has changed it."""

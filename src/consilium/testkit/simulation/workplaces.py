@@ -48,6 +48,12 @@ class SetUp(Action, frozen=True):
         return cls in world.state(_OpenWorkplaces)
 
     @classmethod
+    async def ensure(cls, world: World) -> None:
+        """Prepare the application for another group, unless it is ready."""
+        if not cls.has_run(world):
+            await cls().run(world)
+
+    @classmethod
     def is_due(cls, world: World, rng: Random) -> bool:
         return not cls.has_run(world) and not world.network.faults and len(world.members) == len(NAMES)
 
@@ -146,12 +152,11 @@ async def read_items(world: World, reader: str, path: str, items: Iterable[Item]
 @contextmanager
 def supplied_by_caller(world: World, items: Collection[Item]) -> Iterator[None]:
     """Do not check these items in responses, because the request itself has them, as a presented card does."""
-    for item in items:
-        del world.model.items[item.marker]
+    removed_items = {item.marker: world.model.items.pop(item.marker) for item in items}
     try:
         yield
     finally:
-        world.model.items.update({item.marker: item for item in items})
+        world.model.items.update(removed_items)
 
 
 @contextmanager

@@ -24,7 +24,7 @@ from consilium.testkit.simulation.network import Institution, Network
 REFUSALS: Final = (Refused, HttpRefusal, aiohttp.ClientError, ConnectionError, TimeoutError)
 """The errors that a client may get while a fault is in effect."""
 DRAIN_POLL: Final = Retry(first_s=0.1, max_s=3.0, within_s=120.0)
-NO_PENDING_WRITES: Final = "\nconsilium_pending_writes 0.0\n"
+PENDING_WRITES: Final = "\nconsilium_pending_writes {:.1f}\n"
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -143,7 +143,7 @@ class World:
             self.model.items[marker] for marker in sorted(markers_in(content)) if marker in self.model.items
         ]
         for item in items:
-            if self.model.allows(name, item) is False:
+            if all(self.model.allows(name, copy) is False for copy in (item, item.source or item)):
                 detail = f"{name} received {describe(item)} through {route}"
                 self.violations.append(Violation(ONLY_ALLOWED, detail))
         is_own_write = (
@@ -216,7 +216,7 @@ class World:
         for member in self.network.members:
             if member.has_gateway and not self.network.faults:
                 async with self._http.get(f"{member.gateway_url}/metrics") as response:
-                    if NO_PENDING_WRITES not in await response.text():
+                    if PENDING_WRITES.format(member.batched_entry_count()) not in await response.text():
                         return f"{member.name}'s gateway has writes that do not reach the ledger"
         return ""
 

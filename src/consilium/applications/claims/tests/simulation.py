@@ -145,12 +145,30 @@ async def wait_for_keys(world, *keys):
     await world.network.jump(15)
 
 
+async def await_current_keys(world, payer):
+    await world.once(wait_for_keys, *(world.institution(name).wallet.point for name in (PROVIDER, payer)))
+
+
+async def issue_card(world, patient, payer, member):
+    """Let a payer cover a patient, and return the card and its code for providers."""
+    reviewer = world.http(employee(payer, "reviewer"))
+    request = {
+        "patient": world.identity(patient).hex(),
+        "plan": "northstar-gold",
+        "resource": member.coverage() | {"period": {"start": "2030-01-01"}},
+        "payor": "Northstar Health",
+    }
+    codes = (await reviewer.post(f"{APP}/coverages", request)).accepted().json
+    await world.settle()
+    return cards.Card(world.identity(payer), cards.read(codes["patient_code"])), codes["code"]
+
+
 async def submit(world, marker, patient, payer, code, day, route):
     coverage = require(world.state(Coverages).get((patient, payer)))
     provider_key = world.institution(PROVIDER).wallet.point
-    await world.once(wait_for_keys, provider_key, world.institution(payer).wallet.point)
     readers = (CLERK, employee(payer, "reviewer"))
     staff_may_read = staff_rule(world, patient, readers, needs_all_categories=route == "an 837")
+    await await_current_keys(world, payer)
     item = Item(
         marker,
         patient,
@@ -232,18 +250,9 @@ class Cover(Action, frozen=True):
 
     async def run(self, world):
         require(Open.has_run(world) and world.model.is_active(self.patient))
-        reviewer = world.http(employee(self.payer, "reviewer"))
         member = x12_messages.Person(f"{self.payer}{self.patient}".upper(), self.patient, "Simulated")
-        request = {
-            "patient": world.identity(self.patient).hex(),
-            "plan": "northstar-gold",
-            "resource": member.coverage() | {"period": {"start": "2030-01-01"}},
-            "payor": "Northstar Health",
-        }
-        codes = (await reviewer.post(f"{APP}/coverages", request)).accepted().json
-        await world.settle()
-        registration = (await world.http(CLERK).post(f"{APP}/cards", {"code": codes["code"]})).accepted().json
-        card = cards.Card(world.identity(self.payer), cards.read(codes["patient_code"]))
+        card, code = await issue_card(world, self.patient, self.payer, member)
+        registration = (await world.http(CLERK).post(f"{APP}/cards", {"code": code})).accepted().json
         world.state(Coverages)[self.patient, self.payer] = Coverage(registration["id"], card, member)
 
 

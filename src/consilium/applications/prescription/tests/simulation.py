@@ -56,6 +56,7 @@ class Prescription:
     cancelled: Fact = field(default_factory=Fact)
     held_by: dict = field(default_factory=lambda: {pharmacy: Fact() for pharmacy in HOSPITALS})
     dispenses: dict = field(default_factory=dict)
+    notes: list = field(default_factory=list)
 
     def dispensed(self):
         return Total((amount, outcome.holds) for _, amount, outcome in self.dispenses.values())
@@ -83,7 +84,7 @@ def can_be_claimed(world, prescription, pharmacy, amount):
 async def present(world, prescription, pharmacy, operation, **arguments):
     """Send a slip's token to a pharmacy's operation. The manual lets a presented slip be shown after an erasure."""
     caller, item = world.http(employee(pharmacy, "pharmacist")), prescription.item
-    with supplied_by_caller(world, [item] if item.erased.holds else []):
+    with supplied_by_caller(world, [item, *prescription.notes] if item.erased.holds else []):
         return (
             await caller.post(f"/fhir/{operation}", parameters(token=prescription.token, **arguments))
         ).accepted()
@@ -99,7 +100,8 @@ async def issue(world, hospital, request):
     return task["id"], reply.json["identifier"][0]["value"]
 
 
-async def dispense(world, prescription, name, pharmacy, amount, is_allowed):
+async def dispense(world, prescription, name, pharmacy, amount, is_allowed, note=""):
+    """Dispense an amount. A dispense with a note is also filed in the chart."""
     _, _, outcome = prescription.dispenses.setdefault(name, (pharmacy, amount, Fact()))
     resource = {
         "resourceType": "MedicationDispense",
@@ -108,12 +110,13 @@ async def dispense(world, prescription, name, pharmacy, amount, is_allowed):
         "medicationCodeableConcept": prescription.request["medicationCodeableConcept"],
         "quantity": {"value": amount, "unit": "capsule"},
     }
+    arguments = (
+        {"dispense": resource | {"note": [{"text": note}]}, "chart": True} if note else {"dispense": resource}
+    )
     if is_allowed is not False:
         prescription.held_by[pharmacy].holds = None
     with attempt_use(outcome, is_allowed, f"the dispense {name}"):
-        reply = await present(
-            world, prescription, pharmacy, "MedicationDispense/$dispense", dispense=resource
-        )
+        reply = await present(world, prescription, pharmacy, "MedicationDispense/$dispense", **arguments)
         (task,) = of_type(reply.json, "Task")
         if not world.network.faults and task["status"] != "in-progress":
             prescription.held_by[pharmacy].holds = False

@@ -249,9 +249,10 @@ def _require_absent(world: World, items: list[Item], contents: Iterable[tuple[st
 async def erased_content_is_gone(world: World) -> None:
     """Search every member's stores, and its backups after the next one.
 
-    Single records and categories may stay in the backups until those expire.
+    Single records and categories may stay in the backups until those expire. An application keeps the source of an
+    erased chart entry until the patient erases everything.
     """
-    items = [item for item in world.model.items.values() if item.erased.holds]
+    items = [item for item in world.model.items.values() if (item.source or item).erased.holds]
     if not items:
         return
     await _wait_for_attestations(world)

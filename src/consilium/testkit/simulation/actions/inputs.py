@@ -71,6 +71,10 @@ class Deliveries(dict[str, Delivery]):
     """The delivery of each item, by its marker."""
 
 
+class Registrations(dict[tuple[str, str], Fact]):
+    """Whether a hospital has imported a patient's Patient resource, by hospital and patient."""
+
+
 class HeldItems(dict[str, Fact]):
     """Whether the review queue must have an item, by its marker."""
 
@@ -137,7 +141,9 @@ async def _import_file(world: World, institution: Institution, patient: str, con
 async def _register_number(world: World, hospital: str, patient: str) -> None:
     """Import the Patient resource, from which a hospital learns which account a record number belongs to."""
     require(not world.network.faults)
-    await _import_file(world, world.institution(hospital), patient, _file(world, patient, hospital))
+    registration = world.state(Registrations).setdefault((hospital, patient), Fact())
+    with world.changing(registration):
+        await _import_file(world, world.institution(hospital), patient, _file(world, patient, hospital))
     await world.settle()
 
 

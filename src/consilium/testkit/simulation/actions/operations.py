@@ -7,6 +7,7 @@ from pathlib import Path
 from random import Random
 from typing import Final, Self
 
+from consilium.testkit.simulation.actions.filing import wait_for_batches
 from consilium.testkit.simulation.commands import run_command
 from consilium.testkit.simulation.declarations import Action, pick, require
 from consilium.testkit.simulation.network import NAMES, Institution
@@ -226,6 +227,7 @@ class Leave(_Procedure, frozen=True):
         return list(LEAVERS) if len(world.members) == len(NAMES) else []
 
     async def perform(self, world: World, institution: Institution) -> None:
+        await wait_for_batches(world)
         successor, handover = world.institution(SUCCESSOR), str(world.network.folder / "handover")
         voters = [member for member in world.network.members if member is not institution]
         leave = ("network", "leave", "--to", successor.identity.hex(), "--out", handover, "--yes")
