@@ -26,6 +26,7 @@ if TYPE_CHECKING:
         views,
     )
     from consilium.formats.clinical.exported_chart import ListedMedication, list_medications
+    from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
     from consilium.formats.csv_reader import SAMPLE_ROWS, TITLE_ROWS_MAX, Row
     from consilium.formats.dates import day_of
     from consilium.formats.fhir import builders, elements, values
@@ -72,6 +73,7 @@ __all__ = [
     "CODE_TEXT_CHARS_MAX",
     "DOCUMENT_BYTES_MAX",
     "GROUP_CHARS",
+    "INCOMPLETE_NOTICE",
     "NAME_CHARS_MAX",
     "REASON",
     "SAMPLE_ROWS",

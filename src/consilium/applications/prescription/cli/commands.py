@@ -50,6 +50,7 @@ from consilium.applications.prescription.workflows.dispensing_point import (
     with_error_origin,
 )
 from consilium.client import SECRET_MODE, Session, Wallet, free_path, read_given, require_linkable, write_new
+from consilium.formats import INCOMPLETE_NOTICE
 from consilium.ledger.api import Refused
 
 app = group()
@@ -624,6 +625,7 @@ async def list_(
     )
     if chart is not None:
         medications = medication_list.with_chart(medications, chart)
+        report.note(INCOMPLETE_NOTICE)
     interaction_check = (
         None
         if interactions_file is None

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from typer.testing import CliRunner
 
 from consilium.appkit import StoreLocation
 from consilium.applications.prescription import client
@@ -203,6 +204,8 @@ def test_list_combines_slips_with_the_chart_and_checks_interactions() -> None:
     assert [one["medicine"] for one in listed["medicines"]] == ["Amoxicillin 500 mg", "Warfarin"]
     assert listed["interactions"][0]["severity"] == "serious"
     assert listed["not_in_table"] == []
+    arguments = ["list", "--slips", "ada", "--chart", "chart", "--node", "there"]
+    assert "This list may be incomplete." in CliRunner().invoke(app, arguments, obj=there.find).stderr
 
 
 def test_list_shows_a_practice_how_much_was_dispensed() -> None:
