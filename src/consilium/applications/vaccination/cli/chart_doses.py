@@ -43,16 +43,16 @@ class ChartDoses:
         await require_not_erased(self._session, patient)
         await general_compartment(self._session, patient)
 
-    async def find(self, certificate_key: bytes) -> Dose | None:
-        """Return the stored dose of a certificate, or None if the institution does not know its patient."""
+    async def find(self, certificate_key: bytes) -> list[Dose]:
+        """Return the stored doses of a certificate. There are several if it was filed in several charts."""
         if not self._location.is_in_node_folder:
-            return None
+            return []
 
-        def read(transaction: DatabaseTransaction) -> Dose | None:
+        def read(transaction: DatabaseTransaction) -> list[Dose]:
             from consilium.applications.vaccination.database import doses
 
             lookup_key = doses.certificate_lookup_key(transaction.database, about_key(certificate_key))
-            return next(iter(doses.of_certificate(transaction, lookup_key)), None)
+            return doses.of_certificate(transaction, lookup_key)
 
         return await self._store.run(read)
 
@@ -71,8 +71,15 @@ class ChartDoses:
 
         def save(transaction: DatabaseTransaction) -> Dose:
             stored_dose = doses.get(transaction, doses.id_of(transaction.database, patient, vaccination))
+            previous_dose = stored_dose or replace(
+                corrected_dose or Dose(patient, vaccination, PersonName()), source=""
+            )
             dose = replace(
-                stored_dose or Dose(patient, vaccination, PersonName()),
+                previous_dose,
+                # A health card prefers these parts to the certificate's name, so they must not outlive it.
+                name=previous_dose.name
+                if previous_dose.vaccination.name == vaccination.name
+                else PersonName(),
                 is_outdated=False,
                 vaccination=vaccination,
                 state="certified",
@@ -88,8 +95,10 @@ class ChartDoses:
             self._location, dose, corrected_dose, is_requested=corrected_dose is None
         )
 
-    async def retract(self, dose: Dose) -> None:
-        """Mark a dose as entered in error if a command or route filed it."""
-        from consilium.applications.vaccination.workflows import chart_entries
+    async def retract(self, stored_doses: Sequence[Dose], certificate_root: bytes) -> None:
+        """Mark the doses that have this version of a certificate as entered in error, if they were filed."""
+        for dose in stored_doses:
+            from consilium.applications.vaccination.workflows import chart_entries
 
-        await chart_entries.retract_dose(self._location, dose)
+            if dose.certificate is not None and dose.certificate.root == certificate_root:
+                await chart_entries.retract_dose(self._location, dose)

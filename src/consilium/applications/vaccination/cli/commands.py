@@ -31,7 +31,7 @@ from consilium.appkit import (
     variant,
     when,
 )
-from consilium.applications.vaccination import client
+from consilium.applications.vaccination import client, contract
 from consilium.applications.vaccination.cli import cards, handout, issuer, output, parsers
 from consilium.applications.vaccination.cli.chart_doses import ChartDoses
 from consilium.applications.vaccination.cli.handout import WrittenCertificate
@@ -215,10 +215,10 @@ async def correct(
     verified_certificate = verification.check(old_certificate, session.genesis)
     vaccination = given.to_vaccination(certificate.vaccination_of(old_certificate), await _today(session))
     chart_doses = ChartDoses(session, chosen)
-    stored_dose = await chart_doses.find(verified_certificate.key)
+    stored_doses = await chart_doses.find(verified_certificate.key)
     issued = await client.correct(session, verified_certificate.key, vaccination)
     path = handout.OutputPaths(out, 1).write(issued.certificate, vaccination)
-    if stored_dose is not None:
+    for stored_dose in stored_doses:
         await chart_doses.file(stored_dose.account, vaccination, issued.certificate, stored_dose)
     if print_to is not None:
         handout.page(print_to, session.genesis, [issued.certificate])
@@ -231,10 +231,17 @@ async def correct(
 async def withdraw(session: Session, chosen: Node, wrong: CertificateArgument) -> Answer:
     """Withdraw a certificate that your institution issued. Online checks report this from now on."""
     verified_certificate = verification.check(parsers.scanned(wrong), session.genesis)
-    transaction = await client.withdraw(session, verified_certificate.key, verified_certificate.root)
     chart_doses = ChartDoses(session, chosen)
-    if stored_dose := await chart_doses.find(verified_certificate.key):
-        await chart_doses.retract(stored_dose)
+    stored_doses = await chart_doses.find(verified_certificate.key)
+    try:
+        transaction = await client.withdraw(session, verified_certificate.key, verified_certificate.root)
+    except Refused as error:
+        if (
+            error.code == contract.WITHDRAWN.code
+        ):  # An earlier run may have stopped before it reached the chart.
+            await chart_doses.retract(stored_doses, verified_certificate.root)
+        raise
+    await chart_doses.retract(stored_doses, verified_certificate.root)
     message = "withdrawn. An offline check cannot detect this, so tell the certificate's holder"
     return Answer({"key": verified_certificate.key.hex(), **committed(transaction)}, message)
 

@@ -94,6 +94,8 @@ async def _process(
                     write=True,
                 )
             acknowledgment = new_acknowledgment
+        elif in_chart:
+            await submissions.file_repeated(registry, submitted_doses)
     return Response(acknowledgment.encode(), patients=[account])
 
 

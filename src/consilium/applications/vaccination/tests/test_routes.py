@@ -462,10 +462,10 @@ async def test_routes_and_commands_file_a_dose_on_request_and_keep_it_current(
     await certify("2023-02-01", "chart")
     await certify("2023-02-01", "correct", lotNumber="B2")
     assert (await filed("lot-number=B2"))[0]["occurrenceDateTime"] == "2023-02-01"
-    reply = await clinic.ehr.post(
-        f"{APP}/vxu?chart=true", patient.vxu(rxa()), content_type="x-application/hl7-v2+er7"
-    )
-    assert verdict(reply.text)[0] == "AA"
+    message = patient.vxu(rxa())
+    for query in ("", "?chart=true", "?chart=true"):
+        reply = await clinic.ehr.post(f"{APP}/vxu{query}", message, content_type="x-application/hl7-v2+er7")
+        assert verdict(reply.text)[0] == "AA"
 
     person = ("--name", f"Ada {patient.family}", "--born", (await patient.rows())[0]["born"])
     dose = ("--code", "140", "--day", "2023-03-01", "--out", desk.file("first"))
@@ -476,3 +476,22 @@ async def test_routes_and_commands_file_a_dose_on_request_and_keep_it_current(
     await run("withdraw", desk.file("second"))
     assert len(await filed("status=entered-in-error", 2)) == len(await filed("status=completed", 2)) == 2
     assert "awaiting" not in {row["state"] for row in await patient.rows()}
+    (cards,) = await clinic.search(f"DocumentReference?patient={patient.id}", 1)
+    assert cards["date"]
+
+    # The command also retracts a dose whose certificate a vaccinator has revoked already.
+    dose = ("--code", "140", "--day", "2023-04-01", "--out", desk.file("third"))
+    await run("certify", *person, *dose, "--file-in-chart", "--patient", patient.id)
+    (row,) = [row for row in await patient.rows() if row["day"] == "2023-04-01"]
+    assert (await clinic.nurse.post(f"{APP}/doses/{row['id']}/revocation")).status == 200
+    await desk.refused(
+        "vaccination.withdrawn", "vaccination", "withdraw", desk.file("third"), "--node", desk.node(0)
+    )
+    await filed("date=2023-04-01&status=entered-in-error")
+
+    # A corrected name reaches the health cards.
+    (row,) = [row for row in await patient.rows() if row["day"] == "2023-01-01"]
+    certificate_file = await clinic.nurse.get(f"{APP}/doses/{row['id']}/certificate")
+    await asyncio.to_thread(Path(desk.file("fourth")).write_bytes, certificate_file.body)
+    await run("correct", desk.file("fourth"), "--name", "Augusta King", "--out", desk.file("fifth"))
+    assert any("Augusta King" in json.dumps(jws.decode(card).bundle) for card in await patient.cards())

@@ -24,6 +24,7 @@ from consilium.applications.vaccination.model import certificate, entry, fields
 from consilium.applications.vaccination.model.dose import CertificateReference, Dose, has_same_facts
 from consilium.applications.vaccination.workflows import issuing, revocation
 from consilium.client import require_not_erased
+from consilium.formats import dates
 from consilium.ledger.api import Refused
 
 LOCKS: Final = 32
@@ -197,7 +198,8 @@ class DoseRegistry:
         if not self.context.settings.file_cards or not trust.ISSUER.fullmatch(self.iss):
             return
         stored_doses = await self.of_patient(account)
-        if not any(dose.certificate for dose in stored_doses):
+        change_times_ms = [dose.changed_ms for dose in stored_doses if dose.certificate]
+        if not change_times_ms:
             return
         issued_cards = await self.cards(stored_doses)
         await self.context.file(
@@ -211,6 +213,7 @@ class DoseRegistry:
                     "text": "Vaccination cards",
                 },
                 "subject": {"reference": f"Patient/{account.hex()}"},
+                "date": dates.format_instant(max(change_times_ms)),
                 "content": await asyncio.to_thread(_attachments, issued_cards),
             }
         )

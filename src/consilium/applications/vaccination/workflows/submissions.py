@@ -92,6 +92,15 @@ async def process(
     return results
 
 
+async def file_repeated(registry: DoseRegistry, batch: Sequence[SubmittedDose]) -> None:
+    """File the doses of a submission that was already processed, as they are certified now."""
+    for submitted_dose in batch:
+        if submitted_dose.dose is not None and not submitted_dose.problem:
+            dose = await registry.find(submitted_dose.dose, by_order=True)
+            if dose is not None and dose.state == "certified" and not dose.is_outdated:
+                await chart_entries.file_dose(registry.context.database, dose, None, is_requested=True)
+
+
 async def _check(registry: DoseRegistry, batch: Sequence[SubmittedDose], index: int) -> DoseResult | None:
     submitted_dose = batch[index]
     if submitted_dose.problem or submitted_dose.dose is None:
