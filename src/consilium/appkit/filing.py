@@ -37,8 +37,9 @@ _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
 async def file(place: Database | StoreLocation, application: str, *resources: Mapping[str, Any]) -> list[str]:
     """File resources durably, all or none, and return their references in the charts, such as `Encounter/9f…`.
 
-    A reference is empty if the patient has declined the entry or has been erased. An invalid resource goes to the
-    review queue. A secret code in any text, such as a prescription's, is replaced with `REMOVED_CODE`.
+    A reference is empty if the patient has declined or erased the entry, or staff have retracted it. An invalid
+    resource goes to the review queue. A secret code in any text, such as a prescription's, is replaced with
+    `REMOVED_CODE`.
 
     Raises:
         Refused: `database.*`, or the errors of `require_institution` and `StoreLocation.open`.

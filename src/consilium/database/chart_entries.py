@@ -67,6 +67,8 @@ class FiledResource(msgspec.Struct, frozen=True):
         first_record: The ledger id of the first version, which is the resource's id in the chart.
         record: The ledger id of the newest version.
         is_erased: Whether the patient has erased the resource. Its later states are then not filed.
+        is_retracted: Whether staff have deleted it or marked it as entered in error. This has the same effect, until
+            staff write another version.
     """
 
     first_record: bytes
@@ -74,6 +76,7 @@ class FiledResource(msgspec.Struct, frozen=True):
     number: int
     digest: bytes
     is_erased: bool = False
+    is_retracted: bool = False
 
 
 class WaitingEntry(msgspec.Struct, frozen=True):
@@ -117,15 +120,17 @@ def find(transaction: DatabaseTransaction, name: Name) -> FiledResource | None:
 def add(transaction: DatabaseTransaction, name: Name, content: bytes, problem: str = "") -> bytes | None:
     """Add a version unless it repeats the newest, and return the resource's id in the chart.
 
-    Return None if the patient has declined or erased it. A resource that is in the chart already gets its later states
-    even after the patient has declined, because a stopped order must not appear to be active.
+    Return None if the patient has declined or erased it, or staff have retracted it. A resource that is in the chart
+    already gets its later states even after the patient has declined, because a stopped order must not appear active.
     """
     database, digest, newest = transaction.database, hashlib.sha256(content).digest(), find(transaction, name)
     if newest is None and TOPICS.get(name.resource_type) in choice_of(transaction, name.patient).topics:
         _leave_out(transaction, name)
         return None
-    if newest is not None and (newest.is_erased or newest.digest == digest):
-        return None if newest.is_erased else newest.first_record
+    if newest is not None and (newest.is_erased or newest.is_retracted):
+        return None
+    if newest is not None and newest.digest == digest:
+        return newest.first_record
     name_key, owner = _name_key(database, name), database.patient_ref(name.patient)
     previous_record = b"" if newest is None else newest.record
     # The id is derived, so a version that is filed again after a restore finds its record on the ledger.
@@ -173,22 +178,36 @@ def choice_of(transaction: DatabaseTransaction, patient: bytes) -> Choice:
 def decline(
     transaction: DatabaseTransaction, patient: bytes, topics: Collection[str], *, is_by_staff: bool = False
 ) -> None:
-    """Replace a patient's declined topics, and delete those topics' resources of which no version has been released.
+    """Replace a patient's declined topics, and delete those topics' resources whose first batch has not started.
 
-    Staff replace only what staff have recorded.
+    A gateway may be recording any other resource, which must then stay current. Staff replace only what staff have
+    recorded.
     """
     database, previous = transaction.database, choice_of(transaction, patient)
     own, recorded = (previous.own, tuple(topics)) if is_by_staff else (tuple(topics), ())
     owner, choice = database.patient_ref(patient), Choice(own, recorded, previous.revision + 1)
     transaction.upsert(CHOICES, {"patient": owner, "value": transaction.pack(owner, choice)})
     entries = [
-        entry for entry in waiting_for(transaction, patient) if TOPICS.get(entry.name.resource_type) in topics
+        entry
+        for entry in waiting(transaction, WAITING.c.patient == owner, WAITING.c.is_batched)
+        if TOPICS.get(entry.name.resource_type) in topics
     ]
     unreleased_names = {entry.name for entry in entries if entry.number == 1}
     for entry in entries:
         if entry.name in unreleased_names:
             remove(transaction, entry)
             _leave_out(transaction, entry.name)
+
+
+def note_correction(
+    transaction: DatabaseTransaction, patient: bytes, chart_id: str, *, is_retracted: bool
+) -> None:
+    """Record whether the newest version that staff wrote retracts a resource, if an application filed that resource."""
+    for name_key, resource in list(_resources_of(transaction, patient)):
+        if resource.first_record.hex() == chart_id and resource.is_retracted != is_retracted:
+            _save(
+                transaction, name_key, patient, msgspec.structs.replace(resource, is_retracted=is_retracted)
+            )
 
 
 def erase_copies(

@@ -70,9 +70,16 @@ class FiledEntries:
 
     async def release_resource(self, resource_type: str, chart_id: str) -> None:
         """Release a resource's versions ahead of their batch, so that they precede a correction."""
-        await self._release(
-            WAITING.c.resource == chart_entries.resource_key(self._database, resource_type, chart_id)
+        is_resource = WAITING.c.resource == chart_entries.resource_key(
+            self._database, resource_type, chart_id
         )
+        await self._database.run(self._end_wait, is_resource)
+        await self._release(is_resource, ~WAITING.c.is_batched)
+
+    def _end_wait(self, condition: sa.ColumnElement[bool]) -> None:
+        """Make entries due. From now on, a patient who declines no longer deletes them."""
+        with self._database.write() as transaction:
+            transaction.execute(WAITING.update().where(condition).values(is_batched=False))
 
     def _due_owners(self, delay_s: float) -> list[bytes]:
         now_ms = self._clock_ms()
@@ -83,8 +90,7 @@ class FiledEntries:
             if last_batch_ms is None:  # A batch's time may have passed while no gateway was running.
                 last_batch_ms = batch_start_ms(now_ms - (wall_ms() - oldest_ms), delay_s)
             if batch_ms != last_batch_ms or not delay_s:
-                with self._database.write() as transaction:
-                    transaction.execute(WAITING.update().where(WAITING.c.is_batched).values(is_batched=False))
+                self._end_wait(WAITING.c.is_batched)
         self._last_batch_ms = batch_ms
         if oldest_ms is None:
             return []

@@ -28,6 +28,8 @@ OWN_ID, IDENTIFIER, FULL_URL = "id", "identifier", "url"
 
 _OF: Final = sa.bindparam("of", type_=sa.LargeBinary)
 _KEYS: Final = sa.bindparam("some", expanding=True, type_=sa.LargeBinary)
+_FILED_TYPES: Final = frozenset({*chart_entries.TOPICS, "Immunization"})
+"""The types of the resources whose later states applications file."""
 _IS_SENDERS: Final = NAMES.c.sender == _OF
 _ANY_NAME: Final = sa.select(NAMES.c.form).where(_IS_SENDERS).limit(1)
 _ANY_NAME_OF_FORM: Final = _ANY_NAME.where(NAMES.c.form == sa.bindparam("form"))
@@ -128,6 +130,10 @@ def filed_version(entry: WaitingEntry, accepted_ms: int | None = None) -> Accept
     )
 
 
+def _is_retraction(version: AcceptedVersion) -> bool:
+    return version.deleted or msgspec.json.decode(version.original).get("status") == "entered-in-error"
+
+
 class Move(NamedTuple):
     """Records that the resource with the id `former` now has the patient, id and address of `to`."""
 
@@ -181,6 +187,10 @@ class WriteStore:
                 for version in request_effects.versions:
                     if version.number > 1 and not version.deleted:
                         self._remove_identifiers(transaction, version, retained_names)
+                    if version.number > 1 and version.kind in _FILED_TYPES and not version.is_filed:
+                        chart_entries.note_correction(
+                            transaction, version.patient, version.id, is_retracted=_is_retraction(version)
+                        )
                 transaction.upsert(NAMES, list(name_rows.values()))
             transaction.upsert(
                 VERSIONS, [self._version_row(transaction, accepted_version) for accepted_version in versions]

@@ -1,5 +1,6 @@
 """Applications file resources in a chart: staff see them at once, and the ledger gets them once, in batches."""
 
+import asyncio
 import json
 from dataclasses import replace
 from functools import partial
@@ -12,6 +13,8 @@ from consilium.client.operations.network.history import records_of
 from consilium.contracts.kernel import classes
 from consilium.database import chart_entries
 from consilium.formats import secret_codes
+from consilium.formats.clinical.reconcile import INCOMPLETE_NOTICE
+from consilium.gateway.bulk.summary.document import summarize
 from consilium.gateway.writes import filed_entries
 from consilium.gateway.writes.filed_policy import FiledEntryPolicy
 from consilium.ingest.intake_classifier import ImportClassifier
@@ -175,6 +178,69 @@ async def test_declining_removes_waiting_entries_but_keeps_recorded_ones_current
     await clinic.record()
     assert await clinic.shown() == [(order, "3", "stopped")]
     assert len(await clinic.shown("Appointment")) == 1
+
+
+async def test_an_order_that_is_being_recorded_while_the_patient_declines_stays_current(clinic):
+    (order,) = await clinic.file(clinic.order())
+    crash = mock.patch.object(filed_entries.FiledEntries, "_finish", side_effect=Refused("database.locked"))
+    with crash, pytest.raises(Refused):
+        await clinic.record()
+    clinic.transact(chart_entries.decline, ["medications"])
+    assert await clinic.file(clinic.order(status="stopped")) == [order]
+    await clinic.record()
+    assert await clinic.shown() == [(order, "2", "stopped")]
+
+
+async def test_two_gateways_record_a_batch_once(clinic):
+    count, writes = await clinic.record_count(), clinic.desk.writes
+    (order,) = await clinic.file(clinic.order())
+    await clinic.file(clinic.order(status="stopped"))
+    gateways = [filed_entries.FiledEntries(writes.store, writes.queue, writes.clock_ms) for _ in range(2)]
+    await asyncio.gather(*(gateway.release_due(0) for gateway in gateways))
+    await clinic.desk.record()
+    assert (await clinic.shown(), await clinic.record_count()) == ([(order, "2", "stopped")], count + 2)
+
+
+async def test_the_summary_lists_a_waiting_order_and_its_dispense_once(clinic):
+    (order,) = await clinic.file(clinic.order())
+    dispense = {
+        "resourceType": "MedicationDispense",
+        "id": "dispense-1",
+        "status": "completed",
+        "medicationCodeableConcept": {"text": "Coumadin 5 mg"},
+        "subject": clinic.order()["subject"],
+        "authorizingPrescription": [{"reference": order}],
+    }
+    await clinic.file(dispense)
+    for _ in range(2):
+        chart = await clinic.desk.writes.open(clinic.desk.endpoint.askers.one, clinic.desk.patient)
+        summary = summarize(chart, base="http://localhost/fhir", generated_ms=clinic.desk.writes.clock_ms())
+        sections = summary["entry"][0]["resource"]["section"]
+        (medications,) = [section for section in sections if section["title"] == "Medicines"]
+        narrative = medications["text"]["div"]
+        assert "Warfarin 5 mg" in narrative
+        assert "Coumadin" not in narrative
+        assert INCOMPLETE_NOTICE in narrative
+        await clinic.record()
+
+
+async def test_a_later_state_does_not_bring_back_a_deleted_entry(clinic):
+    (order,) = await clinic.file(clinic.order())
+    await clinic.desk.send("DELETE", order, None, 204)
+    await clinic.record()
+    await filing.update(clinic.database, "example", clinic.order(status="on-hold"))
+    for _ in range(2):
+        assert await clinic.shown() == []
+        await clinic.record()
+
+
+async def test_an_entry_that_was_entered_in_error_gets_no_later_state_until_it_is_restored(clinic):
+    (order,) = await clinic.file(clinic.order())
+    for corrected_status, shown_status in (("entered-in-error", "entered-in-error"), ("active", "stopped")):
+        await clinic.desk.put({**await clinic.desk.endpoint.get(order), "status": corrected_status}, 200)
+        await filing.update(clinic.database, "example", clinic.order(status="stopped"))
+        await clinic.record()
+        assert (await clinic.desk.endpoint.get(order))["status"] == shown_status
 
 
 async def test_erasures_remove_waiting_entries_and_refuse_later_ones(clinic):
