@@ -53,7 +53,7 @@ if TYPE_CHECKING:
         general_compartment,
         import_records,
     )
-    from consilium.client.operations.records.writing import lacks_reason
+    from consilium.client.operations.records.writing import lacks_reason, order as authorise_writing
     from consilium.client.patient_calls import PatientChannel
     from consilium.client.private_data import (
         BEHIND_RETRY,
@@ -143,6 +143,7 @@ __all__ = [
     "WitnessPolicy",
     "Witnessed",
     "as_one",
+    "authorise_writing",
     "boxes",
     "carried",
     "carry",

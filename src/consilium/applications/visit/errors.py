@@ -22,6 +22,11 @@ BAD_LETTER: Final = Refusal(
     "The booking details are too long, do not match the booking, or cannot be decrypted with this key.",
     "Shorten the reason for the visit. If the clinic cannot read the details, it should ask the patient.",
 )
+DENIED: Final = Refusal(
+    "visit.denied",
+    "The patient has denied you access, or your access token does not cover this patient.",
+    "Ask a colleague to handle the appointment.",
+)
 NOT_CHECKED_IN: Final = Refusal(
     "visit.not_checked_in",
     "The patient has not been checked in for this appointment, so it has no Encounter.",
@@ -38,4 +43,6 @@ NO_SUCH_TIME: Final = Refusal(
     "`consilium visit offers` lists the free times in your time zone.",
 )
 
-REFUSALS: Final = declared(BAD_APPOINTMENT, BAD_CODE, BAD_LETTER, NOT_CHECKED_IN, NOT_PAID, NO_SUCH_TIME)
+REFUSALS: Final = declared(
+    BAD_APPOINTMENT, BAD_CODE, BAD_LETTER, DENIED, NOT_CHECKED_IN, NOT_PAID, NO_SUCH_TIME
+)

@@ -49,9 +49,11 @@ from consilium.client import (
     Session,
     Wallet,
     as_one,
+    authorise_writing,
     carried,
     carry,
     deposits,
+    lacks_reason,
     new_id,
     private_data,
     registry,
@@ -287,10 +289,16 @@ async def book(
     return token
 
 
+FILING_ORDER_MS: Final = 360 * DAY_MS
+"""How long a clinic may file after a booking. It is fixed, so that the order does not reveal the day of the visit."""
+
+
 async def register(
     session: Session, clinic: bytes, token: BookingToken, note: Letter, choice: Choice | None = None
 ) -> None:
     """Ask a clinic to file a visit in the patient's chart. Call it before `book`, as the patient or a representative.
+
+    If the clinic has no basis to write to the chart, this places an order on the ledger, which every member can see.
 
     Args:
         clinic: The clinic's id.
@@ -299,11 +307,14 @@ async def register(
         choice: The kind of visit and its service. None means a video visit.
 
     Raises:
-        Refused: `institutions.unreached`, `representation.not_appointed`, `erasure.erased`, `rpc.*`.
+        Refused: `institutions.unreached`, `representation.not_appointed`, `erasure.erased`, `writing.*`, `rpc.*`.
     """
+    choice, patient = choice or Choice(), note.patient or session.identity
     channel = await PatientChannel.open(session, "visit", clinic, note.patient)
     details = (note.name, note.born, note.contact, note.reason)
-    await channel.call("register", Registration(token.visit.hex(), *details, choice or Choice()))
+    await channel.call("register", Registration(token.visit.hex(), *details, choice))
+    if choice.chart and await lacks_reason(session, clinic, patient):
+        await authorise_writing(session, patient, clinic, await session.tip_ms() + FILING_ORDER_MS)
 
 
 async def write_again(session: Session, found: VisitDetails, written: Letter, own: BookingToken) -> None:

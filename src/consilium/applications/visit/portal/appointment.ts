@@ -68,11 +68,12 @@ class AppointmentView extends Part {
     if (!this.#permissions) return nothing;
     return html`${entry.patient && !this.chart ? html`<cs-chart-death-notice .session=${shift.session} .patient=${entry.patient}></cs-chart-death-notice>` : nothing}
       ${summaryList([
+        [t("appointments.patient"), this.chart && !this.chart.patientName ? entry.name : ""],
         [t("appointments.time"), formatTime(entry.start_ms)],
         [t("appointments.kind"), [kindOf(entry), entry.place].filter(Boolean).join(", ")],
         [t("appointments.service"), entry.service],
         [t("appointments.clinician"), entry.clinician_name],
-        [t("appointments.born"), this.chart || !entry.born ? "" : formatDate(entry.born)],
+        [t("appointments.born"), this.chart?.patientName || !entry.born ? "" : formatDate(entry.born)],
         [t("appointments.contact"), entry.contact],
         [t("appointments.reason"), entry.reason],
         [t("appointments.status"), statusTag(entry)],

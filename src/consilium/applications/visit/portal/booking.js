@@ -15,6 +15,7 @@ import { LINE_CHARS_MAX } from "./letter.js";
 import { DAYS_SHOWN, clinics, formOf, free, hoursOf, isOpen, priceOf } from "./offers.js";
 import { ownCountry, regionFields, regionOf } from "./regions.js";
 import { DAY_MS, byDay, clock, dayAndTime, weekday, zone } from "./times.js";
+import { authoriseFiling } from "./write-basis.ts";
 
 /** So long a browser may take to save a file. */
 const SAVING_MS = 60_000;
@@ -168,7 +169,10 @@ class Booking extends Page {
     const home = this.storage;
     const registerAndKeep = async (slip, sealed) => {
       const { letter, choice } = this.#request;
-      if (letter.patient) await register(this.session, hour.offered.clinic, slip, letter, choice);
+      if (letter.patient) {
+        await register(this.session, hour.offered.clinic, slip, letter, choice);
+        await authoriseFiling(this.session, hour.offered.clinic, letter.patient, hour.untilMs);
+      }
       await keep(home, slip, hour, sealed, choice);
     };
     if (home) return { keep: registerAndKeep, drop: (slip) => forget(home, slip.code) };
@@ -191,7 +195,8 @@ class Booking extends Page {
           <p>${freeUntilMs > Date.now() ? t("booking.notice", { until: dayAndTime(freeUntilMs) }) : t("booking.notice.over")}</p>` : nothing}
         ${this.home && !price ? html`<label class="check"><input type="checkbox" name="selfPaid"> ${t("booking.selfPaid")}</label>` : nothing}
         <details><summary>${t(this.preset?.isInPerson ? "booking.form.inPerson" : "booking.form")}</summary>${form.text ? html`<pre tabindex="0">${form.text}</pre>` : html`<p><a href=${form.address} download>${t("booking.form.file")}</a></p>`}</details>
-        ${this.home ? html`<label class="check"><input type="checkbox" name="chart" checked> ${about(this.#isOwn, "booking.chart")}</label>` : nothing}
+        ${this.home ? html`<label class="check"><input type="checkbox" name="chart" checked> ${about(this.#isOwn, "booking.chart")}</label>
+          <p class="hint">${t("booking.chart.hint")}</p>` : nothing}
         <p class="soft">${t("booking.shows")}</p>
         <cs-refusal .error=${this.problem}></cs-refusal>
         <div class="buttons"><button ?disabled=${this.isBusy}>${t(this.isBusy ? "shell.working" : "booking.book")}</button>

@@ -165,9 +165,15 @@ class Call extends Part {
       ${talk.state === "talking" && !talk.theirs.microphone ? html`<p class="soft">${t("call.silent", { who: this.other })}</p>` : nothing}
       ${isOver ? html`<div class="buttons first"><button @click=${() => this.#again()}>${t(talk.state === "elsewhere" ? "call.here" : "call.again")}</button></div>`
         : html`<div class="buttons first">${this.#switch("audio", tracks.audio, isOn.microphone)}${this.#switch("video", tracks.video, isOn.camera)}
+            ${document.pictureInPictureEnabled && !isDark ? html`<button class="second" @click=${() => this.#float()}>${t("call.float")}</button>` : nothing}
             <button class="danger" @click=${() => this.#out()}>${t("call.leave")}</button></div>
           ${this.#lacks()}${this.#writing(talk)}`}
     </section>`;
+  }
+
+  /** Keeps the other side in view while a clinician scrolls through the chart. The browser refuses until a frame has arrived. */
+  #float() {
+    this.querySelector("video")?.requestPictureInPicture().catch(() => {});
   }
 
   /** @param {Talk} talk */

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consilium.appkit import Context, Request, Response, Route, RouteError, hooks
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.client import BookingToken, ListedOffer
-from consilium.applications.visit.errors import BAD_APPOINTMENT
+from consilium.applications.visit.errors import BAD_APPOINTMENT, DENIED
 from consilium.applications.visit.model import appointment as model
 from consilium.applications.visit.model.appointment import Appointment, Code, Id
 from consilium.applications.visit.model.booking_note import REASON_CHARS_MAX, Choice, Line
@@ -19,7 +19,6 @@ from consilium.applications.visit.workflows.worklist import Entry, Query, Workli
 from consilium.client import reported_deaths, require_not_erased
 from consilium.contracts.api import DAY_MS, ID_BYTES
 from consilium.formats import Json, dates, secret_codes
-from consilium.ledger.api import Refused
 
 DIAGNOSES_MAX: Final = 12
 """The number of diagnoses that a professional claim can carry."""
@@ -391,7 +390,7 @@ async def _current(context: Context, visit_id: bytes) -> Appointment | None:
 
 async def _require_visible(context: Context, patient: bytes) -> None:
     if not await context.visible([patient]):
-        raise Refused("gateway.denied")
+        raise RouteError(DENIED("you may not see this patient"), 403)
 
 
 async def _search(context: Context, query: Query) -> Worklist:

@@ -16,7 +16,7 @@ from consilium.applications.directory.demo import sample
 from consilium.applications.visit import client, hooks as visit_hooks
 from consilium.applications.visit.client import Choice, Letter
 from consilium.applications.visit.model import booking_note, booking_token
-from consilium.client import PatientChannel, Session
+from consilium.client import PatientChannel, Session, lacks_reason
 from consilium.contracts.api import DAY_MS
 from tests.cluster.application_gateway import LOCAL_POLL, Caller, gateway_of
 from tests.cluster.desk import Desk
@@ -66,6 +66,10 @@ async def test_an_appointment_goes_from_booking_to_a_finished_encounter(
         await client.book(ada, offer, 4, note, region=sample.REGION, own=token)
         stranger = await client.book(clinic, offer, 5, Letter("Ben"), region=sample.REGION)
         await client.register(ada, clinic.identity, stranger, note)
+        other_clinic = cluster.session(1).identity
+        for chart in (False, True):  # A clinic that is new to her gets a basis only if it may file.
+            await client.register(ada, other_clinic, booking_token.new(), note, Choice(chart=chart))
+            assert await lacks_reason(ada, other_clinic, ada.identity) is not chart
         await cluster.wait_level()
         own, other = (await desk.get(f"{APPOINTMENTS}?days=2")).json["appointments"]
         assert (own["is_in_person"], own["service"], own["clinician_name"]) == (

@@ -21,7 +21,7 @@ from consilium.applications.visit.model.appointment import ACTIVE_STATUSES, Appo
 from consilium.client import EventAt, EventCursor, Session, require_not_erased
 from consilium.contracts.api import DAY_MS, ID_BYTES
 from consilium.database import Database, DatabaseTransaction
-from consilium.ledger.api import Refused, codec
+from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 PENDING_MS: Final = contract.HOUR_MS
 """How long an appointment waits for its visit to appear on the ledger."""
@@ -177,7 +177,7 @@ async def follow_ledger(context: JobContext) -> None:
 
 
 def _visit_of(event: EventAt) -> bytes:
-    return codec.decode_trusted(event.event.data, contract.Changed).visit
+    return codec.decode(event.event.data, contract.Changed, EVENT_BYTES_MAX).visit
 
 
 async def _follow(session: Session, database: Database, visit_id: bytes, visit: contract.Visit) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.async_api import Page
+from playwright.async_api import Page, expect
 
 from consilium import sdk
 from consilium.applications.accounts import client as accounts
@@ -21,17 +21,20 @@ from consilium.applications.rewards.model import codes
 from consilium.applications.visit import client
 from consilium.applications.visit.tests.portal.alone import Alone
 from consilium.applications.visit.tests.portal.talkers import sees, talkers as talkers, visitor_at
+from consilium.client import credentials, lacks_reason
 from consilium.client.operations.network import documents
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of
+from tests.cluster.endpoint import gateway_command
 from tests.cluster.guests import admit_guest, two_hospitals as two_hospitals
-from tests.portal.at_work import endpoint_with, log_in
+from tests.portal.at_work import endpoint_with, lock, log_in
 from tests.portal.conftest import browser_program as browser_program, portal_is_built as portal_is_built
+from tests.portal.demo import reopen
 from tests.portal.visitor import CHEAP, PASSPHRASE, PHONE, Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
 CLINIC = 1
 PROGRAMME = "Kept appointments"
@@ -39,6 +42,12 @@ FORM = b"I agree to be seen by video.\n\nNobody records it."
 NO_CAMERA = """navigator.mediaDevices.getUserMedia = async () => {
   throw new DOMException("", "NotAllowedError");
 };"""
+HAS_FINISHED_ENCOUNTER_WITH_NOTE = """() => {
+  const records = document.querySelector("cs-chart").source.records.map(({ resource }) => resource);
+  const encounter = records.find(({ resourceType, status }) => resourceType === "Encounter" && status === "finished");
+  return encounter?.class.code === "VR"
+    && records.some(({ context }) => context?.encounter?.[0].reference === `Encounter/${encounter.id}`);
+}"""
 
 
 async def opened(cluster: Any, board: Session, lee: Wallet) -> voucher.Voucher:
@@ -76,12 +85,18 @@ async def test_a_complete_video_visit_works_in_the_portal(
         await log_in(doctor, cluster, CLINIC, "Dr Lee")
         await offer_hours(doctor, lee, tmp_path)
         await ada.log_in(cluster, cluster.patient.wallet, "visits")
+        assert await lacks_reason(board, cluster.session(CLINIC).identity, cluster.patient.identity)
         await book(ada, paper.code)
+        assert not await lacks_reason(
+            cluster.patient, cluster.session(CLINIC).identity, cluster.patient.identity
+        )
         await wait(ada)
         await attend(doctor, lee, tmp_path)
         await talk(ada, doctor)
         await write_note(doctor)
+        await continue_beside_the_chart(doctor, cluster, lee, tmp_path)
         await end(ada, doctor)
+        await finish_encounter(doctor)
         await earn(ada, cluster, board)
         ben = await somebody_without(talkers, tmp_path)
         await book_by_link(ben, cluster, paper.code)
@@ -89,6 +104,8 @@ async def test_a_complete_video_visit_works_in_the_portal(
         await talk_and_load_anew(ben, doctor)
         await object_to_it(ben, doctor)
         await cancel(ada, cluster, paper.code)
+        await book_and_move_from_the_chart(doctor, ada, cluster, lee)
+        await check_in_a_walk_in(doctor)
     assert doctor.complaints + ada.complaints + ben.complaints == []
 
 
@@ -199,6 +216,98 @@ async def write_note(doctor: Visitor) -> None:
     await sees(page)
 
 
+async def continue_beside_the_chart(doctor: Visitor, cluster: Any, lee: Wallet, folder: Path) -> None:
+    """With the clinician's role, the call runs beside the chart, and it goes on while she writes a second note."""
+    page, clinic = doctor.page, cluster.session(CLINIC).identity
+    await sdk.consent.grant(
+        cluster.patient, clinic, ["TREAT"], not_after_ms=sdk.consent.FOREVER, compartments="everything"
+    )
+    await gateway_command(
+        "staff",
+        "roles",
+        "Dr Lee",
+        "visit.clinician",
+        "claims.billing-clerk",
+        "--node",
+        str(cluster.nodes[CLINIC].path),
+    )
+    await lock(doctor)
+    await log_in(doctor, cluster, CLINIC, "Dr Lee")
+    await doctor.turn_to("appointments")
+    await page.get_by_role("link", name="Ada Byron").click()
+    await own_key(page, lee, folder)
+    await page.get_by_role("button", name="Go to the waiting room").click()
+    await page.get_by_role("button", name="Join now").click()
+    await page.get_by_label("Write something").wait_for()
+    await page.locator("#action-note").click()
+    await page.get_by_label("Note about").fill("Rest the knee.")
+    await page.get_by_role("button", name="Keep the picture in view").click()
+    await page.wait_for_function("() => document.pictureInPictureElement")
+    await page.evaluate("async () => { await document.exitPictureInPicture(); scrollTo(0, 0); }")
+    await doctor.look("call-beside-chart")
+    await page.get_by_role("button", name="Record in the chart").click()
+    await page.get_by_text("Recorded in the chart of").wait_for()
+    await sees(page)
+
+
+async def finish_encounter(doctor: Visitor) -> None:
+    """The video visit is an Encounter that holds its note, and it becomes a draft claim."""
+    page = doctor.page
+    await page.get_by_label("Principal diagnosis").select_option(label="Enter another code")
+    await page.get_by_label("Diagnosis code").fill("M25.562")
+    await page.get_by_label("Name of the diagnosis").fill("Pain in left knee")
+    await page.get_by_label("Service performed").select_option(label="Enter another code")
+    await page.get_by_label("Service code").fill("99212")
+    await page.get_by_label("Name of the service").fill("Video consultation")
+    await page.get_by_label("Insured").check()
+    await page.get_by_role("button", name="Finish the encounter").click()
+    await page.get_by_text("The encounter is finished.").wait_for()
+    await page.wait_for_function(HAS_FINISHED_ENCOUNTER_WITH_NOTE)
+    await doctor.turn_to("drafts")
+    await expect(page.get_by_role("row").filter(has_text="Ada Byron")).to_contain_text(
+        re.compile("Video consultation.*M25.562", re.S)
+    )
+
+
+async def book_and_move_from_the_chart(doctor: Visitor, ada: Visitor, cluster: Any, lee: Wallet) -> None:
+    """Ada gets the appointment without a link, and sees that its old time is cancelled after the move."""
+    page, clinic = doctor.page, cluster.session(CLINIC)
+    start_ms = (await clinic.tip_ms() // DAY_MS + 3) * DAY_MS
+    licence_id = await credentials.licence_of(clinic, lee.identity)
+    await client.offer(clinic, lee, licence_id, start_ms, minutes=20, places=2)
+    await doctor.turn_to(f"chart/{cluster.patient.identity.hex()}")
+    await page.get_by_role("button", name="Book an appointment").click()
+    in_person = ada.page.locator("ul.visits li").filter(has_text="In person")
+    for count in (1, 2):
+        if count == 2:
+            await page.locator(".chart-appointment button", has_text="In person").click()
+            await page.get_by_role("button", name="Move to another time").click()
+        await page.get_by_label("Time", exact=True).select_option(index=1)
+        await page.get_by_label("Where the patient will be").fill("DE")
+        await page.get_by_role("button", name="Book this time").click()
+        await page.get_by_text("The appointment is booked for").wait_for()
+        await cluster.wait_level()
+        await reopen(ada, "visits")
+        await expect(in_person).to_have_count(count)
+    await expect(in_person.first).to_contain_text("Cancelled")
+    await expect(in_person.last).not_to_contain_text("Cancelled")
+
+
+async def check_in_a_walk_in(doctor: Visitor) -> None:
+    """An Encounter opens from the chart without a booking, and the worklist has it."""
+    page = doctor.page
+    await page.get_by_role("button", name="Book an appointment").click()
+    await page.get_by_role("button", name="Check in without an appointment").click()
+    await page.locator("cs-walk-in").get_by_label("Reason").fill("A cut finger")
+    await page.get_by_role("button", name="Check in", exact=True).click()
+    await page.get_by_role("button", name="Finish the encounter").wait_for()
+    await doctor.turn_to("appointments")
+    await expect(page.get_by_role("row").filter(has_text="A cut finger")).to_contain_text("Walk-in")
+    await page.get_by_text("Check in without an appointment").click()
+    await page.get_by_label("Find the patient who has come").wait_for()
+    await doctor.look("walk-in")
+
+
 async def earn(ada: Visitor, cluster: Any, board: Session) -> None:
     """A reward for the visit, with its slip, which Ada types nowhere."""
     clinic = cluster.session(CLINIC)
@@ -257,7 +366,7 @@ async def book_by_link(ben: Visitor, cluster: Any, code: str) -> None:
 async def wait_for_nobody(doctor: Visitor) -> None:
     """Nobody is there yet, and the ledger knows how long ten minutes are."""
     page = doctor.page
-    await page.get_by_role("link", name="All appointments").click()
+    await doctor.turn_to("appointments")
     await page.get_by_role("link", name="Ben Kurz").click()
     await page.get_by_role("button", name="Join now").click()
     await page.get_by_text("If the patient does not come").wait_for()
