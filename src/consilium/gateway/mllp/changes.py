@@ -76,6 +76,8 @@ class MessageEffects:
     """The error if the message may be about someone other than the owner of its record number. Such a message must be
     held for review.
     """
+    is_first_message: bool = False
+    """Whether no earlier message has supplied demographics for this record number."""
 
 
 class MessageConverter:
@@ -123,7 +125,7 @@ class MessageConverter:
         raw = json.dumps(with_reference_id(patient, reference, now_ms)).encode()
         change = Change(reference, raw, version=versions.patient_version(message, key))
         if stored_traits is None:
-            return MessageEffects(change, submits_patient=True, traits=message_traits)
+            return MessageEffects(change, submits_patient=True, traits=message_traits, is_first_message=True)
         is_authoritative, merged_traits = (
             message.kind == "ADT" and message.event not in EVENTS,
             joined(stored_traits, message_traits),

@@ -162,7 +162,9 @@ class MessageDelivery:
         """Queue the changes, unless they are already queued. Return their batch, if there are any."""
         choice = replay.choice if replay else None
         if choice is not None:
-            effects = replace(effects, submits_patient=True, conflict=None)
+            # A name that needed a review must not become the only one, or the patient's usual name would conflict.
+            traits = None if effects.is_first_message else effects.traits
+            effects = replace(effects, submits_patient=True, conflict=None, traits=traits)
         if replay is not None:
             idempotency_key = replay.key([effects.patient, *effects.changes])
         earlier_batch = await self._ingestion_queue.status(idempotency_key)
