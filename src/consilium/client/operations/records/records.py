@@ -39,7 +39,7 @@ from consilium.contracts.kernel.classes import (
     GENERAL,
 )
 from consilium.contracts.people import identity as identities
-from consilium.contracts.records import records
+from consilium.contracts.records import records, tombstones
 from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import (
@@ -689,20 +689,35 @@ async def _encryption_targets(
             )
         else:
             raise Refused("records.class_map_missing", patient.hex())
-        epoch_number, epoch = await current_epoch(session, compartment_ids[0])
+        main_id, epoch_number, epoch = await _main_compartment(session, compartment_ids)
         custodian_states = await session.states(identities.IDENTITIES, epoch.custodians)
         custodian_keys = [
             (custodian_state or await session.identity_of(custodian)).encryption_key
             for custodian, custodian_state in zip(epoch.custodians, custodian_states, strict=True)
         ]
         targets_by_classes[classes] = Place(
-            compartment_ids[0],
-            tuple(sorted(compartment_ids[1:])),
+            main_id,
+            tuple(sorted(set(compartment_ids) - {main_id})),
             epoch_number,
             epoch.point,
             tuple(custodian_keys),
         )
     return general_id, targets_by_classes
+
+
+async def _main_compartment(
+    session: Session, compartment_ids: Sequence[bytes]
+) -> tuple[bytes, int, records.Epoch]:
+    """Choose the compartment whose key encrypts a record, and return it with its current epoch.
+
+    It is the first one whose key has not been erased. If there is none, the ledger refuses the record.
+    """
+    for compartment_id in compartment_ids[:-1]:
+        epoch_number, epoch = await current_epoch(session, compartment_id)
+        erasures = await session.state(tombstones.ERASED_COMPARTMENTS, compartment_id)
+        if erasures is None or all(tombstone.epoch < epoch_number for tombstone in erasures.stones):
+            return compartment_id, epoch_number, epoch
+    return compartment_ids[-1], *await current_epoch(session, compartment_ids[-1])
 
 
 def _group_payloads(payloads: Sequence[Payload]) -> list[list[Payload]]:
