@@ -200,7 +200,9 @@ def _replacing(world: World, old_item: Item, *facts: Fact) -> Iterator[None]:
     if old_item.author == patient.institution:
         has_same_basis = patient.death_ms == 0 and not patient.states & {CLAIMED, "recovered"}
     else:
-        has_same_basis = all(entry.patient != patient.name for entry in world.model.emergencies)
+        has_emergency = any(entry.patient == patient.name for entry in world.model.emergencies)
+        has_consent = any(consent.patient == patient.name for consent in world.model.consents.values())
+        has_same_basis = not (has_emergency or has_consent)
     with world.changing(*facts), world.changing(old_item.replaced, to=has_same_basis or None):
         yield
 
