@@ -110,7 +110,7 @@ def test_python_and_the_browser_agree_where_a_clinician_works(run_node: Callable
         changed(lambda all_: at_branch(all_, "suspended")): [],
     }
     for (raw, places), entries in zip(cases.items(), in_browser(run_node, [*cases]), strict=True):
-        schedules = catalogue._build_schedules(listing.in_use(listing.read(raw), DAY), {})
+        schedules = catalogue.build_schedules(listing.in_use(listing.read(raw), DAY), {})
         assert [one.location and one.location["name"] for one in schedules] == places
         assert [one["place"]["name"] for one in entries if one["clinician"]] == places
 

@@ -11,7 +11,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -51,7 +51,7 @@ class Alone:
         door = await asyncio.to_thread(self._door, port)
 
         async def through(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            with suppress(OSError):
+            with closing(writer), suppress(OSError):  # A page may still poll a server that has stopped.
                 there = await asyncio.open_connection("127.0.0.1", port)
                 await asyncio.gather(_pump(reader, there[1]), _pump(there[0], writer))
 
