@@ -31,6 +31,8 @@ STORE: Final = "consilium.database.chart_entries"
 REMOVED_CODE: Final = "[code removed]"
 
 _PATIENT: Final = re.compile(r"Patient/([0-9a-f]{32})")
+_BASE64_ELEMENTS: Final = frozenset({"data", "hash", "valueBase64Binary"})
+"""A part of their values could pass a code's check by chance."""
 _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
 
 
@@ -131,5 +133,8 @@ def _without_codes(value: Any) -> Any:
     if isinstance(value, str):
         return secret_codes.redact(value, REMOVED_CODE)
     if isinstance(value, Mapping):
-        return {name: _without_codes(member) for name, member in value.items()}
+        return {
+            name: member if name in _BASE64_ELEMENTS else _without_codes(member)
+            for name, member in value.items()
+        }
     return [_without_codes(item) for item in value] if isinstance(value, list | tuple) else value

@@ -291,3 +291,11 @@ async def test_a_secret_code_never_enters_the_chart(clinic):
     resource = await clinic.desk.endpoint.get(order)
     assert json.dumps(resource).count(f"{filing.REMOVED_CODE} today.") == len(forms)
     assert resource["dosageInstruction"] == dosage
+
+
+async def test_binary_data_that_resembles_a_code_is_filed_unchanged(clinic):
+    code = secret_codes.write(secret_codes.SLIP, bytes(range(16)))
+    attachment = {"contentType": "image/png", "data": f"AAA/{code.replace('-', '')}+AAA"}
+    extensions = [{"url": "https://example.org/photo", "valueAttachment": attachment}]
+    (order,) = await clinic.file(clinic.order(extension=extensions))
+    assert (await clinic.desk.endpoint.get(order))["extension"] == extensions
