@@ -33,7 +33,8 @@ class AvailabilityElement extends SourceElement {
   override render() {
     const text = availabilityText(this.source, this.kind, this.empty);
     const state = this.source.availability(this.kind);
-    return text ? html`<p class="availability ${state === "loading" ? "busy" : ""}" data-state=${state}>${text}</p>` : nothing;
+    const isOnlyNotice = text === standingNotice(this.kind);
+    return text ? html`<p class="availability ${state === "loading" ? "busy" : ""} ${isOnlyNotice ? "standing" : ""}" data-state=${state}>${text}</p>` : nothing;
   }
 }
 customElements.define("cs-availability", AvailabilityElement);
