@@ -180,6 +180,31 @@ def test_medication_lines_merge_equal_dosages_and_prescriptions(describe):
     assert [texts(line["warnings"]) for line in built["negated"]] == [["Do not give or take"]]
 
 
+def test_an_unconfirmed_dispense_joins_the_line_of_its_current_order(describe):
+    def identifier(name):
+        return {"system": "urn:orders", "value": name}
+
+    def dispense(name, order_name):
+        order = {"authorizingPrescription": [{"identifier": identifier(order_name)}]}
+        return request(
+            name, resourceType="MedicationDispense", status="completed", whenHandedOver="2026-12-02", **order
+        )
+
+    medications = describe(
+        request("Warfarin 5 mg", identifier=[identifier("warfarin")]),
+        request("Codeine", identifier=[identifier("codeine")], status="stopped"),
+        unconfirmed=[
+            dispense("Warfarin sodium 5 mg", "warfarin"),
+            dispense("Digoxin", "warfarin"),
+            dispense("Codeine", "codeine"),
+        ],
+    )["medications"]
+    assert [(line["title"], len(line["entries"])) for line in medications["current"]] == [
+        ("Warfarin 5 mg", 2)
+    ]
+    assert sorted(line["title"] for line in medications["unconfirmed"]) == ["Codeine", "Digoxin"]
+
+
 def test_doses_of_one_day_count_once(describe):
     dose = {"resourceType": "Immunization", "status": "completed", "vaccineCode": {"text": "Tetanus"}}
     dates = ("2020-01-01", "2020-01-01T09:00:00+01:00", "2021-01-01")

@@ -102,6 +102,23 @@ function reportOverlaps<R extends ChartRecord>({ language }: Context, builder: L
   }
 }
 
+/**
+ * Moves each unconfirmed dispense into the history of its order's line. A pharmacy seldom has a basis for writing, so most of its
+ * entries are unconfirmed. A supply that still lasts stays apart if its order has ended, because the patient may be taking it.
+ */
+function attachDispenses<R extends ChartRecord>(formats: Formats, list: ReconciledList<R>, all: Described<R>[], links: OrderLinks<Described<R>>): void {
+  const unconfirmed = new Set(list.unconfirmed.map(({ entry }) => entry));
+  for (const dispense of all.filter(({ entry }) => unconfirmed.has(entry))) {
+    const order = links.orderDispensedBy(dispense);
+    const lines = isCurrent(formats, dispense) ? list.current : [...list.current, ...list.past];
+    const line = order && lines.find(({ entries }) => entries.includes(order.entry));
+    if (!line) continue;
+    line.entries = [dispense.entry, ...line.entries].sort((a, b) => b.sortMs - a.sortMs);
+    unconfirmed.delete(dispense.entry);
+  }
+  list.unconfirmed = list.unconfirmed.filter(({ entry }) => unconfirmed.has(entry));
+}
+
 export function reconcileMedications<R extends ChartRecord>(formats: Context, all: Described<R>[]): ReconciledList<R> {
   const { language } = formats;
   const builder = new ListBuilder(formats, all);
@@ -149,6 +166,7 @@ export function reconcileMedications<R extends ChartRecord>(formats: Context, al
       builder.contradict(prohibited(line.title, order), line, order);
     }
   }
+  attachDispenses(formats, list, all, links);
   list.negated.unshift(...prohibitions);
   list.current.sort((a, b) => a.title.localeCompare(b.title, language.locale));
   return builder.finish();

@@ -63,6 +63,12 @@ export class OrderLinks<T extends Described> {
     return this.#refilled.has(this.orderOf(record));
   }
 
+  /** Returns the order that a dispense from outside these records names, if both are for the same medication. */
+  orderDispensedBy(dispense: T): T | undefined {
+    const order = dispense.entry.type === "MedicationDispense" ? this.#target(dispense, "authorizingPrescription") : undefined;
+    return order && isSameMedication(dispense, order) ? order : undefined;
+  }
+
   #withIdentifier(element: unknown): T[] {
     return identifiersOf(element).flatMap((key) => [...(this.#byIdentifier.get(key) ?? [])]);
   }

@@ -149,7 +149,7 @@ __all__ = [
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "attestation": ("institution_of",),
     "carried": ("CarriedAct", "require"),
-    "classes": ("CLASSES_MAX", "GENERAL", "GENETICS", "NAMES"),
+    "classes": ("CLASSES_MAX", "GENERAL", "GENETICS", "NAMES", "RESTRICTED"),
     "credentials": ("CREDENTIALS", "LICENCE", "problem_of", "require_held"),
     "documents": (
         "DOCUMENTS",

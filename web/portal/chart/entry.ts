@@ -43,7 +43,9 @@ class ItemElement extends Expandable {
     const { context, item } = this;
     const details = () => (item.entries.length === 1 ? entryDetails(context, item.entry, true) : html`<ul class="lines">
       ${item.entries.map((entry) => html`<li><cs-entry .context=${context} .entry=${entry}></cs-entry></li>`)}</ul>`);
-    return html`${this.disclosure(itemHeading(context, item), details)}${lineActions(context, item.entries)}${context.itemActions?.(item)}`;
+    // An unconfirmed dispense in a confirmed line has its own buttons in the details.
+    const entries = item.entries.filter((entry) => entry.confirmed || entry === item.entry);
+    return html`${this.disclosure(itemHeading(context, item), details)}${lineActions(context, entries)}${context.itemActions?.(item)}`;
   }
 }
 customElements.define("cs-item", ItemElement);

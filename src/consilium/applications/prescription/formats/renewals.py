@@ -8,9 +8,10 @@ from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta
 from typing import Any, Final
 
+from consilium.appkit import sensitivity
 from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.formats.fhir_values import days_of, member_of
-from consilium.formats import terminology, values
+from consilium.formats import dates, encode_document, terminology, values
 from consilium.ledger.api import Refused
 
 Resource = Mapping[str, Any]
@@ -47,10 +48,18 @@ def find_by_name(chart: Sequence[Resource], name: str) -> Resource | None:
 
 
 def copy_order(order: Resource, chart: Sequence[Resource], patient: bytes, now: datetime) -> dict[str, Any]:
-    """Return a new request that refers to an order, and has its medication, dosage, quantity and sensitivity."""
+    """Return a new request that refers to an order, and has its medication, dosage, quantity and sensitivity.
+
+    This blocks, because it classifies the order. A reason or a note, which is not copied, can make it sensitive.
+    """
     earlier_dispense = next(iter(values.parts(order.get("dispenseRequest"))), {})
     identifiers = values.parts(order.get("identifier"))
     labels = restricting_labels(order)
+    for label in sensitivity.security_labels(
+        sensitivity.categories_of(encode_document({**order, "meta": {}}))
+    ):
+        if label["code"] != "N" and label not in labels:
+            labels.append(label)
     request = {
         "resourceType": "MedicationRequest",
         "id": str(uuid.uuid4()),
@@ -97,7 +106,7 @@ def restricting_labels(order: Resource) -> list[dict[str, Any]]:
 def ordered_on(order: Resource) -> date | None:
     """Return the day on which an order was written, or None if it gives no complete date."""
     try:
-        return date.fromisoformat(values.text(order.get("authoredOn"))[:10])
+        return dates.parse_day(values.text(order.get("authoredOn"))[:10])
     except ValueError:
         return None
 

@@ -6,6 +6,7 @@ import { Staffroom } from "consilium-web/client/staffroom.js";
 import { t } from "consilium-web/portal/parts/language.js";
 import { Page } from "consilium-web/portal/parts/page.js";
 import "./filling.js";
+import { bornText } from "./patient-facts.ts";
 import { scanned } from "./scanner.js";
 import { amount } from "./words.js";
 
@@ -61,7 +62,7 @@ class Fill extends Page {
       <h2>${t("fill.held")}</h2>
       ${this.held.length ? html`<ul class="rows">${this.held.map(({ slip, seen, is_ready: isReady }) => html`<li>
         <button class="link" @click=${() => this.#open("look", { slip })}>${seen.medicine}</button>
-        <p>${[seen.patient, seen.born && t("fill.born", { born: seen.born }), amount(Number(seen.left), seen.unit ?? ""),
+        <p>${[seen.patient, seen.born && bornText(seen.born), amount(Number(seen.left), seen.unit ?? ""),
           t(isReady ? "fill.held.ready" : "fill.held.new")].filter(Boolean).join(" · ")}</p></li>`)}</ul>` : html`<p>${t("fill.held.none")}</p>`}
       <div class="buttons"><button class="second" @click=${() => this.reload()}>${t("fill.refresh")}</button></div>
       <h2>${t("fill.order")}</h2>

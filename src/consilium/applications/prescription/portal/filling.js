@@ -49,7 +49,7 @@ class Filling extends Part {
       <h2 class="medicine">${seen.medicine}</h2>
       ${seen.product ? html`<p>${seen.product}</p>` : nothing}
       <p class="whom">${seen.patient ? t("fill.for", { patient: seen.patient }) : t("fill.unnamed")}</p>
-      ${patientFacts(this.session, this.shown)}
+      ${patientFacts(this.session, this.shown, this.hasGiven)}
       <p>${how || t("fill.undirected")}</p>
       ${(seen.notes ?? []).map((note) => html`<p>${t("fill.note", { note })}</p>`)}
       ${seen.substitutes ? html`<p>${t("fill.substitutes", { products: seen.substitutes.join("; ") })}</p>` : nothing}

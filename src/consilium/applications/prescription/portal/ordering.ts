@@ -18,6 +18,8 @@ import { channelTo } from "./inbox.ts";
 import { readSlip } from "./slip.js";
 
 const PERMIT_LIFETIME_MS = 14 * 86_400_000;
+const WRITING_LIFETIME_MS = 364 * 86_400_000;
+const randomId = (): string => toHex(crypto.getRandomValues(new Uint8Array(16)));
 /** These limits are those of model/delivery.py. */
 const ALLERGIES_MAX = 40;
 const ALLERGY_CHARS_MAX = 160;
@@ -53,11 +55,15 @@ export async function sendToPharmacy(reader: Reader, code: string, found: Found)
       ${choices.map(({ id, name }) => html`<option value=${id}>${name}</option>`)}</select></label>
     <p>${t(choices.length ? "medicines.send.means" : "medicines.allow.none")}</p>
     ${allergies ? html`<label class="check"><input name="allergies" type="checkbox"> ${t("medicines.send.allergies")}</label>
-      <p class="soft">${allergies.join("; ") || t("medicines.send.noAllergies")}</p>` : html`<p class="soft">${t("medicines.send.withoutAllergies")}</p>`}`;
-  const id = toHex(crypto.getRandomValues(new Uint8Array(16)));
+      <p class="soft">${allergies.join("; ") || t("medicines.send.noAllergies")}</p>` : html`<p class="soft">${t("medicines.send.withoutAllergies")}</p>`}
+    ${isForPatient ? html`<label class="check"><input name="writing" type="checkbox"> ${t("medicines.send.trust")}</label>
+      <p class="soft">${t("medicines.send.trust.means")}</p>` : nothing}`;
+  const id = randomId();
   return sign({ title: t("medicines.send"), button: t("medicines.send.confirm"), shows, act: async (form: FormData) => {
     const pharmacy = form.get("pharmacy") as string;
     const permit = await allow(session, readSlip(code), found.number, pharmacy, found.timeMs + PERMIT_LIFETIME_MS);
+    // This names the patient and the pharmacy on the ledger, so it happens only on request.
+    if (form.has("writing")) await session.act("writing.order", { order: randomId(), patient, author: pharmacy, not_after: found.timeMs + WRITING_LIFETIME_MS });
     await channelTo(session, pharmacy, patient).call("send", { id, permit, allergies: form.has("allergies") ? allergies : null });
   } });
 }

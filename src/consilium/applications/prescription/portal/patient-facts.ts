@@ -2,7 +2,7 @@
 
 import { html, nothing, type TemplateResult } from "lit";
 import type { Session } from "consilium-web/client/session.js";
-import { t } from "consilium-web/portal/parts/language.js";
+import { recordedDay, t } from "consilium-web/portal/parts/language.js";
 import { name, sentence } from "consilium-web/portal/parts/sentence.js";
 import type { Shown } from "./fill.js";
 
@@ -12,11 +12,15 @@ function allergyList({ allergies, ordered_ms: orderedMs }: Shown): TemplateResul
     <p class="soft">${t("fill.allergies.source", { date: new Date(orderedMs ?? 0) })}</p>`;
 }
 
-export function patientFacts(session: Session, prescription: Shown): TemplateResult {
+/** Returns "Born 12 April 1968". The prescriber's text is shown as it is unless it is a date. */
+export const bornText = (born: string): string => t("fill.born", { born: /^\d{4}(-\d\d){0,2}$/.test(born) ? recordedDay(born) : born });
+
+/** The allergies are left out after dispensing, because the pharmacy has then deleted them. */
+export function patientFacts(session: Session, prescription: Shown, hasDispensed: boolean): TemplateResult {
   const { seen, prescriber } = prescription;
   const doctor = prescriber || (seen.doctor ? name(session, seen.doctor) : "");
-  return html`<p>${seen.born ? t("fill.born", { born: seen.born }) : t("fill.born.unknown")}</p>
+  return html`<p>${seen.born ? bornText(seen.born) : t("fill.born.unknown")}</p>
     ${prescription.is_death_reported ? html`<p class="inset" role="alert">${t("fill.death")}</p>` : nothing}
     ${doctor ? html`<p>${sentence("fill.prescriber", { who: doctor, clinic: name(session, seen.clinic) })}</p>` : nothing}
-    <section class="inset" aria-label=${t("fill.allergies")}><h3>${t("fill.allergies")}</h3>${allergyList(prescription)}</section>`;
+    ${hasDispensed ? nothing : html`<section class="inset" aria-label=${t("fill.allergies")}><h3>${t("fill.allergies")}</h3>${allergyList(prescription)}</section>`}`;
 }

@@ -87,7 +87,7 @@ async def prepare_refill(context: Context, request: Request) -> Response:
     if not order:
         raise NO_EARLIER_ORDER("the chart has no such order that you may read")
     now = datetime.fromtimestamp(await context.session.tip_ms() / 1_000, UTC)
-    new_order = renewals.copy_order(order, chart, patient, now)
+    new_order = await asyncio.to_thread(renewals.copy_order, order, chart, patient, now)
     parameters: list[dict[str, Any]] = [
         {"name": "request", "resource": new_order},
         {"name": "chart", "valueBoolean": True},

@@ -84,6 +84,12 @@ def test_a_refill_keeps_the_medication_and_its_sensitivity_but_not_the_validity(
     assert not fhir_problems(refill)
 
 
+def test_a_refill_keeps_the_category_that_its_order_has_because_of_its_reason() -> None:
+    earlier = chart_order("a", reasonCode=[{"text": "HIV infection"}])
+    refill = renewals.copy_order(earlier, [], PATIENT, NOW)
+    assert [label["code"] for label in refill["meta"]["security"]] == ["HIV"]
+
+
 def test_a_refill_is_early_until_three_quarters_of_the_supply_have_passed() -> None:
     supply = {"expectedSupplyDuration": {"value": 20, "code": "d"}, "numberOfRepeatsAllowed": 1}
     earlier = chart_order("a", dispenseRequest=supply)

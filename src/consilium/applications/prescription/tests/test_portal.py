@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,7 @@ from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.writing import reasons
 from tests.cluster.guests import admit_guest, two_hospitals as two_hospitals
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.conftest import (
@@ -242,13 +244,17 @@ async def _order_a_delivered_prescription(
     await cluster.wait_level()
     portal, counter = patient.page, pharmacist.page
 
-    async def send_and_open() -> None:
+    async def send_and_open(*, may_write: bool) -> None:
         await portal.get_by_role("button", name="Send to a pharmacy").click()
         await portal.get_by_label("Let the pharmacist see the allergies").check()
+        await portal.get_by_label("Let this pharmacy add to the chart").set_checked(may_write)
         await portal.get_by_role("button", name="Send", exact=True).click()
         await portal.get_by_text("It has been sent to").wait_for()
         await counter.get_by_role("button", name="Next prescription").click()
         await counter.get_by_role("button", name="Amoxicillin").click()
+        await cluster.wait_level()
+        basis = await practice.state(reasons.TIES, account, cluster.session(LINDEN).identity)
+        assert (basis is not None and basis.invitation is not None) == may_write
 
     async def check_status(text: str) -> None:
         await cluster.wait_level()
@@ -257,16 +263,16 @@ async def _order_a_delivered_prescription(
 
     await patient.turn_to("medicines")
     await portal.get_by_role("link", name="Amoxicillin").click()
-    await send_and_open()
+    await send_and_open(may_write=False)
     await counter.get_by_role("button", name="Return it").click()
     await counter.get_by_label("Reason for the patient").select_option("out-of-stock")
     await counter.get_by_role("dialog").get_by_role("button", name="Return it").click()
     await counter.get_by_text("Any pharmacy can give it now.").wait_for()
     await check_status("The medicine is out of stock.")
 
-    await send_and_open()
+    await send_and_open(may_write=True)
     await expect(counter.get_by_role("region", name="Allergies")).to_contain_text("Latex")
-    await expect(counter.locator("cs-filling")).to_contain_text("Born 1985-12-10")
+    await expect(counter.locator("cs-filling")).to_contain_text(re.compile("Born .*December.* 1985"))
     await expect(counter.locator("cs-filling")).to_contain_text("Prescribed by Dr Lee")
     await counter.get_by_role("button", name="Mark as ready").click()
     await counter.get_by_text("The patient can now see that it is ready.").wait_for()
@@ -275,6 +281,7 @@ async def _order_a_delivered_prescription(
     await patient.look("medicine-ready")
     await counter.get_by_role("button", name="Give 20 capsules").click()
     await counter.get_by_text("20 capsules given.").wait_for()
+    await expect(counter.get_by_role("region", name="Allergies")).to_have_count(0)
     await check_status("You have been given all of it.")
 
 

@@ -19,6 +19,7 @@ import { createDraft, type Issued, issueDraft, type Parameter, post } from "./re
 import { FREE_TEXT_NOTE, isSuspectedDuplicate, reasonField, signButton, signDraft, slipView } from "./signing.ts";
 
 const DAY_MS = 86_400_000;
+const RESTRICTED = { system: "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", code: "R" };
 
 /** The response of the route `refills`. */
 interface Refill {
@@ -137,6 +138,7 @@ class ChartPrescribing extends Part {
       resourceType: "MedicationRequest", status: "active", intent: "order", ...order, id: crypto.randomUUID(),
       subject: { reference: `Patient/${patient}`, display: patientName || undefined },
       encounter: encounter ?? undefined,
+      meta: await this.#metaOf(order),
       authoredOn: new Date(timeMs).toISOString(),
       dispenseRequest: { ...order.dispenseRequest, validityPeriod },
       note: notes.length ? notes.map((text) => ({ text })) : undefined,
@@ -149,6 +151,15 @@ class ChartPrescribing extends Part {
       ...(reason ? [{ name: "not-duplicate", valueString: reason }] : []),
       ...(this.values.message ? [{ name: "message", valueString: this.values.message }] : []),
     ];
+  }
+
+  /** Restricts the refill of a sensitive order whose content does not show its category, such as one that the patient has moved. */
+  async #metaOf({ meta, priorPrescription }: Order): Promise<object | undefined> {
+    if (meta || !priorPrescription) return meta;
+    const { source } = this.page;
+    await source.whenLoaded();
+    const earlier = source.records.find(({ resource }) => `${resource.resourceType}/${String(resource.id)}` === priorPrescription.reference);
+    return earlier?.categories.length ? { security: [RESTRICTED] } : undefined;
   }
 
   #result({ code, notes, order }: Issued & { order: Order }): unknown {

@@ -16,6 +16,8 @@ export interface DispenseRequest {
 export interface Order {
   medicationCodeableConcept?: { text?: string; coding?: { system?: string; code?: string; display?: string }[] };
   contained?: { code?: { coding?: unknown[] } }[];
+  meta?: object;
+  priorPrescription?: { reference?: string };
   dosageInstruction?: object[];
   dispenseRequest?: DispenseRequest;
 }
