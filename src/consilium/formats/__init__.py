@@ -179,6 +179,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "in_text",
         "read",
         "read_slip",
+        "redact",
         "write",
     ),
     "signed_tokens": ("INVALID", "usable_keys", "verify"),
@@ -246,7 +247,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "possible_days",
         "split",
     ),
-    "values": ("parts", "resources"),
+    "values": ("parts", "resources", "text"),
     "views": (
         "Budget",
         "Column",
