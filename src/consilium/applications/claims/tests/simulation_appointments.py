@@ -39,7 +39,8 @@ DIAGNOSIS = {"system": "http://hl7.org/fhir/sid/icd-10-cm", "code": "J06.9"}
 FIRST_CODE = 99_220
 """Each visit has its own service code, so that the ledger does not take two visits for one service."""
 KEPT_MS = 29 * DAY_MS
-FINISH_CHANCE = 0.5
+NEXT_STEP_CHANCE = 0.35
+"""The chance at each step that a visit moves on, so that most visits are billed within a story."""
 
 
 @dataclass
@@ -76,6 +77,20 @@ def appointments_within(world, period_ms):
 
 def unfinished_appointments(world):
     return [entry for entry in appointments_within(world, 0) if not entry.service.stored.holds]
+
+
+def unbilled_appointments(world, *, has_card):
+    """Return the finished, insured visits of active patients who have, or have not, shared a card."""
+    cards = world.state(Clinic).cards
+    return [
+        entry
+        for entry in appointments_within(world, KEPT_MS)
+        if entry.service.stored.holds
+        and not (entry.is_self_paid or entry.billed.holds)
+        and world.model.is_active(patient := entry.service.patient)
+        and world.model.allows(CLERK, entry.service)
+        and has_card == bool(patient in cards and cards[patient].shared.holds)
+    ]
 
 
 def find(world, marker, period_ms):
@@ -187,7 +202,7 @@ class Finish(Action, frozen=True):
 
     @classmethod
     def is_due(cls, world, rng):
-        return bool(unfinished_appointments(world)) and rng.random() < FINISH_CHANCE
+        return bool(unfinished_appointments(world)) and rng.random() < NEXT_STEP_CHANCE
 
     @classmethod
     def choose(cls, world, rng):
@@ -218,14 +233,20 @@ class Finish(Action, frozen=True):
 class ShareCard(Action, frozen=True):
     """{patient} gets a card from {payer} if necessary, and shares it with North."""
 
-    weight = 1.5
+    weight = 0.3
     patient: str
     payer: str
 
     @classmethod
+    def is_due(cls, world, rng):
+        return bool(unbilled_appointments(world, has_card=False)) and rng.random() < NEXT_STEP_CHANCE
+
+    @classmethod
     def choose(cls, world, rng):
-        appointment = pick(rng, world.state(Clinic).appointments.values())
-        return cls(appointment.service.patient, rng.choice(PAYERS))
+        appointments = (
+            unbilled_appointments(world, has_card=False) or world.state(Clinic).appointments.values()
+        )
+        return cls(pick(rng, appointments).service.patient, rng.choice(PAYERS))
 
     async def run(self, world):
         require(Open.has_run(world))
@@ -256,15 +277,18 @@ class WithdrawCard(Action, frozen=True):
 class SubmitDraft(Action, frozen=True):
     """The clerk adds the price to the draft of {marker}, and submits it twice if it has the patient's card."""
 
-    weight = 3
     marker: str
 
     @classmethod
+    def is_due(cls, world, rng):
+        return bool(unbilled_appointments(world, has_card=True)) and rng.random() < NEXT_STEP_CHANCE
+
+    @classmethod
     def choose(cls, world, rng):
-        appointments = appointments_within(world, claims.RETENTION_MS)
-        finished = [entry for entry in appointments if entry.service.stored.holds is not False]
-        unbilled = [entry for entry in finished if not (entry.billed.holds or entry.is_self_paid)]
-        return cls(pick(rng, [*finished, *unbilled * 3]).service.marker)
+        appointments = (
+            unbilled_appointments(world, has_card=True) or world.state(Clinic).appointments.values()
+        )
+        return cls(pick(rng, appointments).service.marker)
 
     async def run(self, world):
         appointment = find(world, self.marker, claims.RETENTION_MS)

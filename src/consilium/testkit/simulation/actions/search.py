@@ -13,7 +13,7 @@ from consilium.testkit.simulation.model import Answer, Disclosure, Fact, all_of,
 from consilium.testkit.simulation.world import World
 
 FREQUENCY: Final = 0.4
-TERMS: Final = ("name", "initial letters", "date of birth", "record number", "ledger id")
+TERMS: Final = ("name", "prefix", "date of birth", "record number", "ledger id")
 
 
 def may_find(world: World, reader_name: str, patient_name: str) -> Answer:
@@ -59,7 +59,7 @@ class Search(Action, frozen=True):
         model, caller, patient = world.model, world.http(self.reader), world.person(self.patient)
         texts = {
             "name": f"Simulated {patient.name}",
-            "initial letters": f"{patient.name[:2].lower()} sim",
+            "prefix": f"{patient.name[:2].lower()} sim",
             "date of birth": patient.birth_date,
             "record number": patient.name,
             "ledger id": world.identity(self.patient).hex(),
