@@ -9,7 +9,6 @@ import pytest
 import pytest_asyncio
 
 from consilium import sdk
-from consilium.applications.claims.model import cards
 from consilium.applications.claims.tests.draft_fixtures import finish_encounter
 from consilium.applications.claims.tests.gateways import APP, ok, partners_on
 from consilium.applications.claims.tests.routes_fhir_fixtures import NUMBERS, SUBMIT, claim, item
@@ -20,6 +19,8 @@ from consilium.database import open_database
 from consilium.ingest.validation.structure import check_resource
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL
+from tests.cluster.desk import Desk
+from tests.portal.visitor import CHEAP
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), pytest.mark.timeout(300)]
 
@@ -224,7 +225,7 @@ async def test_a_denied_category_hides_the_claims_in_it(partners):
     ok(await partners.clinic.get(f"{APP}/claims/F-8"))
 
 
-async def test_a_finished_visit_becomes_one_claim_and_then_the_patients_balance(partners):
+async def test_a_finished_visit_becomes_one_claim_and_then_the_patients_balance(partners, tmp_path):
     card, cluster = await partners.insure(Person("F10", "Ada"), shows_card=False), partners.cluster
     patient, provider = cluster.session(0, card["wallet"]), cluster.session(0).identity
     clerk, config = await partners.gateway.person("Kim", "claims.billing-clerk"), cluster.nodes[0].config()
@@ -238,8 +239,11 @@ async def test_a_finished_visit_becomes_one_claim_and_then_the_patients_balance(
 
     assert draft["problems"] == ["coverage", "charge"]
     assert (await post("submit", draft)).code == "claims.draft_incomplete"
-    presented_card = await sdk.claims.payer_of(patient, cards.read(card["code"]))
-    await sdk.claims.share_card(patient, provider, presented_card)
+    commands = Desk(cluster, tmp_path)
+    await asyncio.to_thread(
+        (tmp_path / "ada.wallet").write_bytes, card["wallet"].sealed("a sentence of several words", CHEAP)
+    )
+    await commands.run("claims", "share", card["patient_code"], "--with", provider.hex(), *commands.by("ada"))
     assert (await post("discard", draft)).code == "claims.draft_changed"
     draft = ok(await post("discard", ok(await clerk.get(path)).json)).json
     assert (draft["status"], ok(await clerk.get(f"{APP}/drafts")).json["drafts"]) == ("discarded", [])

@@ -138,6 +138,8 @@ def find_service(
 
 def with_service(appointment: Appointment, services: Sequence[hooks.ListedService]) -> Appointment:
     """Add the names of the clinician, the service and its place from the clinic's listing."""
+    if not appointment.clinician:
+        return appointment
     names = (service.clinician_name for service in services if service.clinician == appointment.clinician)
     appointment = replace(appointment, clinician_name=appointment.clinician_name or next(names, ""))
     listed = find_service(services, appointment.clinician, appointment.choice)
