@@ -3,6 +3,7 @@
 import secrets
 from contextlib import suppress
 from dataclasses import dataclass
+from http import HTTPStatus
 
 from consilium.applications.prescription import client
 from consilium.applications.prescription.model import slip as slips
@@ -203,8 +204,11 @@ class Refill(Action, frozen=True):
         if world.model.allows(prescriber, entry) is False:
             raise Violation(ONLY_ALLOWED, f"{prescriber} found {self.original} in the chart")
         query = {"patient": patient_id, "order": f"MedicationRequest/{orders[0]['id']}"}
-        reply = (await caller.post(f"{APP}/refills", query)).accepted()
-        if markers_in(reply.body) != {self.original}:
+        reply = await caller.post(f"{APP}/refills", query)
+        # An order is unconfirmed, and cannot be refilled, if its author had no basis for writing to the chart.
+        if reply.status == HTTPStatus.NOT_FOUND and entry.author != world.person(entry.patient).institution:
+            return
+        if markers_in(reply.accepted().body) != {self.original}:
             raise Violation(NOTHING_LOST, f"the refill is not a copy of {self.original}")
         request = reply.json["parameters"]["parameter"][0]["resource"]
         request["identifier"] = [{"system": "https://practice.example/orders", "value": secrets.token_hex(4)}]
