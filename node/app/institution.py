@@ -230,6 +230,7 @@ class Institution:
                 chain_id=store.chain_id,
                 readings=None if self.own_records is None else self.own_records.log,
                 clock=resources.clock,
+                logged_readers=self._logged_readers,
             )
 
     def own_readings(self) -> dict[str, Any]:
@@ -269,6 +270,18 @@ class Institution:
 
             with suppress(Refused):
                 new_staff.collect(self.database(), self._config.folder)
+
+    def _logged_readers(self, patient: bytes) -> set[bytes]:
+        """Return the ids in a patient's log of staff's reads. If the database fails, the patient gets fewer names."""
+        if self.database is not None and self.database.was_created:
+            from consilium.database import staff_reads
+
+            with suppress(Refused):
+                database = self.database()
+                database.prepare(staff_reads.SCHEMA)
+                with database.read() as transaction:
+                    return {bytes.fromhex(read.reader) for read in staff_reads.reads_of(transaction, patient)}
+        return set()
 
     def _erase_patient(self, patient: bytes) -> None:
         """Apply a patient's erasure now, and again when the institution's retention periods end."""

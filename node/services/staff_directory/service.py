@@ -3,13 +3,15 @@
 To prevent enumeration of the staff, a practitioner's name is disclosed only if they acted on the patient's records:
 requested access, consulted the accounting, used break-glass access, wrote a record or made a local read. The
 patient already sees those actions by id. Nothing that a patient does alone, such as granting a consent to an id,
-reveals a name. A representative gets the same response.
+reveals a name. A representative gets the same response. Only the patient also gets the names of staff who read their
+data in an application, such as a pharmacist, because only the patient sees those reads.
 """
 
 from __future__ import annotations
 
 import threading
 from collections import OrderedDict
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
@@ -71,7 +73,11 @@ class _AccessScan:
 
 
 class StaffDirectory:
-    """The staff directory service. `readings` is the local read log. Methods block on disk I/O, so use a thread."""
+    """The staff directory service. Methods block on disk I/O, so use a thread.
+
+    `readings` is the local read log. `logged_readers` returns everybody whom the gateways have logged as a reader of
+    a patient's data.
+    """
 
     def __init__(
         self,
@@ -82,6 +88,7 @@ class StaffDirectory:
         chain_id: bytes,
         readings: OwnReadingLog | None,
         clock: NodeClock,
+        logged_readers: Callable[[bytes], set[bytes]] = lambda patient: set(),
     ) -> None:
         self._names = names
         self._wallet = wallet
@@ -89,6 +96,7 @@ class StaffDirectory:
         self._chain_id = chain_id
         self._readings = readings
         self._clock = clock
+        self._logged_readers = logged_readers
         self._scans_by_patient: OrderedDict[bytes, _AccessScan] = OrderedDict()
         self._lock = threading.Lock()
 
@@ -104,6 +112,8 @@ class StaffDirectory:
             if practitioner in names_by_id
         ]
         actors = self._find_actors(request, state) if requested_ids else set()
+        if request.asker in request.patients and not actors.issuperset(requested_ids):
+            actors |= self._logged_readers(request.asker)
         staff_names = tuple(
             StaffName(practitioner, names_by_id[practitioner])
             for practitioner in requested_ids

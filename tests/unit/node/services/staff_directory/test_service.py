@@ -29,6 +29,7 @@ class Clinic:
     def __init__(self, care: MemoryNetwork, folder: Path) -> None:
         self.care, self.lee, self.kim = care, wallet_of("lee"), wallet_of("kim")
         self.own = care.harness.wallets[0]
+        self.logged_readers: dict[bytes, set[bytes]] = {}
         self.desk = StaffDirectory(
             names=StaffNames(folder),
             wallet=self.own,
@@ -36,6 +37,7 @@ class Clinic:
             chain_id=care.harness.chain_id,
             readings=None,
             clock=NodeClock(care.node.clock.now_ms),
+            logged_readers=lambda patient: self.logged_readers.get(patient, set()),
         )
 
     def asked(self, who: Wallet, patients: Sequence[bytes] = (), **changes: Any) -> StaffNamesRequest:
@@ -83,6 +85,13 @@ async def test_only_a_patient_or_representative_learns_the_names_of_accessing_st
     assert clinic.named(paul) == clinic.named(paul, petra.identity) == []
     # Whoever speaks for the patient is told too: here the hospital that manages the account.
     assert clinic.named(clinic.own, petra.identity) == ["Dr. Lee"]
+
+
+async def test_only_the_patient_learns_the_name_of_a_reader_in_an_application(clinic: Clinic) -> None:
+    petra = clinic.care.petra
+    clinic.logged_readers[petra.identity] = {clinic.kim.identity}
+    assert clinic.named(petra) == ["Kim"]
+    assert clinic.named(clinic.own, petra.identity) == []
 
 
 async def test_the_response_is_signed_and_the_request_is_authenticated(clinic: Clinic) -> None:
