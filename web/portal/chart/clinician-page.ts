@@ -131,16 +131,23 @@ class ClinicianPage extends Part implements ChartPage {
     return [...(rolePurpose ? [] : [note]), ...this.#extensions.flatMap((extension) => extension.actions?.() ?? [])];
   }
 
+  /** Whether the role opens no chart but has an action in it, as a receptionist who books appointments does. */
+  get #hasOnlyPanels(): boolean {
+    const isDenied = (this.source.failure as { code?: string } | null)?.code === "policy.denied";
+    return isDenied && this.#extensions.some((extension) => extension.actions?.().length);
+  }
+
   #buttons(actions: ChartAction[]): TemplateResult {
     return html`${repeat(actions.filter((action) => !action.isHidden), ({ id }) => id, ({ id, label }) => html`
       <button class="quiet" id="action-${id}" aria-expanded=${this.#panels.has(id)} @click=${() => this.openPanel(id)}>${label}</button>`)}
-      ${this.source.rolePurpose ? nothing : html`<a class="button quiet" href="#/glass/${this.patient}">${t("chart.glass")}</a>`}`;
+      ${this.source.rolePurpose || this.#hasOnlyPanels ? nothing : html`<a class="button quiet" href="#/glass/${this.patient}">${t("chart.glass")}</a>`}`;
   }
 
   #notices(): TemplateResult {
     const { source } = this;
     return html`<cs-chart-death-notice .session=${this.shift.session} .patient=${source.patient}></cs-chart-death-notice>
-      ${source.rolePurpose ? nothing : html`<cs-chart-asking class=${source.access} .source=${source}></cs-chart-asking>`}
+      ${this.#hasOnlyPanels ? html`<p class="chart-notice">${t("chart.onlyActions")}</p>` : nothing}
+      ${source.rolePurpose || this.#hasOnlyPanels ? nothing : html`<cs-chart-asking class=${source.access} .source=${source}></cs-chart-asking>`}
       ${this.#extensions.map((extension) => extension.notice?.())}
       ${this.#extensionError ? html`<p class="chart-notice">${t("chart.actionsFailed")}
         <button class="link" @click=${() => this.#extend()}>${t("chart.actionsRetry")}</button></p>` : nothing}
@@ -163,7 +170,7 @@ class ClinicianPage extends Part implements ChartPage {
     const actions = this.#actions();
     const additions = {
       actions: this.#buttons(actions), warning: html`<cs-emergency-banner .source=${source}></cs-emergency-banner>`,
-      notice: this.#notices(), side: this.#sidePanels(actions), itemActions: this.#itemActions,
+      notice: this.#notices(), side: this.#sidePanels(actions), itemActions: this.#itemActions, hasOnlyPanels: this.#hasOnlyPanels,
     };
     return html`<cs-chart-view .source=${source} .known=${this.#listed(source.patient)} .additions=${additions}
       @described=${this.#described}></cs-chart-view>`;

@@ -28,6 +28,8 @@ export interface Additions {
   warning?: unknown;
   /** Panels beside the records. */
   side?: unknown;
+  /** If true, the reader may use the panels but no records, so the view shows nothing about records. */
+  hasOnlyPanels?: boolean;
   /** Buttons on a line of a reconciled list. The lines render again if this is another function. */
   itemActions?: (item: PortalItem) => unknown;
   /** Messages below the banner. */
@@ -87,6 +89,9 @@ export class ChartView extends SourceElement {
     const identity = identityOf(context.chart.banner, this.known);
     const isPatient = context.audience === "patient";
     const { actions, warning, notice, side } = this.additions;
+    if (this.additions.hasOnlyPanels) {
+      return html`<div class="chart ${context.audience}">${identityBar(identity, actions, warning)}${notice}<div class="side-panels">${side}</div></div>`;
+    }
     const isSelected = this.hasTabs && !this.query.trim();
     return html`<div class="chart ${context.audience}">
       ${isPatient && !identity.name && !identity.born ? nothing : identityBar(isPatient ? { ...identity, identifiers: [] } : identity, actions, warning)}

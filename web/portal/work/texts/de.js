@@ -25,6 +25,7 @@ export default {
   "chart.emergency.use": "Notfallzugriff nutzen",
   "chart.closePanel": "Schließen",
   "chart.actionsFailed": "Einige Aktionen dieser Akte konnten nicht geladen werden.",
+  "chart.onlyActions": "Ihre Rolle umfasst die medizinischen Einträge nicht, daher werden sie nicht angezeigt.",
   "chart.actionsRetry": "Aktionen erneut laden",
 
   "note.nav": "Notiz schreiben",

@@ -25,6 +25,7 @@ export default {
   "chart.emergency.use": "Use the emergency access",
   "chart.closePanel": "Close",
   "chart.actionsFailed": "Some actions of this chart could not be loaded.",
+  "chart.onlyActions": "Your role does not include the medical records, so they are not shown.",
   "chart.actionsRetry": "Load the actions again",
 
   "note.nav": "Write a note",

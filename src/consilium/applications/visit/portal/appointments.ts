@@ -3,6 +3,7 @@
 import { html, nothing } from "lit";
 import { requestPanel } from "consilium-web/portal/chart/open-chart.ts";
 import { actionButton, backLink, isoDay, t, worklist, WorkPage } from "consilium-web/portal/parts/kit.ts";
+import { remember, remembered } from "consilium-web/portal/work/chart-source.js";
 import "./appointment.ts";
 import { canCheckIn, type Entry, kindOf, loadEntries, nameOf, statusOf, statusTag } from "./entries.ts";
 import { zone } from "./times.js";
@@ -88,7 +89,11 @@ class Appointments extends WorkPage {
   #patientLink(entry: Entry): unknown {
     const death = entry.death ? html` <span class="soft">${t("appointments.death")}</span>` : nothing;
     if (!entry.is_linked || !this.may("visit.conduct")) return html`<a href="#/appointments/${entry.id}">${nameOf(entry)}</a>${death}`;
-    const selectPanel = (): void => requestPanel(this.shift, entry.patient, "appointment", { visit: entry.id });
+    const selectPanel = (): void => {
+      // Until a new patient consents, the chart's banner has only the name and the date of birth in the booking.
+      if (!remembered(this.shift, entry.patient)) remember(this.shift, [{ id: entry.patient, name: entry.name, born: entry.born, sex: "", numbers: [] }]);
+      requestPanel(this.shift, entry.patient, "appointment", { visit: entry.id });
+    };
     return html`<a href="#/chart/${entry.patient}" @click=${selectPanel}>${nameOf(entry)}</a>${death}`;
   }
 

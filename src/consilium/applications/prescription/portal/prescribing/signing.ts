@@ -22,7 +22,7 @@ export function signButton(shift: Shift, sign: (wallet: Wallet) => Promise<void>
     return sign(wallet);
   };
   return html`<p class="soft">${t("prescribe.own")}</p>
-    <cs-own-key .session=${shift.session} .button=${t("prescribe.sign")} .act=${signAsPrescriber}></cs-own-key>`;
+    <cs-own-key .session=${shift.session} .button=${t("prescribe.sign")} .mayStay=${true} .act=${signAsPrescriber}></cs-own-key>`;
 }
 
 /** Signs a draft after checking that it names this prescriber, and that its document has the elements that the page showed. */
