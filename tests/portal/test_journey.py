@@ -1,0 +1,514 @@
+"""One journey of care across two hospitals, a pharmacy and a payer, first in browsers and then over HTTP.
+
+Riverside books a visit, at which Dr Lee writes a note and prescribes omeprazole and warfarin. Northgate dispenses
+the warfarin, and Dr Lee refills it. The patient then books at St. Anna, where ibuprofen raises an alert because of the
+warfarin. Oak Hill pays Riverside's claim, and the patient reads the bill and the list of readers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import re
+import uuid
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import pytest
+import pytest_asyncio
+from playwright.async_api import Locator, Page, expect
+
+from consilium import sdk
+from consilium.appkit import DemoPatient, DemoRole, DemoSite
+from consilium.applications.claims.model import cards
+from consilium.applications.claims.workflows import patient_claims
+from consilium.applications.directory.demo.sample import REGION
+from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
+from consilium.applications.visit.client import Choice, Letter
+from consilium.applications.visit.model import booking_note, booking_token
+from consilium.cli.demo.roles.seeding import PATIENT
+from consilium.client.operations.identity.staff import names_of
+from consilium.contracts.api import DAY_MS
+from consilium.runtime.net.listener import LOOPBACK
+from tests.portal.action_log import actions_on, at_most, start_recording
+from tests.portal.demo import Demo
+from tests.portal.journey_network import (
+    CLERK,
+    FAMILY_DOCTOR,
+    FIBRILLATION,
+    PHARMACIST,
+    READERS,
+    RECEPTIONIST,
+    REVIEWER,
+    RIVERSIDE,
+    SPECIALIST,
+    ST_ANNA,
+    insure,
+    journey_network,
+    logged_readers,
+    read_chart,
+    wait_for_orders_on_ledger,
+)
+from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.asyncio(loop_scope="session")]
+
+NEW_PRESCRIPTION_ACTIONS_MAX: Final = 6
+REFILL_ACTIONS_MAX: Final = 3
+CLAIM_ACTIONS_MAX: Final = 2
+NOTE: Final = "The pulse is irregular."
+ALERT: Final = "Interaction (serious): Ibuprofen 400 mg and Warfarin 5 mg"
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def demo(portal_is_built: None, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Demo]:
+    """The network of both tests. Each test has its own patient."""
+    async with journey_network(tmp_path_factory.mktemp("journey")) as running:
+        yield running
+
+
+async def check_chart(demo: Demo, patient: DemoPatient) -> None:
+    """Check that Dr Lee sees the whole journey in the chart, and that her visit holds its note and its order."""
+
+    async def read(resource_type: str, count: int) -> list[dict[str, Any]]:
+        return await read_chart(demo.network, FAMILY_DOCTOR, patient, resource_type, count)
+
+    orders = await read("MedicationRequest", 4)
+    (refill,) = [request for request in orders if "priorPrescription" in request]
+    earlier_identifier = refill["priorPrescription"]["identifier"]
+    (first_order,) = [request for request in orders if earlier_identifier in request["identifier"]]
+    (note,) = await read("DocumentReference", 1)
+    path = f"/fhir/{first_order['encounter']['reference']}"
+    encounter = await demo.network.request(FAMILY_DOCTOR.name, "GET", path)
+    assert (encounter["status"], encounter["reasonCode"][0]["coding"]) == ("finished", [FIBRILLATION])
+    assert note["context"]["encounter"] == [first_order["encounter"]]
+    await read("Appointment", 2)
+    (dispense,) = await read("MedicationDispense", 1)
+    assert dispense["quantity"]["value"] == 30
+
+
+# In browsers
+
+
+async def press(container: Page | Locator, name: str) -> None:
+    await container.get_by_role("button", name=name, exact=True).click()
+
+
+async def follow(container: Page | Locator, name: str) -> None:
+    await container.get_by_role("link", name=name, exact=True).click()
+
+
+async def see(page: Page, text: str) -> None:
+    await page.get_by_text(text).first.wait_for()
+
+
+@dataclass
+class BrowserJourney:
+    """The steps in the portal. Each person has their own browser, and nobody enters an address after the login."""
+
+    demo: Demo
+    visitor: Visitor
+    pages: dict[str, Page] = field(default_factory=dict)
+    desk_errors: list[str] = field(default_factory=list)
+    """What the receptionist's browser logs. The gateway refuses her the records, which counts as an error there."""
+
+    async def log_in(self, role: DemoRole) -> Page:
+        """Log in at the role's first page, and record every later action."""
+        window = await self.visitor.somebody_else()
+        await window.page.set_viewport_size({"width": 1200, "height": 900})
+        if role is RECEPTIONIST:
+            window.complaints = self.desk_errors
+        if role.licensed:
+            await self._log_in_without_key(window, role)
+        else:
+            await self.demo.log_in(window, role.name)
+        await start_recording(window.page)
+        self.pages[role.name] = window.page
+        return window.page
+
+    async def _log_in_without_key(self, window: Visitor, doctor: DemoRole) -> None:
+        """Use the ordinary login. After a demo link, a doctor would sign without a passphrase and save an action."""
+        page, node = window.page, self.demo.network.institutions[doctor.site].node
+        self.demo.pages.add(page)
+        await self.demo.wait_level()
+        await page.goto(f"http://{LOOPBACK}:{(await asyncio.to_thread(node.config)).rpc.port}/")
+        await press(page, "I work here")
+        await page.get_by_label("Log in as").select_option(label=doctor.person)
+        await press(page, "Log in")
+        await window.loaded()
+        await follow(page, "Appointments")
+
+    async def patient_opens(self, *links: str) -> Page:
+        """Follow the menu in the patient's browser, once her node shows everything that has been written."""
+        page = self.pages[PATIENT.name]
+        await self.demo.wait_level()
+        for link in links:
+            await follow(page.get_by_role("navigation"), link)
+        return page
+
+    async def add_insurance_card(self) -> None:
+        """Give the patient the card that she had before the journey. The recording starts afterwards."""
+        card = await insure(self.demo.network, self.demo.network.patients[0])
+        self.demo.network.state.patient_data["claims"] = [
+            {
+                "code": card["patient_code"],
+                "payer": self.demo.network.session(DemoSite.INSURER).identity.hex(),
+            }
+        ]
+
+    async def book_and_check_in(self) -> None:
+        desk = await self.log_in(RECEPTIONIST)
+        await desk.get_by_label("Find a patient").fill("alv")
+        await press(desk, "Search")
+        await desk.get_by_role("button", name="Maria Alvarez").click()
+        await see(desk, "Your role does not include the medical records")
+        await press(desk, "Book an appointment")
+        await desk.get_by_label("Service").select_option(index=1)
+        await desk.get_by_label("Time").select_option(index=1)
+        await press(desk, "Book this time")
+        await see(desk, "The appointment is booked for")
+        await follow(desk, "Appointments")
+        await expect(desk.get_by_role("row", name="Maria Alvarez")).to_contain_text("In person")
+        await press(desk, "Check in: Maria Alvarez")
+        await expect(desk.get_by_role("row", name="Maria Alvarez")).to_contain_text("Checked in")
+
+    async def open_chart_with_consent(self, chart: Page, reader: str) -> None:
+        await follow(chart, "Maria Alvarez")
+        await expect(chart.get_by_role("region", name="Patient details")).to_contain_text("Maria Alvarez")
+        await press(chart, "Request the general records")
+        await see(chart, "The request has been sent to the patient.")
+        portal = await self.patient_opens("Sharing", "What is new")
+        notices = portal.get_by_role("listitem").filter(has_text=reader)
+        await notices.get_by_role("link", name="Let them read").first.click()
+        await press(portal.get_by_role("dialog"), "Let them read")
+        await see(chart, "You may read the general records.")
+
+    async def hold_visit(self) -> None:
+        chart = await self.log_in(FAMILY_DOCTOR)
+        await self.open_chart_with_consent(chart, "Dr Lee, Riverside")
+        await press(chart, "Write a note")
+        await chart.get_by_label("Note about Maria Alvarez").fill(NOTE)
+        await press(chart, "Record in the chart")
+        await see(chart, "Recorded in the chart of Maria Alvarez")
+        # Dr Lee's first signature on this device stores her key. Later signatures need only the passphrase.
+        await self._enter_order(chart, "omep", "Omeprazole 20 mg")
+        await self._choose_key_file(chart, FAMILY_DOCTOR)
+        await chart.get_by_label("Keep it on this device").check()
+        await self._sign(chart, "Omeprazole 20 mg")
+        await press(chart.get_by_role("region", name="Prescribe"), "Close")
+        await chart.get_by_role("button", name="Refill: Omeprazole 20 mg").wait_for()
+        async with at_most(NEW_PRESCRIPTION_ACTIONS_MAX, chart):
+            await self._enter_order(chart, "warf", "Warfarin 5 mg")
+            await self._sign(chart, "Warfarin 5 mg")
+        await press(chart.get_by_role("region", name="Prescribe"), "Close")
+        await chart.get_by_label("Principal diagnosis").select_option(label="Atrial fibrillation (I48.91)")
+        await press(chart, "Finish the encounter")
+        await see(chart, "The encounter is finished.")
+
+    async def _enter_order(self, chart: Page, search_text: str, drug: str) -> None:
+        await press(chart, "Prescribe")
+        await expect(chart.get_by_label("Search for a drug")).to_be_focused()
+        await chart.keyboard.type(search_text)
+        await chart.locator("cs-drug-search").get_by_role("button", name=drug).click()
+        await chart.get_by_label("How often").select_option(label="Every morning")
+
+    async def _choose_key_file(self, chart: Page, doctor: DemoRole) -> None:
+        content = self.demo.network.staff(doctor.name).wallet.sealed(PASSPHRASE, CHEAP)
+        await chart.locator("cs-own-key input[type=file]").set_input_files(
+            {"name": "my.wallet", "mimeType": "application/octet-stream", "buffer": content}
+        )
+
+    async def _sign(self, chart: Page, drug: str) -> None:
+        """Sign the order. The chart must be current, because a new medication in it would repeat the checks."""
+        await chart.locator("cs-own-key input[type=password]").fill(PASSPHRASE)
+        await press(chart, "Sign and prescribe")
+        await see(chart, f"{drug} is prescribed.")
+
+    async def dispense(self) -> None:
+        portal = await self.patient_opens("My medicines")
+        await follow(portal, "Prescription for Warfarin 5 mg")
+        await press(portal, "Send to a pharmacy")
+        await portal.get_by_label("Let the pharmacist see the allergies").check()
+        await press(portal, "Send")
+        await see(portal, "It has been sent to")
+
+        counter = await self.log_in(PHARMACIST)
+        await press(counter, "Warfarin 5 mg")
+        await expect(counter.locator("cs-filling")).to_contain_text(
+            re.compile("For Maria Alvarez.*Born .*1968.*Prescribed by Dr Lee.*Allergy to latex", re.S)
+        )
+        await press(counter, "Mark as ready")
+        await see(counter, "The patient can now see that it is ready.")
+        await self.demo.wait_level()
+        await press(portal, "Check again")
+        await see(portal, "It is ready for collection at")
+        await press(counter, "Give 30 tablets")
+        await see(counter, "30 tablets given.")
+
+    async def refill(self) -> None:
+        chart = self.pages[FAMILY_DOCTOR.name]
+        await chart.get_by_role("tab", name="Timeline").click()
+        await expect(chart.get_by_role("tabpanel")).to_contain_text("Northgate")
+        await chart.get_by_role("tab", name="Summary").click()
+        async with at_most(REFILL_ACTIONS_MAX, chart):
+            await press(chart, "Refill: Warfarin 5 mg")
+            await expect(chart.locator(".order-summary")).to_contain_text("Dispense 30 tablets.")
+            await self._sign(chart, "Warfarin 5 mg")
+
+    async def visit_second_hospital(self) -> None:
+        portal = await self.patient_opens("Services", "Find care")
+        listing = portal.get_by_role("listitem").filter(has_text="Skin check, Dr Elif Demir")
+        await listing.get_by_role("button").nth(1).click()
+        await expect(portal.get_by_label("Your name")).to_have_value("Maria Alvarez")
+        await press(portal, "Book this time")
+        await see(portal, "In person, at St. Anna")
+
+        await wait_for_orders_on_ledger(self.demo.network, self.demo.network.patients[0], 3)
+        chart = await self.log_in(SPECIALIST)
+        await press(chart, "Check in: Maria Alvarez")
+        await expect(chart.get_by_role("row", name="Maria Alvarez")).to_contain_text("Checked in")
+        await self.open_chart_with_consent(chart, "Dr Elif Demir, St. Anna")
+        await expect(chart.get_by_role("button", name="Refill: Warfarin 5 mg")).to_have_count(1)
+        await self._enter_order(chart, "ibu", "Ibuprofen 400 mg")
+        await chart.get_by_role("heading", name=ALERT).wait_for()
+        await expect(chart.get_by_role("button", name="Sign and prescribe")).to_have_count(0)
+        await chart.get_by_label("I will monitor the patient or adjust the dose").check()
+        await self._choose_key_file(chart, SPECIALIST)
+        await self._sign(chart, "Ibuprofen 400 mg")
+
+    async def claim_and_pay(self) -> None:
+        portal = await self.patient_opens("Bills and insurance", "Insurance card")
+        await press(portal, "Share card: Riverside")
+        await see(portal, "Riverside can bill visits with this card.")
+
+        billing = await self.log_in(CLERK)
+        await follow(billing, "Drafts")
+        await expect(billing.get_by_role("row", name="Maria Alvarez")).to_contain_text(
+            re.compile(r"Family doctor.*I48\.91.*Oak Hill.*US\$150\.00", re.S)
+        )
+        async with at_most(CLAIM_ACTIONS_MAX, billing):
+            await press(billing, "Submit claim: Maria Alvarez")
+            await see(billing, "has been sent to Oak Hill")
+
+        payer = await self.log_in(REVIEWER)
+        await follow(payer, "Maria Alvarez")
+        await press(payer, "Record decision")
+        await see(payer, "for Maria Alvarez has been approved")
+        await follow(payer, "Payments")
+        await payer.get_by_role("button", name="Pay US$").click()
+        await see(payer, "The remittance has been sent to Riverside")
+
+        await self.patient_opens("Bills")
+        await see(portal, "Riverside charged US$150.00. Oak Hill paid US$100.00. You owe US$20.00.")
+
+    async def check_access_log(self) -> None:
+        await logged_readers(self.demo.network, self.demo.network.patients[0])
+        portal = await self.patient_opens("Sharing", "Who saw them")
+        entries = portal.get_by_role("listitem").filter(has=portal.get_by_role("link", name="Block them"))
+        for reader in READERS:
+            await entries.get_by_role("button", name=reader).first.wait_for()
+        assert set(await entries.locator("p > cs-name:first-child").all_inner_texts()) == READERS
+
+    async def typed_texts(self) -> dict[str, list[str]]:
+        """Return everything that each person has typed, except for the doctors' passphrases."""
+        return {
+            role: [action.value for action in await actions_on(page) if action.kind == "text"]
+            for role, page in self.pages.items()
+        }
+
+
+async def test_nobody_types_a_name_an_id_or_a_code_after_the_first_search(
+    demo: Demo, visitor: Visitor
+) -> None:
+    journey = BrowserJourney(demo, visitor)
+    await journey.add_insurance_card()
+    await journey.log_in(PATIENT)
+    await journey.book_and_check_in()
+    await journey.hold_visit()
+    await journey.dispense()
+    await journey.refill()
+    await journey.visit_second_hospital()
+    await journey.claim_and_pay()
+    await journey.check_access_log()
+    await check_chart(demo, demo.network.patients[0])
+    assert all("status of 403" in error for error in journey.desk_errors), journey.desk_errors
+    assert await journey.typed_texts() == {
+        RECEPTIONIST.name: ["alv"],
+        FAMILY_DOCTOR.name: [NOTE, "omep", "warf"],
+        SPECIALIST.name: ["ibu"],
+        PATIENT.name: [],
+        PHARMACIST.name: [],
+        CLERK.name: [],
+        REVIEWER.name: [],
+    }
+
+
+# Over HTTP
+
+
+@dataclass
+class HttpJourney:
+    """The same steps for programs. Staff call their gateways, and the patient's SDK calls a node."""
+
+    demo: Demo
+    patient: DemoPatient
+    patient_id: str = ""
+
+    async def get(self, role: DemoRole, path: str) -> Any:
+        return await self.demo.network.request(role.name, "GET", path)
+
+    async def post(self, role: DemoRole, path: str, body: Any) -> Any:
+        return await self.demo.network.request(role.name, "POST", path, body)
+
+    def institution(self, site: DemoSite) -> bytes:
+        return self.demo.network.session(site).identity
+
+    async def book_and_check_in(self) -> dict[str, Any]:
+        (match,) = (await self.post(RECEPTIONIST, "/staff/patients/_search", {"text": "whit"}))["patients"]
+        assert match["name"] == self.patient.name
+        self.patient_id = match["id"]
+        services = (await self.get(RECEPTIONIST, "/apps/visit/choices"))["services"]
+        (service,) = [service for service in services if service["name"] == "Family doctor"]
+        slot = (await self.get(RECEPTIONIST, "/apps/visit/slots"))[-1]
+        booking = {"patient": self.patient_id, "service": service["id"]}
+        booking |= {"offer": slot["offer"], "place": slot["place"]}
+        appointment = await self.post(RECEPTIONIST, "/apps/visit/appointments", booking)
+        return await self.post(RECEPTIONIST, f"/apps/visit/appointments/{appointment['id']}/check-in", {})
+
+    async def give_consent(self, site: DemoSite) -> None:
+        session = self.patient.session
+        until_ms = session.clock_ms + DAY_MS
+        await sdk.consent.grant(session, self.institution(site), ["TREAT"], not_after_ms=until_ms)
+        await self.demo.wait_level()
+
+    async def hold_visit(self, appointment: dict[str, Any]) -> None:
+        await self.give_consent(RIVERSIDE)
+        attachment = {"contentType": "text/plain", "data": base64.b64encode(NOTE.encode()).decode()}
+        note = {
+            "resourceType": "DocumentReference",
+            "status": "current",
+            "subject": {"reference": f"Patient/{self.patient_id}"},
+            "content": [{"attachment": attachment}],
+            "context": {"encounter": [appointment["encounter"]]},
+        }
+        await self.post(FAMILY_DOCTOR, "/fhir/DocumentReference", note)
+        for search_text in ("omep", "warf"):
+            request = await self._new_order(FAMILY_DOCTOR, search_text)
+            assert await self._critical_alerts(FAMILY_DOCTOR, request) == []
+            await self._sign(FAMILY_DOCTOR, parameters(request=request, chart=True))
+        diagnoses = (await self.get(FAMILY_DOCTOR, "/apps/visit/choices"))["diagnoses"]
+        path = f"/apps/visit/appointments/{appointment['id']}/finish"
+        await self.post(FAMILY_DOCTOR, path, {"diagnoses": diagnoses})
+
+    async def _new_order(self, doctor: DemoRole, search_text: str) -> dict[str, Any]:
+        drug = (await self.get(doctor, f"/apps/prescription/drugs?text={search_text}"))[0]
+        coding = {"system": drug["system"], "code": drug["code"]}
+        return order(
+            bytes.fromhex(self.patient_id),
+            self.patient.session.clock_ms,
+            medicationCodeableConcept={"text": drug["name"], "coding": [coding]},
+            dosageInstruction=[{"text": "One tablet every morning."}],
+            dispenseRequest={"quantity": {"value": 30, "unit": "tablet"}},
+        )
+
+    async def _critical_alerts(self, doctor: DemoRole, request: dict[str, Any]) -> list[dict[str, Any]]:
+        context = {
+            "userId": f"Practitioner/{self.demo.network.staff(doctor.name).wallet.identity.hex()}",
+            "patientId": self.patient_id,
+            "draftOrders": {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": request}]},
+        }
+        call = {"hook": "order-sign", "hookInstance": str(uuid.uuid4()), "context": context}
+        response = await self.post(doctor, "/cds-services/order-sign", call)
+        return [card for card in response["cards"] if card["indicator"] == "critical"]
+
+    async def _sign(self, doctor: DemoRole, draft_parameters: dict[str, Any]) -> None:
+        (task,) = of_type(await self.post(doctor, "/fhir/MedicationRequest/$draft", draft_parameters), "Task")
+        body = signature(task, self.demo.network.staff(doctor.name).wallet, self.patient.session.chain_id)
+        assert (await self.post(doctor, f"/fhir/Task/{task['id']}/$sign", body))["status"] == "ready"
+
+    async def dispense(self) -> None:
+        session, pharmacy = self.patient.session, self.institution(DemoSite.PHARMACY)
+        await self.demo.wait_level()
+        inbox = await sdk.prescription.inbox(session, self.institution(RIVERSIDE))
+        (delivered,) = [item for item in inbox.prescriptions if item.medicine == "Warfarin 5 mg"]
+        status = await sdk.prescription.look(session, slips.read(delivered.code))
+        permit = await sdk.prescription.allow(session, status, pharmacy, status.state.until_ms)
+        await sdk.prescription.send(session, pharmacy, permit, allergies=["Penicillin"])
+
+        worklist = await self.post(PHARMACIST, "/apps/prescription/worklist", None)
+        (token,) = [item["slip"] for item in worklist if item["account"] == self.patient_id]
+        details = await self.post(PHARMACIST, "/apps/prescription/details", {"token": token})
+        assert (details["prescriber"], details["allergies"]) == (FAMILY_DOCTOR.person, ["Penicillin"])
+        await self.post(PHARMACIST, "/fhir/MedicationDispense/$dispense", parameters(token=token, chart=True))
+
+    async def refill(self) -> None:
+        network = self.demo.network
+        await read_chart(network, FAMILY_DOCTOR, self.patient, "MedicationDispense", 1)
+        orders = await read_chart(network, FAMILY_DOCTOR, self.patient, "MedicationRequest", 2)
+        (first_order,) = [
+            entry for entry in orders if "Warfarin" in entry["medicationCodeableConcept"]["text"]
+        ]
+        query = {"patient": self.patient_id, "order": f"MedicationRequest/{first_order['id']}"}
+        refill = (await self.post(FAMILY_DOCTOR, "/apps/prescription/refills", query))["parameters"]
+        assert await self._critical_alerts(FAMILY_DOCTOR, refill["parameter"][0]["resource"]) == []
+        await self._sign(FAMILY_DOCTOR, refill)
+
+    async def visit_second_hospital(self) -> None:
+        session, hospital = self.patient.session, self.institution(ST_ANNA)
+        (offer,) = await sdk.visit.hours(session, hospital, session.clock_ms, session.clock_ms + DAY_MS)
+        token, choice = booking_token.new(), Choice(is_in_person=True, service_id="skin")
+        reason = booking_note.with_choice("", choice)
+        await sdk.visit.register(
+            session, hospital, token, Letter(self.patient.name, patient=self.patient.account), choice
+        )
+        letter = Letter(self.patient.name, reason=reason, patient=self.patient.account)
+        await sdk.visit.book(session, offer, len(offer.offer.places) - 2, letter, region=REGION, own=token)
+
+        worklist = (await self.get(SPECIALIST, "/apps/visit/appointments?days=2"))["appointments"]
+        (appointment,) = [entry for entry in worklist if entry["patient"] == self.patient_id]
+        await self.post(SPECIALIST, f"/apps/visit/appointments/{appointment['id']}/check-in", {})
+        await self.give_consent(ST_ANNA)
+        await read_chart(self.demo.network, SPECIALIST, self.patient, "MedicationRequest", 3)
+        request = await self._new_order(SPECIALIST, "ibu")
+        (alert,) = await self._critical_alerts(SPECIALIST, request)
+        assert alert["summary"] == ALERT
+        await self._sign(SPECIALIST, parameters(request=request, chart=True))
+
+    async def claim_and_pay(self) -> None:
+        session, card = self.patient.session, await insure(self.demo.network, self.patient)
+        await self.demo.wait_level()
+        presented_card = await sdk.claims.payer_of(session, cards.read(card["code"]))
+        await sdk.claims.share_card(session, self.institution(RIVERSIDE), presented_card)
+
+        drafts = (await self.get(CLERK, "/apps/claims/drafts"))["drafts"]
+        (draft,) = [draft for draft in drafts if draft["patient"] == self.patient.name]
+        assert draft["problems"] == []
+        await self.post(CLERK, f"/apps/claims/drafts/{draft['id']}/submit", {"version": draft["version"]})
+        await self.post(REVIEWER, f"/apps/claims/claims/{draft['id']}/decision", {})
+        await self.post(REVIEWER, "/apps/claims/payments", {"claims": [draft["id"]]})
+
+        assert (await self.get(CLERK, f"/apps/claims/claims/{draft['id']}"))["state"] == "paid"
+        balance = await self.get(CLERK, f"/fhir/Patient/{self.patient_id}/$balance")
+        assert balance["parameter"][0] == {"name": "owed", "valueMoney": {"value": 20, "currency": "USD"}}
+        member_card = cards.Card(presented_card.payer, cards.read(card["patient_code"]))
+        (bill,) = await patient_claims.mine(session, member_card)
+        assert bill.reply is not None
+        assert (bill.state.state, bill.reply.reply.paid) == ("paid", 100_00)
+
+    async def check_access_log(self) -> None:
+        reader_ids = await logged_readers(self.demo.network, self.patient) - {self.patient.account}
+        names = await names_of(self.patient.session, reader_ids)
+        assert {names[reader].name for reader in reader_ids} == {reader.split(",")[0] for reader in READERS}
+
+
+async def test_the_same_journey_passes_over_http(demo: Demo) -> None:
+    journey = HttpJourney(demo, demo.network.patients[1])
+    await journey.hold_visit(await journey.book_and_check_in())
+    await journey.dispense()
+    await journey.refill()
+    await journey.visit_second_hospital()
+    await journey.claim_and_pay()
+    await journey.check_access_log()
+    await check_chart(demo, journey.patient)
