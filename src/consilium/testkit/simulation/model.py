@@ -18,7 +18,7 @@ CATEGORIES: Final = frozenset({GENERAL, "hiv", "psychiatry"})
 """The categories that the stories use. A provision that has all of them covers every category."""
 FULL_ROLES: Final = frozenset({"clinician", "unassigned"})
 LIMITED_ROLES: Final[dict[str, tuple[str, ...]]] = {
-    "prescription.pharmacist": ("AllergyIntolerance", "Immunization", "Observation"),
+    "prescription.pharmacist": ("AllergyIntolerance", "Immunization", "MedicationRequest", "Observation"),
     "claims.billing-clerk": ("Condition",),
     "recovery.receptionist": (),
 }

@@ -55,6 +55,7 @@ class Outcome:
         steps: The steps that ran, without the skipped ones.
         pairs: How often each action met each state of the network and of the people whom it names.
         refusals: The number of steps that a fault prevented.
+        unfinished_checks: The checks that a missing precondition ended early.
         invariant: The name of the broken invariant, or an empty string.
         log: The processes' last warnings.
     """
@@ -65,6 +66,7 @@ class Outcome:
     sentences: list[str] = field(default_factory=list)
     pairs: Counter[tuple[str, str]] = field(default_factory=Counter)
     refusals: int = 0
+    unfinished_checks: set[str] = field(default_factory=set)
     simulated_s: float = 0.0
     real_s: float = 0.0
     invariant: str = ""
@@ -193,9 +195,15 @@ class _Run:
         await world.settle()
 
     async def _check(self, world: World, when: When) -> None:
-        for invariant in self._catalogue.invariants.values():
+        for name, invariant in self._catalogue.invariants.items():
             if invariant.when == when and not self._violations:
-                await self._guarded(invariant.check(world), NO_ERRORS)
+                await self._guarded(self._run_check(name, invariant.check(world)), NO_ERRORS)
+
+    async def _run_check(self, name: str, check: Awaitable[None]) -> None:
+        try:
+            await check
+        except Skip:
+            self.outcome.unfinished_checks.add(name)
 
     async def _guarded(self, work: Awaitable[None], invariant: str) -> None:
         """Record any failure of `work` as a violation."""

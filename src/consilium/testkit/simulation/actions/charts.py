@@ -8,7 +8,8 @@ from random import Random
 from typing import Any, Final, Self
 
 from consilium.client.operations.charts import charts
-from consilium.testkit.simulation.actions.people import chart_readers, clinicians
+from consilium.client.session import Session
+from consilium.testkit.simulation.actions.people import chart_readers, clinicians, independent_member
 from consilium.testkit.simulation.callers import Reply
 from consilium.testkit.simulation.declarations import (
     DRAINED,
@@ -77,8 +78,8 @@ def _check_versions(world: World, items: Iterable[Item], resources: list[dict[st
             raise Violation(NOTHING_LOST, f"{route} returned {describe(item)}, which was replaced")
 
 
-async def read_with_key(world: World, reader: str, patient: str) -> None:
-    """Read a chart with the reader's own wallet, and check that the result is complete."""
+async def read_with_key(world: World, reader: str, patient: str, at: str = "") -> None:
+    """Read a chart with the reader's own wallet at a member's node, and check that the result is complete."""
     person = world.person(reader)
     purpose = "TREAT" if person.is_staff else "PATRQT"
     # The ledger decides this read, and it gives staff no special access to their employer's records.
@@ -87,8 +88,13 @@ async def read_with_key(world: World, reader: str, patient: str) -> None:
         for item in world.model.chart(patient)
         if not person.is_staff or (item.author != person.institution and person.roles & FULL_ROLES)
     ]
+
+    async def read_chart(home_session: Session) -> object:
+        session = world.session(reader, at) if at else home_session
+        return await charts.read_chart(session, world.nodes, purpose, world.identity(patient))
+
     with world.attempt(_must_succeed(world, reader, items), "a read"):
-        chart = await world.call(reader, charts.read_chart, world.nodes, purpose, world.identity(patient))
+        chart = await world.call(reader, read_chart)
         world.expect(NOTHING_LOST if reader == patient else DRAINED, reader, items, chart, "read_chart")
         if reader in chart_readers(world) and not person.roles & FULL_ROLES and markers_in(chart):
             raise Violation(
@@ -107,9 +113,13 @@ async def read_at_gateway(world: World, reader: str, patient: str, route: str) -
         if must_succeed and is_complete and reply.status == HTTPStatus.FORBIDDEN:
             raise Violation(DRAINED, f"{reader} was denied {patient}'s chart: {reply.text[:300]}")
         entries = [] if reply.status in WITHHELD else reply.accepted().json.get("entry", [])
-        _check_versions(world, items, [entry["resource"] for entry in entries], route)
+        resources = [entry["resource"] for entry in entries]
+        _check_versions(world, items, resources, route)
         if is_complete:
-            world.expect(DRAINED, reader, items, reply.body, f"{route} (status {reply.status})")
+            # An original message also contains the marker, but it does not replace the converted record.
+            for item in items:
+                records = [resource for resource in resources if resource["resourceType"] == item.kind]
+                world.expect(DRAINED, reader, [item], records, f"{route} (status {reply.status})")
 
 
 class Write(Action, frozen=True):
@@ -213,4 +223,32 @@ async def everybody_receives_what_is_allowed(world: World) -> None:
             if not world.person(reader).is_staff:
                 await read_with_key(world, reader, patient)
             elif world.person(reader).institution in world.members:
+                await read_at_gateway(world, reader, patient, "$everything")
+
+
+def _is_near(world: World, reader: str, patient: str) -> bool:
+    """Return whether a person has ever had a reason to be given, or refused, some of a patient's records."""
+    model, person = world.model, world.person(reader)
+    parties = {reader, person.institution} if person.is_staff else {reader}
+    provisions = (*model.consents.values(), *model.blocks.values(), *model.emergencies)
+    appointments = (*model.guardians, *model.delegates, *model.executors)
+    return any(item.author in parties for item in model.chart(patient)) or any(
+        entry.patient == patient and entry.grantee in parties for entry in (*provisions, *appointments)
+    )
+
+
+@invariant("end")
+async def nobody_receives_more(world: World) -> None:
+    """Everybody who has lost access to a chart, or may read only a part of it, tries to read it."""
+    model = world.model
+    for patient in model.accounts:
+        for reader in (*model.accounts, *chart_readers(world)):
+            is_limited = any(model.allows(reader, item) is False for item in model.chart(patient))
+            if reader == patient or not is_limited or not _is_near(world, reader, patient):
+                continue
+            person, was_served = world.person(reader), _must_succeed(world, reader, model.chart(patient))
+            if person.is_staff or not was_served:
+                # The employer's node knows the reader's roles, so another member's node is the harder case.
+                await read_with_key(world, reader, patient, independent_member(world, reader).name)
+            if person.is_staff and not was_served and person.institution in world.members:
                 await read_at_gateway(world, reader, patient, "$everything")

@@ -5,7 +5,10 @@ from __future__ import annotations
 from random import Random
 from typing import Final, Self
 
+from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.consent import consent, death
+from consilium.client.operations.records import contributions, records
+from consilium.contracts.kernel import classes
 from consilium.testkit.simulation.actions.charts import read_at_gateway, read_with_key
 from consilium.testkit.simulation.actions.consents import ALL, categories_in
 from consilium.testkit.simulation.actions.people import DAY_MS, chart_readers
@@ -92,7 +95,7 @@ class Veto(Action, frozen=True):
 
 
 class ActAfterDeath(Action, frozen=True):
-    """{reader} and any executor try to read {patient}'s chart, and {patient}'s key tries to grant a consent."""
+    """{reader} and any executor try to read {patient}'s chart, and {patient}'s key tries to make changes."""
 
     weight = 1.5
     patient: str
@@ -112,7 +115,9 @@ class ActAfterDeath(Action, frozen=True):
                 await read_with_key(world, entry.grantee, self.patient)
         # Nobody at this member reads charts, so the consent would change nothing in the model.
         grantee = world.network.members[-1].identity
-        with world.attempt(
-            None if world.network.is_on_old_protocol else False, "a consent from a dead patient's key"
-        ):
+        is_allowed = None if world.network.is_on_old_protocol else False
+        with world.attempt(is_allowed, "a consent from a dead patient's key"):
             await consent.grant(session, grantee, ["TREAT"], not_after_ms=session.clock_ms + DAY_MS)
+        note = records.Payload(b"A note.", HeaderFields("Binary", "", "text/plain"), (classes.GENERAL,))
+        with world.attempt(is_allowed, "a record from a dead patient's key"):
+            await contributions.contribute(session, session.identity, note)

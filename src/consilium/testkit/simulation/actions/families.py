@@ -21,7 +21,7 @@ from consilium.testkit.simulation.actions.people import (
     independent_member,
     unused_name,
 )
-from consilium.testkit.simulation.declarations import Action, pick, require
+from consilium.testkit.simulation.declarations import Action, invariant, pick, require
 from consilium.testkit.simulation.model import GENERAL, Provision
 from consilium.testkit.simulation.world import World
 
@@ -238,3 +238,12 @@ class ShareAsRepresentative(Action, frozen=True):
         with world.attempt(is_allowed, "a representative's consent"), world.changing(entry.granted):
             consent_id, _ = await consent.grant_provisions(session, [permit], patient=patient)
             world.state(ConsentIds)[self.name] = consent_id
+
+
+@invariant("end")
+async def only_representatives_have_their_powers(world: World) -> None:
+    """Every present or former representative tries to read the chart and the access log."""
+    for patient, representative in dict.fromkeys(
+        (entry.patient, entry.grantee) for entry in _appointments(world)
+    ):
+        await ReadAsRepresentative(patient, representative).run(world)
