@@ -4,6 +4,7 @@
     scripts/mutants --hand 3 --random 3     three of each kind, selected by the same seed
     scripts/mutants --only "ring"           mutants whose name contains this text
     scripts/mutants --list                  list the mutants and their locations
+    scripts/mutants --network               earlier faults of the product, which the network simulator must find
 
 The exit status is 1 if a mutant survives, and 2 if a suite that killed a mutant also fails without it.
 """
@@ -26,6 +27,7 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))
 
+from tests.mutants import network  # noqa: E402
 from tests.mutants.catalogue import Drawn, Mutant, at_random, by_hand, chosen  # noqa: E402
 from tests.mutants.ground import Ground, Suite, all_of, suites_for, tests  # noqa: E402
 from tests.mutants.operators import lot  # noqa: E402
@@ -57,6 +59,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="number of parallel jobs")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     parser.add_argument("--list", action="store_true", help="list the faults without testing them")
+    parser.add_argument("--network", action="store_true", help="test the network simulator, and print JSON")
     return parser.parse_args()
 
 
@@ -154,8 +157,23 @@ def summary(
     }
 
 
+def check_network_simulator(arguments: argparse.Namespace) -> int:
+    """Run or list the network simulator's mutants, and return the exit status."""
+    if not (faults := network.network_mutants(arguments.only)):
+        print("no mutant matches --only", file=sys.stderr)
+        return 2
+    if arguments.list:
+        print("\n".join(describe_mutant(fault.mutant) for fault in faults))
+        return 0
+    report = network.check(faults)
+    print(json.dumps(report, indent=2))
+    return 2 if report["fail_without_a_mutant"] else 1 if report["missed"] else 0
+
+
 def main() -> int:
     arguments = parse()
+    if arguments.network:
+        return check_network_simulator(arguments)
     started_s = time.monotonic()
     listed_mutants = by_hand(ROOT)
     if arguments.hand is not None:

@@ -90,7 +90,7 @@ def print_failure(outcome: Outcome, failure: Failure | None, arguments: argparse
     groups = f" --only {' '.join(arguments.only)}" if arguments.only else ""
     command = f"scripts/simulate --network --seeds {outcome.seed} --steps {arguments.steps}{groups}"
     lines = [
-        f"Seed {outcome.seed} failed.{replays}",
+        f"VIOLATION seed {outcome.seed}, step {len(outcome.sentences)}: {outcome.invariant}.{replays}",
         shortest.describe(),
         "The last warnings:",
         *shortest.log,
@@ -121,6 +121,7 @@ def report_of(outcomes: list[Outcome], failures: list[Outcome], seconds: float) 
         "pairs_reached": sum(map(len, pairs.values())),
         "pairs": dict(pairs),
         "actions_not_reached": sorted(load_catalogue().actions.keys() - pairs.keys()),
+        "unfinished_checks": sorted({name for outcome in outcomes for name in outcome.unfinished_checks}),
         "failed": [
             {
                 "seed": failure.seed,

@@ -6,7 +6,7 @@ import tomllib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from tests.mutants.operators import draw, every
 
@@ -44,10 +44,16 @@ def drawn_files(root: Path) -> list[str]:
     return sorted(path.relative_to(root).as_posix() for path in found)
 
 
-def by_hand(root: Path) -> list[Mutant]:
+def entries_in(list_name: str) -> list[dict[str, Any]]:
+    """Return the faults in one of this folder's lists."""
+    entries: list[dict[str, Any]] = tomllib.loads((FOLDER / list_name).read_text(encoding="utf-8"))["fault"]
+    return entries
+
+
+def by_hand(root: Path, list_name: str = "hand.toml") -> list[Mutant]:
     """Raises ValueError where a fault no longer has exactly one place."""
     mutants = []
-    for entry in tomllib.loads((FOLDER / "hand.toml").read_text(encoding="utf-8"))["fault"]:
+    for entry in entries_in(list_name):
         source = (root / entry["file"]).read_text(encoding="utf-8")
         find = entry["find"]
         if source.count(find) != 1:

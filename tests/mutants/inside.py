@@ -1,4 +1,4 @@
-"""Runs a suite inside a copy of the project: `inside.py ROOT pytest|simulate ARGUMENTS...`.
+"""Runs a suite inside a copy of the project: `inside.py ROOT pytest|simulate|simulate_network ARGUMENTS...`.
 
 Refuses where `consilium` would be imported from anywhere but the copy: then the fault would not be in what is tested.
 """
@@ -36,7 +36,7 @@ def main() -> int:
         import pytest
 
         return int(pytest.main(arguments))
-    script = str(root / "scripts" / "_simulate.py")
+    script = str(root / "scripts" / f"_{what}.py")
     sys.argv = [script, *arguments]
     try:
         runpy.run_path(script, run_name="__main__")
