@@ -239,7 +239,7 @@ def _is_near(world: World, reader: str, patient: str) -> bool:
 
 @invariant("end")
 async def nobody_receives_more(world: World) -> None:
-    """Everybody who has lost access to a chart, or may read only a part of it, tries to read it."""
+    """Each person who has lost access to a chart, or may read only a part of it, tries to read it."""
     model = world.model
     for patient in model.accounts:
         for reader in (*model.accounts, *chart_readers(world)):
