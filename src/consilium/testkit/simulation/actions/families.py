@@ -230,6 +230,13 @@ class ShareAsRepresentative(Action, frozen=True):
         if world.network.is_on_old_protocol and not is_allowed:
             is_allowed = None
         entry = Provision(self.patient, self.hospital, GENERAL_ONLY, session.clock_ms + 30 * DAY_MS)
+        ends_ms = [
+            appointment.until_ms
+            for appointment in _appointments(world)
+            if (appointment.patient, appointment.grantee) == (self.patient, self.representative)
+        ]
+        if is_allowed and any(end_ms < entry.until_ms for end_ms in ends_ms):
+            is_allowed = None  # A consent cannot outlast the appointment of the representative who gives it.
         compartment, _, _ = await records.general_compartment(session, patient)
         grantees = [world.identity(self.hospital)]
         permit = contract.Provision(0, "permit", grantees, ["TREAT"], [compartment], 0, entry.until_ms, False)
