@@ -17,6 +17,17 @@ from consilium.testkit.simulation.shrinking import investigate
 from tests.suites import PROJECT, report_of
 
 STORIES = sorted(Path(__file__).with_name("stories").glob("*.json"))
+FIXED_SEEDS = {
+    1: (50, "prescription supply claims accounts", "staff erasures"),
+    2: (50, "messages visit devices vaccination", "recovery families blocks"),
+    3: (50, "trials datasets questions genomes rewards", "research"),
+    4: (50, "agreements directory federation register timestamps", "feeds"),
+    12: (16, "recovery", ""),
+}
+"""The steps of each seed's story, the applications that it must reach, and the other groups that it may use.
+
+This file's integration tests together must take less than five minutes of processor time.
+"""
 
 
 @pytest.mark.integration
@@ -33,6 +44,22 @@ def test_a_short_story_with_faults_breaks_no_invariant():
     report = report_of("scripts/simulate --network --seeds 2 --steps 25 --only faults --jobs 1 --shrink 0")
     assert report["violations"] == 0
     assert report["actions"] >= 20
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", FIXED_SEEDS)
+def test_a_story_reaches_its_applications_and_breaks_no_invariant(seed):
+    steps, applications, other_groups = FIXED_SEEDS[seed]
+    options = f"--seeds {seed} --steps {steps} --only {applications} {other_groups}"
+    report = report_of(f"scripts/simulate --network {options} --jobs 1 --shrink 0")
+    assert report["violations"] == 0
+    assert {action.partition(".")[0] for action in report["pairs"]} >= set(applications.split())
+
+
+def test_the_fixed_seeds_reach_every_bundled_application():
+    bundled = {path.parent.name for path in PROJECT.glob("src/consilium/applications/*/manifest.py")}
+    assert {name for _, applications, _ in FIXED_SEEDS.values() for name in applications.split()} == bundled
 
 
 @pytest.mark.soak
