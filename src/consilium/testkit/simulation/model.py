@@ -126,6 +126,8 @@ class Provision:
     granted: Fact = field(default_factory=Fact)
     revoked: Fact = field(default_factory=Fact)
     suspended: Fact = field(default_factory=Fact)
+    representative: str = ""
+    """The person who granted it for the patient, if any."""
 
 
 @dataclass(frozen=True)

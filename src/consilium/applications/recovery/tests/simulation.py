@@ -60,6 +60,10 @@ class _LosePhone(Action, frozen=True):
         if not world.network.is_on_old_protocol:
             for _, _, entry in grants_of(world, self.patient):
                 entry.suspended.holds = True
+            # The model does not follow who confirms a consent that a representative gave with the lost phone.
+            for entry in world.model.consents.values():
+                if entry.representative == self.patient:
+                    entry.suspended.holds = entry.suspended.holds or None
         await world.settle()
         await use_lost_wallet(world, self.patient, session.wallet)
         await read_with_key(world, self.patient, self.patient)

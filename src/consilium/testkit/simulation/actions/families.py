@@ -230,6 +230,7 @@ class ShareAsRepresentative(Action, frozen=True):
         if world.network.is_on_old_protocol and not is_allowed:
             is_allowed = None
         entry = Provision(self.patient, self.hospital, GENERAL_ONLY, session.clock_ms + 30 * DAY_MS)
+        entry.representative = self.representative
         ends_ms = [
             appointment.until_ms
             for appointment in _appointments(world)
