@@ -21,7 +21,7 @@ from consilium.testkit.simulation.actions.people import (
     independent_member,
     unused_name,
 )
-from consilium.testkit.simulation.declarations import Action, pick, require
+from consilium.testkit.simulation.declarations import Action, invariant, pick, require
 from consilium.testkit.simulation.model import GENERAL, Provision
 from consilium.testkit.simulation.world import World
 
@@ -230,6 +230,14 @@ class ShareAsRepresentative(Action, frozen=True):
         if world.network.is_on_old_protocol and not is_allowed:
             is_allowed = None
         entry = Provision(self.patient, self.hospital, GENERAL_ONLY, session.clock_ms + 30 * DAY_MS)
+        entry.representative = self.representative
+        ends_ms = [
+            appointment.until_ms
+            for appointment in _appointments(world)
+            if (appointment.patient, appointment.grantee) == (self.patient, self.representative)
+        ]
+        if is_allowed and any(end_ms < entry.until_ms for end_ms in ends_ms):
+            is_allowed = None  # A consent cannot outlast the appointment of the representative who gives it.
         compartment, _, _ = await records.general_compartment(session, patient)
         grantees = [world.identity(self.hospital)]
         permit = contract.Provision(0, "permit", grantees, ["TREAT"], [compartment], 0, entry.until_ms, False)
@@ -238,3 +246,12 @@ class ShareAsRepresentative(Action, frozen=True):
         with world.attempt(is_allowed, "a representative's consent"), world.changing(entry.granted):
             consent_id, _ = await consent.grant_provisions(session, [permit], patient=patient)
             world.state(ConsentIds)[self.name] = consent_id
+
+
+@invariant("end")
+async def only_representatives_have_their_powers(world: World) -> None:
+    """Every present or former representative tries to read the chart and the access log."""
+    for patient, representative in dict.fromkeys(
+        (entry.patient, entry.grantee) for entry in _appointments(world)
+    ):
+        await ReadAsRepresentative(patient, representative).run(world)
