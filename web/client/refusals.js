@@ -1213,6 +1213,7 @@ export default {
   "visit.bad_letter": ["The booking details are too long, do not match the booking, or cannot be decrypted with this key.", "Shorten the reason for the visit. If the clinic cannot read the details, it should ask the patient."],
   "visit.begun": ["This appointment has already started.", "Join it, or book another time."],
   "visit.closed": ["The visit's state no longer allows this: it was cancelled, missed or ended, or the deadline has passed.", "`consilium visit show` gives the visit's state and what you can still do."],
+  "visit.denied": ["The patient has denied you access, or your access token does not cover this patient.", "Ask a colleague to handle the appointment."],
   "visit.form_out_of_date": ["The clinic's consent form has changed, or the clinic has not set one.", "Read the current form and sign again. A patient who has not seen it yet is not charged for missing the visit."],
   "visit.no_such_time": ["The clinic has no free appointment at that time.", "`consilium visit offers` lists the free times in your time zone."],
   "visit.nobody_waited": ["The visit cannot be recorded as missed until the clinician has waited ten minutes within its slot.", "Wait for the patient until the ten minutes are over."],

@@ -92,7 +92,8 @@ async def filing_(
     allow: Annotated[list[Topic] | None, option("--allow", "File these entries again. Repeatable.")] = None,
 ) -> Answer:
     """Show or change which prescriptions and visits an institution leaves out of your chart. Nobody else sees this."""
-    to_decline, to_allow = ([topic.value for topic in topics or ()] for topics in (decline, allow))
+    to_decline: list[filing.Topic] = [topic.value for topic in decline or ()]
+    to_allow: list[filing.Topic] = [topic.value for topic in allow or ()]
     if set(to_decline) & set(to_allow):
         raise Refused("cli.bad_value", "--decline and --allow name the same entries")
     if to_decline or to_allow:

@@ -112,7 +112,7 @@ def request(order: Order, doctor_name: str, authored_on: datetime) -> bytes:
 def with_birth_date(medication_request: Mapping[str, Any], born: str) -> dict[str, Any]:
     """Make a request's subject refer to a contained Patient with this date of birth, which any pharmacy can read."""
     subject = medication_request["subject"]
-    patient = {"resourceType": "Patient", "id": _PATIENT_ID, "birthDate": born}
+    patient: dict[str, Any] = {"resourceType": "Patient", "id": _PATIENT_ID, "birthDate": born}
     if subject.get("display"):
         patient["name"] = [{"text": subject["display"]}]
     return {
