@@ -137,6 +137,27 @@ async def test_one_click_logs_in_as_every_role(
         await tab.page.close()
 
 
+async def test_every_record_of_the_demo_patient_has_a_title_and_a_date(
+    visitor: Visitor, addresses: list[str], tmp_path: Path
+) -> None:
+    await open_roles_page(visitor, addresses[-1])
+    tab = await log_in_as(visitor, "patient", tmp_path)
+    await tab.turn_to("records")
+    # Institutions and practitioners have no date of their own.
+    loaded_entries = await tab.page.wait_for_function(
+        """() => {
+          const context = document.querySelector("cs-entry")?.context;
+          const entries = context && !context.source.loading ? context.chart.entries : [];
+          return entries.some(({ title }) => title === "Genetic report") && entries
+            .filter(({ nested, category }) => !nested && category !== "directory")
+            .map(({ typeLabel, title, date }) => ({ typeLabel, title, date: date?.iso }));
+        }"""
+    )
+    entries = await loaded_entries.json_value()
+    assert [entry for entry in entries if not entry["date"]] == []
+    assert [entry for entry in entries if entry["title"] in (entry["typeLabel"], "collection")] == []
+
+
 async def test_the_roles_page_rejects_other_host_names(addresses: list[str]) -> None:
     async with aiohttp.ClientSession() as http:
         for host, status in (("localhost", 200), ("demo.example", 403)):
