@@ -84,7 +84,9 @@ async def check_chart(demo: Demo, patient: DemoPatient) -> None:
     encounter = await demo.network.request(FAMILY_DOCTOR.name, "GET", path)
     assert (encounter["status"], encounter["reasonCode"][0]["coding"]) == ("finished", [FIBRILLATION])
     assert note["context"]["encounter"] == [first_order["encounter"]]
-    await read("Appointment", 2)
+    # St. Anna had never seen the patient, but the booking lets it file without asking for a confirmation.
+    for resource in [*orders, *await read("Appointment", 2)]:
+        assert "unconfirmed" not in [tag["code"] for tag in resource["meta"].get("tag", ())], resource
     (dispense,) = await read("MedicationDispense", 1)
     assert dispense["quantity"]["value"] == 30
 
@@ -270,7 +272,9 @@ class BrowserJourney:
         await press(chart, "Check in: Maria Alvarez")
         await expect(chart.get_by_role("row", name="Maria Alvarez")).to_contain_text("Checked in")
         await self.open_chart_with_consent(chart, "Dr Elif Demir, St. Anna")
-        await expect(chart.get_by_role("button", name="Refill: Warfarin 5 mg")).to_have_count(1)
+        await chart.get_by_role("button", name="Refill: Warfarin 5 mg").wait_for()
+        # The order, its dispense and its refill are one medication.
+        await expect(chart.get_by_role("tabpanel").locator(".name-of", has_text="Warfarin")).to_have_count(1)
         await self._enter_order(chart, "ibu", "Ibuprofen 400 mg")
         await chart.get_by_role("heading", name=ALERT).wait_for()
         await expect(chart.get_by_role("button", name="Sign and prescribe")).to_have_count(0)
