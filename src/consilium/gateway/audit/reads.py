@@ -38,6 +38,9 @@ def request_reads(request: AuditedRequest, *, is_read: bool) -> list[tuple[bytes
         unopened_patients = facts.refused - facts.charts.keys()
         concerned_patients = facts.patients - unopened_patients if is_read and not facts.source else set()
         read_patients = facts.read | concerned_patients
+    elif request.status == 409:
+        # The description of a conflict can name stored data, such as the claim that already bills a service.
+        read_patients = facts.read
     elif is_read and request.status == 403:
         refused_patients |= facts.hidden or facts.patients
     elif is_read and request.status == 404:

@@ -27,7 +27,12 @@ from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model.documents import Bill, Reply
 from consilium.applications.claims.routes import fhir_answers as answers
 from consilium.applications.claims.routes.access import ADJUDICATE, BILL, PAY, READ
-from consilium.applications.claims.routes.claim_views import claim_for, readable_claims, require_visible
+from consilium.applications.claims.routes.claim_views import (
+    claim_for,
+    logging_duplicates,
+    readable_claims,
+    require_visible,
+)
 from consilium.applications.claims.routes.fhir_answers import naming_fields, reporting_notes
 from consilium.applications.claims.routes.service import ClaimsService, office_of, patients_of, service_of
 from consilium.applications.claims.workflows import eligibility, members
@@ -154,7 +159,8 @@ async def _submit(context: Context, service: ClaimsService, bill: Bill) -> Known
             return await office.billing.submit(bill)
         bill, card = await _with_card(office, bill)
         await require_visible(context, card.text.person)
-        return await office.billing.submit(bill, card=card)
+        with logging_duplicates(context, card.text.person):
+            return await office.billing.submit(bill, card=card)
 
 
 async def _with_card(office: ClaimsContext, bill: Bill) -> tuple[Bill, KnownCover]:

@@ -12,7 +12,7 @@ from consilium.applications.claims.database.store import KnownCover, Side
 from consilium.applications.claims.errors import UNKNOWN_CARD, UNKNOWN_CLAIM
 from consilium.applications.claims.model.adjudication import PlanAccumulators, Service
 from consilium.applications.claims.model.documents import is_replaced
-from consilium.applications.claims.routes.claim_views import claim_for
+from consilium.applications.claims.routes.claim_views import claim_for, logging_duplicates
 from consilium.applications.claims.routes.desk import claim_form
 from consilium.applications.claims.routes.desk.presenter import Presenter, value_of
 from consilium.applications.claims.routes.desk.views import (
@@ -119,9 +119,9 @@ async def submit_claim(context: Context, request: Request) -> Response:
     plan = await claims_context.billing.plans.on(known_cover.text.plan, min(line.day for line in form.lines))
     number = form.number.strip() or context.idempotency_key[:NUMBER_CHARS].upper()
     header = claim_form.Header(claims_context.session.identity, number, claims_context.today)
-    claim = await claims_context.billing.submit(
-        claim_form.bill_of(form, header, known_cover, plan, corrected_claim)
-    )
+    bill = claim_form.bill_of(form, header, known_cover, plan, corrected_claim)
+    with logging_duplicates(context, known_cover.text.person):
+        claim = await claims_context.billing.submit(bill)
     (status,) = await claims_context.load_statuses([claim.id])
     # The clerk has just entered the claim, so its category does not hide it.
     (member,) = (await presenter.members([known_cover])).values()
