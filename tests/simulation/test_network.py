@@ -55,6 +55,9 @@ def test_a_story_reaches_its_applications_and_breaks_no_invariant(seed):
     report = report_of(f"scripts/simulate --network {options} --jobs 1 --shrink 0")
     assert report["violations"] == 0
     assert {action.partition(".")[0] for action in report["pairs"]} >= set(applications.split())
+    assert [
+        name for name in report["unfinished_checks"] if name.partition(".")[0] in applications.split()
+    ] == []
 
 
 def test_the_fixed_seeds_reach_every_bundled_application():
