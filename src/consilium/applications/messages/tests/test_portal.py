@@ -8,6 +8,7 @@ from playwright.async_api import expect
 
 from consilium.appkit import DemoSite
 from consilium.applications.messages.model import FILES_BYTES_MAX
+from consilium.applications.prescription import client as prescription_client
 from consilium.applications.prescription.demo import data as prescription_data
 from consilium.cli.demo.roles import uploads
 from consilium.cli.demo.roles.seeding import DOCTOR, PATIENT
@@ -193,8 +194,12 @@ async def test_the_portal_handles_a_message_a_reply_a_tip_and_a_refill_request(
         await expect(page.get_by_role("region", name="Patient details")).to_contain_text(name)
         await expect(refill.get_by_role("heading", name=medication).first).to_be_visible()
         await expect(refill.locator(".order-summary")).to_contain_text("Take one")
+        await expect(refill.locator(".order-summary")).to_contain_text("Dispense 28 tablets.")
         await click(page, "Sign and prescribe")
         await page.get_by_text("The refill request has been answered.").wait_for()
+        hospital = demo.network.session(DemoSite.HOSPITAL).identity
+        inbox = await prescription_client.inbox(demo.network.patients[0].session, hospital)
+        assert [prescription.medicine for prescription in inbox.prescriptions].count("Ramipril 5 mg") == 2
 
         await click(page, "Send a message")
         message = page.get_by_role("region", name="Send a message")
