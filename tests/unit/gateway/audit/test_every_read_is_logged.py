@@ -21,6 +21,8 @@ WITHOUT_PATIENTS = {
     r"messages \w+ (draft-key|tips)": "Tips are the same for all patients.",
     r"prescription ACTION (pack|draft|issue)": "They return what the caller has entered or scanned.",
     r"prescription ACTION held": "Its summaries have no account. Each was logged when the pharmacy claimed it.",
+    r"prescription GET drugs|visit GET choices": "They list an institution's drugs, services and diagnoses.",
+    r"audit POST flag-reviews": "A review concerns a member of staff, and names no patient.",
     r"trials POST trials/\{id\}/submissions": "The disclosure log has what goes to the sponsor.",
     r"vaccination \w+ (verifications|products/\{gtin\})": "They describe what the caller has scanned.",
     r"visit \w+ (slots|visits.*|offer|withdraw|end|cancel)": "A visit's state does not identify its patient.",
@@ -41,9 +43,13 @@ def entry_points():
 
 @functools.cache
 def source_and_callees(function):
-    """Return a function's source, and the functions and classes in its package that it refers to."""
+    """Return a function's source, and the functions and classes in its package that it refers to.
+
+    The routes of visits log their reads in their workflows.
+    """
     source, namespace = textwrap.dedent(inspect.getsource(function)), vars(sys.modules[function.__module__])
     package, callees = function.__module__.split(".")[:4], []
+    packages = (package, [*package[:3], "workflows"]) if "visit" in package else (package,)
     for node in ast.walk(ast.parse(source)):
         callee = namespace.get(node.id) if isinstance(node, ast.Name) else None
         if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
@@ -51,7 +57,7 @@ def source_and_callees(function):
         if inspect.ismethod(callee):
             callee = callee.__self__
         is_code = inspect.isfunction(callee) or inspect.isclass(callee)
-        if is_code and callee.__module__.split(".")[:4] == package and inspect.getsourcefile(callee):
+        if is_code and callee.__module__.split(".")[:4] in packages and inspect.getsourcefile(callee):
             callees.append(inspect.unwrap(callee))
     return source, callees
 
