@@ -13,6 +13,7 @@ from string import Template
 
 from rich.console import Console
 
+from consilium import sdk
 from consilium.appkit import LazyStore, StoreLocation, plugins
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.datasets.demo import story as datasets_demo
@@ -20,7 +21,11 @@ from consilium.applications.datasets.model import payouts as payouts
 from consilium.applications.federation import client as federation
 from consilium.applications.federation.tests.remote import remote_for
 from consilium.applications.questions.demo import story as questions_demo
+from consilium.applications.visit.client import Choice, Letter
+from consilium.applications.visit.model import booking_token
 from consilium.client.events import wait_until_visible
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
 from tests.architecture.rules import PROJECT
 from tests.cluster.founded_network import command
 
@@ -93,6 +98,7 @@ class Walker:
         for name in DEMONSTRATED:
             plugin = plugins.installed()[name]
             await plugin.attribute(str(plugin.manifest.demo), "tell")(stage)
+        await self._register_appointment()
         with chdir(self._root):
             await self._propose_recovery()
         # One vote is no quorum, so no node contacts the network that it describes.
@@ -134,6 +140,15 @@ class Walker:
         for place in range(2):
             patients = await questions_demo.patients(self._sessions[place])
             append(f"patients-{place}", "\n".join(one.patient.hex() for one in patients))
+
+    async def _register_appointment(self):
+        """Give the first institution an appointment, because the visit's demo books without an account."""
+        clinic, wallet = self._sessions[0], Wallet.create("Cleo", "patient")
+        await sdk.records.enrol(clinic, "patient", wallet)
+        await wait_until_visible(*(session.rpc for session in self._sessions))
+        note = Letter("Cleo", patient=wallet.identity)
+        patient = Session(clinic.rpc, clinic.genesis, wallet)
+        await sdk.visit.register(patient, clinic.identity, booking_token.new(), note, Choice(chart=False))
 
     async def _propose_recovery(self):
         people = {}
