@@ -241,6 +241,7 @@ async def continue_beside_the_chart(doctor: Visitor, cluster: Any, lee: Wallet, 
     await page.get_by_label("Write something").wait_for()
     await page.locator("#action-note").click()
     await page.get_by_label("Note about").fill("Rest the knee.")
+    await sees(page)  # The browser refuses to float a video that has no frame yet.
     await page.get_by_role("button", name="Keep the picture in view").click()
     await page.wait_for_function("() => document.pictureInPictureElement")
     await page.evaluate("async () => { await document.exitPictureInPicture(); scrollTo(0, 0); }")
