@@ -99,10 +99,10 @@ async def check_start_page(tab: Visitor, role: str) -> None:
     assert await tab.page.locator("#navigation a[href='#/hours']").count() == (role == "doctor")
 
 
-async def check_chart_is_refused(tab: Visitor) -> None:
+async def check_chart_is_refused(tab: Visitor, chart_link: str) -> None:
     """Check that staff whose role allows no chart are told why, and close the tab."""
     assert tab.complaints == []
-    await tab.page.evaluate(f"location.hash = '#/chart/{'a' * 32}'")
+    await tab.page.evaluate("(link) => { location.hash = link; }", chart_link)
     await expect(tab.page.locator("cs-chart-status")).to_contain_text("Your role does not allow this")
     await tab.page.close()
     assert all("status of 403" in complaint for complaint in tab.complaints)
@@ -130,10 +130,12 @@ async def test_one_click_logs_in_as_every_role(
         assert await tab.page.locator(".refusal").all_inner_texts() == [], role
         assert not re.search(r"\b[0-9a-f]{32}\b", await tab.page.locator("main").inner_text()), role
         await tab.look(f"demo-{role}")
+        if role == "doctor":
+            chart_link = await tab.page.locator(".people a[href^='#/chart/']").first.get_attribute("href")
         if role in ("pharmacist", "doctor"):
             await check_start_page(tab, role)
         elif role == "operator":
-            await check_chart_is_refused(tab)
+            await check_chart_is_refused(tab, chart_link)
         await tab.page.close()
 
 
