@@ -25,7 +25,7 @@ NETWORK: Final = ("quiet",) * 10 + ("busy",) * 2
 RECORDING_MS: Final = (500, 3_000)
 """The shortest and longest time from an entry's release to its block."""
 ORDER_BYTES_MEDIAN: Final = 1_500
-DELAYS_S: Final = {"At once": 0, "1 minute": 60, "15 minutes": 900}
+DELAYS_S: Final = {"None": 0, "1 minute": 60, "15 minutes": 900}
 
 
 class Prescription(NamedTuple):

@@ -4,7 +4,7 @@
 
 A resource names its patient as `Patient/<account in hex>`, and has an `id` that is unique within the application.
 Filing that id again adds a version if the content differs, and otherwise changes nothing. The institution's staff see
-the entry at once, and its gateway records it on the ledger. Appointments, encounters, prescriptions and dispenses wait
+the entry immediately. Its gateway records it on the ledger. Appointments, encounters, prescriptions and dispenses wait
 for the next shuffled batch. Importing this module does not import SQLAlchemy.
 """
 

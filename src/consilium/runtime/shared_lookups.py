@@ -11,7 +11,7 @@ _T = TypeVar("_T")
 async def wait_shared(lookup: asyncio.Future[_T]) -> _T:
     """Wait for a lookup that continues for the other callers if this one is cancelled.
 
-    If every caller has left, a failure of the lookup concerns nobody, so asyncio does not log it. Do not use this
+    If every caller has left, a failure of the lookup is irrelevant, so asyncio does not log it. Do not use this
     for a write, whose failure should be logged.
     """
     try:

@@ -44,7 +44,7 @@ class RecordEditor extends Part {
     if (this.path[0]) this.#source = clinicianSource(this.shift, this.path[0]);
   }
 
-  /** Writes a new version, unless somebody else has changed the record meanwhile. Without a patch, it deletes the record. */
+  /** Writes a new version, unless another user has changed the record meanwhile. Without a patch, it deletes the record. */
   async #write({ resource }: SourceRecord, patch: PatchOperation[] | null, confirmation: string): Promise<void> {
     const version = (resource.meta as { versionId?: string } | undefined)?.versionId;
     const headers = { ...(version && { "If-Match": `W/"${version}"` }), ...(patch && { "Content-Type": "application/json-patch+json" }) };

@@ -66,7 +66,7 @@ async function matchOnNetwork({ fhir }: Shift, text: string): Promise<{ id: stri
 
 const unregisteredPatient = (id: string): FoundPatient => ({ id, name: "", born: "", sex: "", numbers: [], phones: [], deceased: false, isElsewhere: true });
 
-/** Returns one of the institution's own patients, or null if the user may find nobody with this id. */
+/** Returns one of the institution's own patients, or null if the user may not find a patient with this id. */
 export async function findPatient(shift: Shift, id: string): Promise<FoundPatient | null> {
   return (await searchPatients(shift, id)).patients.find((patient) => patient.id === id) ?? null;
 }

@@ -7,7 +7,7 @@ import { t } from "../parts/language.js";
 import { SourceElement } from "./source-element.ts";
 import type { ChartSource } from "./source.ts";
 
-/** A patient can keep entries out of these lists, so each always has the same notice, which reveals nobody's choice. */
+/** A patient can keep entries out of these lists, so each always has the same notice, which does not reveal the choice. */
 const DECLINABLE: ReadonlySet<Category> = new Set(["medications", "immunizations", "encounters", "appointments", "other"]);
 
 /** Returns the notice that a kind of list always carries, or "". `formats/clinical/reconcile.py` has the same text. */

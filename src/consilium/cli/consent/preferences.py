@@ -91,7 +91,7 @@ async def filing_(
     ] = None,
     allow: Annotated[list[Topic] | None, option("--allow", "File these entries again. Repeatable.")] = None,
 ) -> Answer:
-    """Show or change which prescriptions and visits an institution leaves out of your chart. Nobody else sees this."""
+    """Show or change which prescriptions and visits an institution leaves out of your chart. The choice is private."""
     to_decline: list[filing.Topic] = [topic.value for topic in decline or ()]
     to_allow: list[filing.Topic] = [topic.value for topic in allow or ()]
     if set(to_decline) & set(to_allow):

@@ -35,7 +35,7 @@ class Patients:
         account_ids = await asyncio.to_thread(
             members, lookup_list, self._known_patients, self._systems, now_ms
         )
-        # A record number can look like a ledger id, which then belongs to nobody.
+        # A record number can look like a ledger id, although no account has that id.
         accounts = [
             await self._institution.state(identity.IDENTITIES, account_id) for account_id in account_ids
         ]

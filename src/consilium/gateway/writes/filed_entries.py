@@ -1,6 +1,6 @@
 """Pass the entries that applications have filed (`appkit.filing`) to the ingestion queue.
 
-An entry that followed its prescription or visit at once would link that anonymous transaction to the patient. Such
+An entry that followed its prescription or visit directly would link that anonymous transaction to the patient. Such
 entries therefore leave together at fixed times, in random order, and the institution signs them.
 """
 
@@ -42,7 +42,7 @@ def batch_start_ms(now_ms: int, delay_s: float) -> int:
 
 
 class FiledEntries:
-    """Releases waiting entries. Several gateways may do so at once, because a repeated release has no effect."""
+    """Releases waiting entries. Several gateways may do so concurrently, because a repeated release has no effect."""
 
     def __init__(self, store: WriteStore, queue: IngestionQueue, clock_ms: Callable[[], int]) -> None:
         self._store = store

@@ -76,7 +76,7 @@ class PendingWrites:
         self.clock_ms: Final = clock_ms
         self.filed_entries: Final = FiledEntries(store, queue, clock_ms)
         self.filed_policy: FiledEntryPolicy | None = None
-        """Without a policy, nobody sees a filed entry before the ledger has it."""
+        """Without a policy, a filed entry is hidden until the ledger has it."""
         self._database = store.database
         self._chain_id = chain_id
         self._gate = gate

@@ -99,7 +99,7 @@ class AlertsPage extends WorkPage {
     } });
   }
 
-  /** A nurse who has already dealt with an open alert can record that at once, which also acknowledges it. */
+  /** A nurse who has already dealt with an open alert can record that directly, which also acknowledges it. */
   #closing(alert: Alert): unknown {
     if (!this.may("devices.respond") || (alert.state === "open" && alert.needs_own_key)) return nothing;
     return form({

@@ -83,7 +83,7 @@ def copy_order(order: Resource, chart: Sequence[Resource], patient: bytes, now: 
 
 
 def _undated_dosage(order: Resource) -> list[dict[str, Any]]:
-    """Return an order's dosage, or no steps if it is for fixed dates. Those could end a refill at once."""
+    """Return an order's dosage, or no steps if it is for fixed dates. Those could end a refill immediately."""
     steps = copy.deepcopy(values.parts(order.get("dosageInstruction")))
     for timing in (timing for step in steps for timing in values.parts(step.get("timing"))):
         if "event" in timing:

@@ -22,7 +22,7 @@ const UNREACHABLE = new Set(["custodian.stale", "letters.not_here", "recovery.un
 const CONTAINED_ID = "prescribed-medication";
 const ORDER_SYSTEM = "urn:consilium:prescription:order";
 
-/** A prescription that this device or its issuer keeps. `refusal` says why nobody can fill it, although it exists. */
+/** A prescription that this device or its issuer keeps. `refusal` says why it cannot be filled, although it exists. */
 export interface Medicine extends Kept {
   found: Found | null;
   isSilent?: boolean;

@@ -300,7 +300,7 @@ async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View
     if account is not None:
         desk.log_read([account])
     (patient_order,) = await _orders(desk).find(slip)
-    # Somebody can order another person's prescription, and their own allergies must not be taken for that person's.
+    # A patient can order another person's prescription, and their own allergies must not be shown as that person's.
     allergies = patient_order.allergies if patient_order and patient_order.patient == account else None
     pharmacy_id, last_dispensing = dispensing_point.session.identity, status.state.last
     return Shown(

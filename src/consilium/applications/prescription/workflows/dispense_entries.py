@@ -107,5 +107,5 @@ def _security_labels(prescription: Prescription) -> list[dict[str, str]]:
         categories = sensitivity.categories_of(
             *(json.dumps(request, default=str).encode() for request in requests)
         )
-    # The label `N` would state that somebody has reviewed the pharmacy's free text.
+    # The label `N` would state that a person has reviewed the pharmacy's free text.
     return [label for label in sensitivity.security_labels(categories) if label["code"] != "N"]

@@ -1,4 +1,4 @@
-// The worklist of a day's appointments, and one appointment by itself (`#/appointments/VISIT`).
+// The worklist of a day's appointments, and the page of a single appointment (`#/appointments/VISIT`).
 
 import { html, nothing } from "lit";
 import { requestPanel } from "consilium-web/portal/chart/open-chart.ts";

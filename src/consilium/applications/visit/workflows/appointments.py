@@ -108,7 +108,7 @@ async def book(
 ) -> None:
     """Book a slot as staff. A retry with the same token books nothing twice.
 
-    The booking note on the ledger names nobody, because an erasure could not delete it.
+    The booking note on the ledger names no patient, because an erasure could not delete it.
     """
     await require_not_erased(session, appointment.patient)
     await write(
