@@ -6,6 +6,7 @@ hooks translate those links into paths in the site.
 
 from __future__ import annotations
 
+import gc
 import posixpath
 import re
 from collections.abc import Iterator
@@ -39,6 +40,12 @@ CONTRACT_API: Final = (
     "consilium.ledger.execution.OperationContext",
 )
 LINK: Final = re.compile(r"(?s:```.*?```)|(!?\[[^\]]*\])\(([^)\s#:]+)(#[^)\s]*)?\)")
+
+
+def on_startup(command: str, dirty: bool) -> None:
+    """Turn off the garbage collector for a single build. It would repeatedly scan the parsed source of the product."""
+    if command == "build":
+        gc.disable()
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
