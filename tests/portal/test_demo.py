@@ -33,7 +33,8 @@ from tests.portal.firefox import firefox, needs_firefox
 from tests.portal.guided_path import Browser, Chromium, GuidedPath
 from tests.portal.visitor import SAVE_DATA, Visitor
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+# Tests are sorted by their timeouts. With two timeouts, this module would run in two parts and start the demo twice.
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1200)]
 
 READ = re.compile(r"Riverside read \d+ records for treatment\.")
 """The log merges the story's read with the check for reminders, if that follows within ten minutes."""
@@ -191,7 +192,6 @@ async def clinical_paths(tab: Visitor) -> dict[str, str]:
     return paths | {"overdue": overdue_link.removeprefix("#/")}
 
 
-@pytest.mark.timeout(1200)
 async def test_one_click_logs_in_as_every_role(visitor: Visitor, address: str) -> None:
     await survey_every_role(visitor, address, TWO_VIEWS)
 
