@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Final
 
 from aiohttp import web
@@ -14,6 +15,8 @@ from aiohttp import web
 from consilium.formats.fhir.definitions import resource_types
 from consilium.gateway.core.capability import Capability
 from consilium.gateway.rest.addresses import ROOT
+
+ROUTES_CACHED_MAX: Final = 1_024
 
 _VARIABLE: Final = re.compile(r"\{(\w+)(?::((?:[^{}]|\{[^{}]*\})*))?\}")
 _INTERACTIONS: Final[Mapping[tuple[str, str], str]] = {
@@ -33,25 +36,30 @@ _INTERACTIONS: Final[Mapping[tuple[str, str], str]] = {
 """Maps a method and the path after the resource type to an interaction. `*` stands for a variable."""
 
 
-def capabilities_of(route: web.RouteDef) -> set[Capability]:
+def capabilities_of(route: web.RouteDef) -> frozenset[Capability]:
     """Return the FHIR interactions and operations that a route serves, or an empty set if it is not a FHIR route."""
-    if route.path == ROOT and route.method == "POST":
-        return {Capability("", "transaction"), Capability("", "batch")}
-    if not route.path.startswith(f"{ROOT}/"):
-        return set()
-    first_segment, _, remaining_path = _VARIABLE.sub("*", route.path).removeprefix(f"{ROOT}/").partition("/")
+    return _capabilities_at(route.method, route.path)
+
+
+@lru_cache(ROUTES_CACHED_MAX)
+def _capabilities_at(method: str, path: str) -> frozenset[Capability]:
+    if path == ROOT and method == "POST":
+        return frozenset({Capability("", "transaction"), Capability("", "batch")})
+    if not path.startswith(f"{ROOT}/"):
+        return frozenset()
+    first_segment, _, remaining_path = _VARIABLE.sub("*", path).removeprefix(f"{ROOT}/").partition("/")
     if first_segment.startswith("$"):
-        return set() if remaining_path else {Capability("", first_segment)}
-    pattern = dict(_VARIABLE.findall(route.path)).get("type")
-    if (route.method, first_segment, remaining_path) == (
+        return frozenset() if remaining_path else frozenset({Capability("", first_segment)})
+    pattern = dict(_VARIABLE.findall(path)).get("type")
+    if (method, first_segment, remaining_path) == (
         "GET",
         "Patient",
         "*/*",
     ) and pattern:  # A compartment search.
         first_segment, remaining_path = "*", ""
     last_segment = remaining_path.rpartition("/")[2]
-    code = last_segment if last_segment.startswith("$") else _INTERACTIONS.get((route.method, remaining_path))
+    code = last_segment if last_segment.startswith("$") else _INTERACTIONS.get((method, remaining_path))
     if code is None:
-        return set()
+        return frozenset()
     matches = re.compile((pattern or "") if first_segment == "*" else re.escape(first_segment)).fullmatch
-    return {Capability(name, code) for name in resource_types() if matches(name)}
+    return frozenset(Capability(name, code) for name in resource_types() if matches(name))
