@@ -94,7 +94,7 @@ def _fill_caches():
         if schema.legacy:
             import_module(schema.legacy)
         for table in schema.tables:
-            import_module("consilium.database.versions").sqlite_definition(table)
+            import_module("consilium.database.catalog").definition(table, "sqlite", None)
     import_module("consilium.ingest.classification.institution_table").table_of(None)
     with tempfile.TemporaryDirectory() as folder:
         core_schema = import_module("consilium.database.schema").CORE

@@ -25,7 +25,7 @@ from typing import Final
 import sqlalchemy as sa
 from sqlalchemy.dialects import sqlite
 
-from consilium.database import direct
+from consilium.database import catalog, direct
 from consilium.ledger.errors import Refused
 from consilium.runtime import held_locks
 from consilium.runtime.files import SECRET_MODE, sync_folder
@@ -68,6 +68,7 @@ _SQLITE_CODES: Final = {
         "database.unreachable",
     ),
 }
+_SCHEMA_EXISTS: Final = "SELECT 1 FROM pg_catalog.pg_namespace WHERE nspname = %s"
 _ADVISORY_LOCKS: Final = {None: 0x636F6E73_00000001, KEYS_SCHEMA: 0x636F6E73_00000002}
 
 
@@ -161,7 +162,7 @@ class Backend(ABC):
     def has_table(self, name: str) -> bool:
         """Return whether a table exists."""
         with self.connection() as connection:
-            return sa.inspect(connection).has_table(name, self.schema)
+            return bool(catalog.existing_tables(connection, [name], self.schema))
 
     def require_privileges(self, tables: list[str]) -> None:  # noqa: B027 (SQLite has no privileges)
         """Check that the user may read and change those of the tables that exist. Raises Refused `database.denied`."""
@@ -317,7 +318,7 @@ class PostgresqlBackend(Backend):
     def create(self) -> None:
         if self.schema:
             with self.transaction(write=True) as connection:
-                if not sa.inspect(connection).has_schema(self.schema):
+                if not connection.exec_driver_sql(_SCHEMA_EXISTS, (self.schema,)).first():
                     connection.execute(sa.schema.CreateSchema(self.schema))
 
     @staticmethod

@@ -19,7 +19,7 @@ from consilium.config.loader import Config
 from consilium.database import direct, legacy, retained_rows, versions
 from consilium.database.backends import LOCK_TIMEOUT_S, Backend
 from consilium.database.keys import KeyStore, PatientRef
-from consilium.database.schema import ERASURES, IDENTITY, PATIENT, RETIRED_KEYS, WRITTEN_ROWS, StoreSchema
+from consilium.database.schema import ERASURES, IDENTITY, PATIENT, RETIRED_KEYS, StoreSchema
 from consilium.database.store_keys import store_of
 from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
@@ -82,10 +82,6 @@ class Database:
         self._thread = threading.local()
         self._patient_hash = lru_cache(PATIENT_REFS_CACHED_MAX)(partial(keys.lookup, PATIENT))
         self._calls = Bulkhead("database", "database.locked", timeout_s=CALL_TIMEOUT_S)
-        insert = self.backend.insert(WRITTEN_ROWS)
-        self.add_written_rows = insert.on_conflict_do_update(
-            index_elements=["source"], set_={"rows": WRITTEN_ROWS.c.rows + insert.excluded.rows}
-        )
         self._queries = Bulkhead("database readers", "database.locked", timeout_s=CALL_TIMEOUT_S)
 
     @property
@@ -380,9 +376,24 @@ def _delete_rows(
             hook(transaction, patient)
     retained_tables = [table for table in _patient_tables(retained) if store_of(table)]
     tables = [table for table in _patient_tables(schemas) if table not in retained_tables]
-    return sum(
-        transaction.execute(table.delete().where(table.c[PATIENT] == patient_ref)).rowcount
-        for table in tables
+    return _delete_from(transaction.connection, tables, patient_ref)
+
+
+def _delete_from(connection: sa.Connection, tables: list[sa.Table], patient_ref: PatientRef) -> int:
+    """Delete a patient's rows and count them. Compiling a statement for each table would take most of the time."""
+    quote = connection.dialect.identifier_preparer.quote
+    deletions = [f"DELETE FROM {quote(table.name)} WHERE {PATIENT} =" for table in tables]
+    if connection.dialect.name == "sqlite" or not deletions:
+        return sum(
+            connection.exec_driver_sql(f"{deletion} ?", (patient_ref,)).rowcount for deletion in deletions
+        )
+    # PostgreSQL gets a single statement, which needs only one exchange with the server.
+    steps = ", ".join(
+        f"d{index} AS ({deletion} %(patient)s RETURNING 1)" for index, deletion in enumerate(deletions)
+    )
+    total = " + ".join(f"(SELECT count(*) FROM d{index})" for index in range(len(deletions)))
+    return int(
+        connection.exec_driver_sql(f"WITH {steps} SELECT {total}", {"patient": patient_ref}).scalar_one()
     )
 
 

@@ -173,7 +173,7 @@ def execute(
 
 
 def control(connection: sa.Connection, sql: str) -> None:
-    """Execute a statement that begins or ends a transaction or savepoint."""
+    """Execute a statement that has neither parameters nor a result, such as BEGIN or CREATE TABLE."""
     if (driver := _driver(connection)) is None:
         connection.exec_driver_sql(sql)
         return

@@ -15,6 +15,7 @@ import hashlib
 import hmac
 import secrets
 from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import cache
 from typing import Any, Final, NamedTuple, NewType, TypeGuard
 
 import sqlalchemy as sa
@@ -22,7 +23,7 @@ import sqlalchemy as sa
 from consilium.client.crypto import boxes
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.generations import Generations, database_secret
-from consilium.database import direct
+from consilium.database import catalog, direct
 from consilium.database.backends import LOCK_TIMEOUT_S, Backend
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -80,6 +81,7 @@ _POSTPONED: Final = b"p"
 _STORE_KEYS_BACKED_UP: Final = INSTITUTION_KEY_ID + b"b"
 """This row records that the newest backup, if there is one, has all retainable rows under store keys."""
 
+_DATABASE_KEY_ROW: Final = DATABASE_KEY.select()
 _SELECT: Final = PATIENT_KEYS.select()
 _BY_PATIENT: Final = _SELECT.where(PATIENT_KEYS.c.patient == sa.bindparam("value"))
 _BY_ID: Final = _SELECT.where(PATIENT_KEYS.c.id == sa.bindparam("value"))
@@ -152,8 +154,8 @@ def create_key_store(backend: Backend, owner_secret: bytes) -> None:
     """Create the tables and a new database key, unless another process has done so."""
     backend.create()
     with backend.transaction(write=True) as connection:
-        METADATA.create_all(connection)
-        if connection.execute(DATABASE_KEY.select()).first() is None:
+        catalog.create_tables(connection, METADATA, backend.schema)
+        if direct.execute(connection, _DATABASE_KEY_ROW).first() is None:
             wrapped_key = boxes.lock(
                 _derive(owner_secret, "wrapping"), secrets.token_bytes(boxes.CIPHER_KEY_BYTES)
             )
@@ -174,7 +176,7 @@ class KeyStore:
             Generations if wallet is None else lambda: wallet.generations
         )
         with backend.connection() as connection:
-            row = connection.execute(DATABASE_KEY.select()).first()
+            row = direct.execute(connection, _DATABASE_KEY_ROW).first()
         if row is None:
             raise Refused("database.missing", f"{backend.name}: the key store has no database key")
         if row.version > KEY_STORE_VERSION:
@@ -246,7 +248,7 @@ class KeyStore:
         ]
         if rows:
             with self.backend.transaction(write=True) as connection:
-                connection.execute(self.backend.insert(PATIENT_KEYS).on_conflict_do_nothing(), rows)
+                direct.execute(connection, _insert_new_keys(type(self.backend)), rows)
 
     def destroy(self, patient: PatientRef, kept: Collection[PatientRef] = ()) -> None:
         """Destroy a patient's own key and their store keys, except those whose owners are in `kept`.
@@ -328,6 +330,11 @@ class KeyStore:
             return Key(row.id, boxes.unlock(self._wrapping_key, row.wrapped), self._generations, row.patient)
         except Refused:
             raise Refused("database.damaged", f"{self.backend.name}: a patient's key is corrupt") from None
+
+
+@cache
+def _insert_new_keys(backend: type[Backend]) -> sa.Executable:
+    return backend.insert(PATIENT_KEYS).on_conflict_do_nothing()
 
 
 def _derive(secret: bytes, purpose: str) -> bytes:

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 PATHS_PER_TRANSACTION: Final = 256
 OVERWRITE_CHUNK_BYTES: Final = 1024 * 1024
+_MARKS: Final = IMPORTED_FILES.select()
 _SQLITE_COMPANIONS: Final = ("-wal", "-shm", "-journal")
 
 
@@ -149,7 +150,7 @@ def _mark_imported(transaction: DatabaseTransaction, path: Path) -> bool:
 def _unmark_destroyed(database: Database) -> None:
     """Remove the marks of destroyed paths, so that a new file at such a path is imported."""
     with database.read() as transaction:
-        rows = transaction.execute(IMPORTED_FILES.select()).all()
+        rows = transaction.execute(_MARKS).all()
         paths_by_hash = {
             row.mark: database.folder / os.fsdecode(transaction.decrypt(row.path)) for row in rows
         }

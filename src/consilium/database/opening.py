@@ -9,6 +9,7 @@ from pathlib import Path
 from consilium.client.wallet import Wallet
 from consilium.config.layout import CONFIG_FILE, node_config
 from consilium.config.loader import Config
+from consilium.database import catalog
 from consilium.database.backends import KEYS_SCHEMA, Backend, PostgresqlBackend, SqliteBackend
 from consilium.database.connection import Database
 from consilium.database.keys import DATABASE_KEY, KeyStore, create_key_store, owner_secret_of
@@ -115,7 +116,7 @@ def _create(main_store: Backend, key_backend: Backend, secret: bytes) -> None:
     database_id = KeyStore(key_backend, secret).database_id
     main_store.create()
     with main_store.transaction(write=True) as connection:
-        CORE.metadata.create_all(connection)
+        catalog.create_tables(connection, CORE.metadata)
         connection.execute(main_store.insert(IDENTITY).on_conflict_do_nothing(), {"id": database_id})
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 import msgspec
@@ -13,7 +13,7 @@ import sqlalchemy as sa
 
 from consilium.database import direct
 from consilium.database.keys import HASH_BYTES, Key, PatientRef, key_id_of, patient_of
-from consilium.database.schema import COUNTERS, PATIENT, RETIRED_KEYS
+from consilium.database.schema import COUNTERS, PATIENT, RETIRED_KEYS, WRITTEN_ROWS
 from consilium.database.store_keys import store_of, with_store_keys
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -28,6 +28,7 @@ STREAM_PAGE_ROWS: Final = 500
 
 Values: TypeAlias = Mapping[str, Any] | Sequence[Mapping[str, Any]]
 _T = TypeVar("_T")
+_COUNTER: Final = sa.select(COUNTERS.c.value).where(COUNTERS.c.name == sa.bindparam("name"))
 
 
 class DatabaseTransaction:
@@ -80,7 +81,7 @@ class DatabaseTransaction:
         """
         if self._written_rows:
             rows = [{"source": source, "rows": count} for source, count in self._written_rows.items()]
-            direct.execute(self.connection, self.database.add_written_rows, rows)
+            direct.execute(self.connection, _addition(type(self.database.backend), WRITTEN_ROWS.c.rows), rows)
 
     def insert(self, table: sa.Table, values: Values) -> None:
         """Insert any number of rows. An existing primary key raises SQLAlchemy's IntegrityError."""
@@ -112,13 +113,9 @@ class DatabaseTransaction:
 
     def next_number(self, counter: str, count: int = 1) -> int:
         """Reserve `count` consecutive numbers of a named counter, and return the first. Counters start at 1."""
-        statement = self.database.backend.insert(COUNTERS).values(name=counter, value=count)
-        self.execute(
-            statement.on_conflict_do_update(index_elements=["name"], set_={"value": COUNTERS.c.value + count})
-        )
-        last_number: int = self.execute(
-            sa.select(COUNTERS.c.value).where(COUNTERS.c.name == counter)
-        ).scalar_one()
+        addition = _addition(type(self.database.backend), COUNTERS.c.value)
+        self.execute(addition, {"name": counter, "value": count})
+        last_number: int = self.execute(_COUNTER, {"name": counter}).scalar_one()
         return last_number - count + 1
 
     def load_keys(self, patients: Sequence[PatientRef]) -> None:
@@ -231,6 +228,16 @@ def _insert(
     )
 
 
+@cache
+def _addition(backend: type[Backend], column: sa.Column[int]) -> sa.Executable:
+    """Return an INSERT statement that adds its value to the column of an existing row."""
+    insert = backend.insert(column.table)
+    return insert.on_conflict_do_update(
+        index_elements=list(column.table.primary_key),
+        set_={column.name: column + insert.excluded[column.name]},
+    )
+
+
 def pages_of(
     connection: sa.Connection, table: sa.Table, *conditions: sa.ColumnElement[bool]
 ) -> Iterator[Sequence[sa.Row[Any]]]:
@@ -240,5 +247,7 @@ def pages_of(
     rows = connection.execute(query).all()
     while rows:
         yield rows
+        if len(rows) < STREAM_PAGE_ROWS:
+            return
         last_key = [sa.literal(rows[-1]._mapping[column], column.type) for column in key_columns]
         rows = connection.execute(query.where(sa.tuple_(*key_columns) > sa.tuple_(*last_key))).all()
