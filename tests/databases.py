@@ -11,6 +11,7 @@ import socket
 import subprocess
 import tempfile
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -31,11 +32,6 @@ SETTINGS = (
     "autovacuum=off",
     "jit=off",
 )
-EMPTY_DATABASE = """
-SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid();
-DROP SCHEMA IF EXISTS public, consilium_keys CASCADE;
-CREATE SCHEMA public
-"""
 REPLICATION_SETTINGS = (
     "wal_level=replica",
     "max_wal_senders=4",
@@ -61,6 +57,7 @@ class PostgresqlServer:
             os.chown(folder, nobody.pw_uid, nobody.pw_gid)
             self.process_options = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
         self.port = 0
+        self._recycled_databases = {}
 
     def initialise(self) -> None:
         self._run(
@@ -93,6 +90,8 @@ class PostgresqlServer:
 
     def stop(self, *, is_crash: bool = True) -> None:
         """Stop the server as a crash would, or else as a switchover does."""
+        for database in self._recycled_databases.values():
+            database.close()
         pid_file = self.folder / "data" / "postmaster.pid"
         if pid_file.exists():
             server = psutil.Process(int(pid_file.read_text().split()[0]))
@@ -101,23 +100,35 @@ class PostgresqlServer:
 
     def new_database(self) -> str:
         """Return the URL of an empty database."""
+        from tests.recycled_databases import RecycledDatabase
+
         if self._spare_urls:
             return self._spare_urls.pop()
         name = f"institution_{next(self._numbers)}"
         self.execute(f"CREATE DATABASE {name}")
+        self._recycled_databases[self.url(name)] = RecycledDatabase(self.url(name))
         return self.url(name)
 
     def drop_database(self, url: str) -> None:
         """Destroy a database, and disconnect its users."""
+        if database := self._recycled_databases.pop(url, None):
+            database.close()
         self.execute(f"DROP DATABASE IF EXISTS {url.rsplit('/', 1)[1]} WITH (FORCE)")
 
     def recycle_database(self, url: str) -> None:
         """Disconnect a database's users, and empty it for another test. That is faster than creating a new one."""
-        import psycopg
-
-        with psycopg.connect(url, autocommit=True) as connection:
-            connection.execute(EMPTY_DATABASE)
+        self._recycled_databases[url].empty()
         self._spare_urls.append(url)
+
+    def create_tables(self, create, connection, metadata, schema=None) -> None:
+        """Act as `create`, which is `catalog.create_tables`, but reuse the tables of earlier tests on this server."""
+        if connection.dialect.name == "postgresql":
+            info = connection.connection.dbapi_connection.info
+            url = f"postgresql://{info.user}@{info.host}:{info.port}/{info.dbname}"
+            if url in self._recycled_databases and not info.options:
+                self._recycled_databases[url].create_tables(create, connection, metadata, schema)
+                return
+        create(connection, metadata, schema)
 
     def url(self, name: str) -> str:
         return f"postgresql://consilium@127.0.0.1:{self.port}/{name}"
@@ -191,7 +202,10 @@ def running_postgresql(settings: tuple[str, ...] = (), *, standby_of: Postgresql
 @pytest.fixture(scope="session")
 def postgresql():
     """Provide the server that a worker's tests share. A test that stops a server uses `running_postgresql`."""
-    with running_postgresql() as server:
+    from consilium.database import catalog
+
+    with running_postgresql() as server, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(catalog, "create_tables", partial(server.create_tables, catalog.create_tables))
         yield server
 
 
@@ -199,6 +213,8 @@ def postgresql():
 def _compile_statements_once():
     """Hundreds of tests open a new database, and each would otherwise compile the same statements again."""
     import sqlalchemy as sa
+
+    from consilium.database import catalog
 
     create_engine, append_column = sa.create_engine, sa.Table.append_column
     statements = SharedStatementCache()
@@ -211,6 +227,7 @@ def _compile_statements_once():
     def append_column_and_forget_statements(*arguments, **options):
         """A test of a migration changes a table in place, whereas a real upgrade starts a new process."""
         statements.clear()
+        catalog.definition.cache_clear()
         append_column(*arguments, **options)
 
     with pytest.MonkeyPatch.context() as patch:
