@@ -17,20 +17,24 @@ import pytest_asyncio
 from scripts import _portal
 from tests.portal import mounted
 from tests.portal.browsers import Browsers
-from tests.portal.visitor import Visitor, new_context
+from tests.portal.visitor import PICTURES, Visitor, new_context
 
 NAMES = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
 """The first is Chromium without its windows and menus, which cost much and are not looked at."""
 V8_FLAGS = (
     "--no-turbofan",
+    "--invocation-count-for-maglev=5000",
     "--no-flush-bytecode",
     "--no-memory-reducer",
     "--single-threaded-gc",
     "--min-semi-space-size=32",
     "--initial-old-space-size=256",
 )
-"""A page lives for seconds, so V8's top compiler and frequent garbage collections cost more than they save."""
+"""A page lives for seconds, so V8's optimising compilers and frequent garbage collections cost more than they save."""
+NO_PIXELS = () if os.environ.get(PICTURES) else ("--force-gpu-mem-available-mb=1",)
+"""With so little memory for tiles, Chromium lays out each page but draws few of its pixels. Screenshots need them all."""
 QUIET = (
+    *NO_PIXELS,
     "--disable-background-networking",
     "--disable-component-update",
     "--disable-gpu",

@@ -1,9 +1,11 @@
-// Runs axe on the page. Each line of `passedStyles` is a text style whose contrast axe has already accepted.
+// Runs axe on the page, or returns null if axe has not been loaded there.
+// Each line of `passedStyles` is a text style whose contrast axe has already accepted.
 //
 // Measuring contrast takes more than half of axe's time, and a few styles account for all of the portal's text. So axe measures
 // a text only if its kind of element, its font, its colour or one of the backgrounds behind it is new.
 // oxlint-disable-next-line no-unused-expressions -- Playwright calls the function that this file evaluates to.
 async ({ runOnly, passedStyles }) => {
+  if (!globalThis.axe) return null;
   const [passed, measured, backgrounds] = [new Set(passedStyles.split("\n")), new Set(), new Map()];
   const backgroundOf = (element) => {
     if (!element) return "";
@@ -26,8 +28,7 @@ async ({ runOnly, passedStyles }) => {
     return !passed.has(style) && hasVisibleText(element, ...context) && Boolean(measured.add(style));
   };
   try {
-    // By default, axe also serialises each element that passes, and parses all styles for a rule that these tests do not run.
-    axe.configure({ noHtml: true });
+    // By default, axe also parses all styles for a rule that these tests do not run.
     const { violations, incomplete } = await axe.run(document, {
       runOnly, resultTypes: ["violations", "incomplete"], selectors: false, elementRef: true, preload: { assets: ["media"] },
     });

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -35,6 +36,7 @@ PATIENCE_MS: Final = 120_000
 speed."""
 RULES: Final = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"]
 RUN_AXE: Final = Path(__file__).with_name("run_axe.js").read_text("utf-8")
+SET_UP_AXE: Final = Path(__file__).with_name("set_up_axe.js")
 PASSED_STYLES: Final[set[str]] = set()
 """The text styles whose contrast axe has accepted in this process, and therefore does not measure again."""
 FITS_WINDOW: Final = "() => document.documentElement.scrollWidth <= innerWidth"
@@ -58,6 +60,11 @@ async def new_context(browser: Browser, **options: Any) -> BrowserContext:
     context = await browser.new_context(**{"locale": "en-GB", "reduced_motion": "reduce", **options})
     await context.add_init_script(path=QUICK_STRETCH)
     return context
+
+
+@cache
+def _axe_source() -> str:
+    return f"{AXE.read_text('utf-8')};\n{SET_UP_AXE.read_text('utf-8')}"
 
 
 class Visitor:
@@ -189,12 +196,18 @@ class Visitor:
 
     async def violations(self, rules: Sequence[str] = RULES) -> list[str]:
         """Return the violations that axe finds on the page. `rules` lists either axe's tags or the ids of its rules."""
-        if not await self.page.evaluate("() => 'axe' in window"):
-            await self.page.evaluate(await asyncio.to_thread(AXE.read_text, "utf-8"))
         options = {"runOnly": list(rules), "passedStyles": "\n".join(PASSED_STYLES)}
-        result = await self.page.evaluate(RUN_AXE, options)
+        while (result := await self.page.evaluate(RUN_AXE, options)) is None:
+            await self._load_axe()
         PASSED_STYLES.update(result["passedStyles"])
         return list(result["violations"])
+
+    async def _load_axe(self) -> None:
+        """Load axe as a script. V8 reuses a compiled script after a navigation, but not what `evaluate` compiles."""
+        session = await self.page.context.new_cdp_session(self.page)
+        response = await session.send("Runtime.evaluate", {"expression": _axe_source()})
+        assert "exceptionDetails" not in response, response
+        await session.detach()
 
     async def check_width(self, name: str, width: int) -> None:
         """Resize the window, and fail if the page then scrolls sideways."""
