@@ -28,13 +28,17 @@ exec unshare --map-root-user --net sh -c '
   ip link set lo up && {{ {doors} 3>&- 4>&- & exec {program} "$@"; }}' browser "$@"
 """
 TALKING: Final = (
-    "--use-fake-device-for-media-stream=fps=5",
+    "--use-fake-device-for-media-stream",
     "--use-fake-ui-for-media-stream",
     "--allow-loopback-in-peer-connection",
     "--disable-features=WebRtcHideLocalIpsWithMdns",
     "--autoplay-policy=no-user-gesture-required",
 )
 PIECE_BYTES: Final = 64 * 1024
+CAMERA_VIDEO: Final = b"YUV4MPEG2 W160 H90 F5:1 Ip A1:1 C420jpeg\n" + b"".join(
+    b"FRAME\n" + bytes([brightness]) * (160 * 90 * 3 // 2) for brightness in range(120, 136)
+)
+"""What the camera shows, in a loop. Chromium's own fake camera has 64 times as many pixels to encode and decode."""
 
 
 @dataclass
@@ -78,13 +82,16 @@ async def alone(program: str, folder: Path) -> AsyncIterator[Alone]:
     doors = shlex.join((sys.executable, "-S", str(DOORS), str(meeting)))
     script.write_text(ALONE.format(doors=doors, program=shlex.quote(program)))
     script.chmod(0o700)
+    video = folder / "camera.y4m"
+    video.write_bytes(CAMERA_VIDEO)
+    flags = (*QUIET, *TALKING, f"--use-file-for-fake-video-capture={video}")
     with socket.socket(socket.AF_UNIX) as waiting:
         waiting.bind(str(meeting))
         waiting.listen(1)
         waiting.settimeout(PATIENCE_MS / 1000)
         async with async_playwright() as playwright:
             browser = await playwright.chromium.launch(
-                executable_path=script, args=(*QUIET, *TALKING), timeout=PATIENCE_MS
+                executable_path=script, args=flags, timeout=PATIENCE_MS
             )
             line, _ = await asyncio.to_thread(waiting.accept)
             found = Alone(browser, line)

@@ -13,7 +13,7 @@ from playwright.async_api import BrowserContext, Page, Route
 
 from consilium.applications.visit.tests.portal.alone import Alone, alone
 from scripts._portal import ROOT, WEB
-from tests.portal.visitor import PATIENCE_MS, Visitor, new_context
+from tests.portal.visitor import PATIENCE_MS, POLL_MS, Visitor, new_context
 
 HERE: Final = Path(__file__).parent
 LOOPBACK: Final = HERE / "loopback.js"
@@ -92,7 +92,8 @@ async def enter(page: Page, side: int) -> None:
 async def sees(page: Page) -> None:
     """Until pictures of the other side arrive there."""
     await page.wait_for_function(
-        "() => document.querySelector('video[autoplay]')?.getVideoPlaybackQuality().totalVideoFrames > 3"
+        "() => document.querySelector('video[autoplay]')?.getVideoPlaybackQuality().totalVideoFrames > 3",
+        polling=POLL_MS,
     )
 
 

@@ -32,7 +32,7 @@ from tests.cluster.guests import admit_guest, two_hospitals as two_hospitals
 from tests.portal.at_work import endpoint_with, lock, log_in
 from tests.portal.conftest import browser_program as browser_program, portal_is_built as portal_is_built
 from tests.portal.demo import reopen
-from tests.portal.visitor import CHEAP, PASSPHRASE, PHONE, Visitor
+from tests.portal.visitor import CHEAP, PASSPHRASE, PHONE, POLL_MS, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
@@ -263,7 +263,7 @@ async def finish_encounter(doctor: Visitor) -> None:
     await page.get_by_label("Insured").check()
     await page.get_by_role("button", name="Finish the encounter").click()
     await page.get_by_text("The encounter is finished.").wait_for()
-    await page.wait_for_function(HAS_FINISHED_ENCOUNTER_WITH_NOTE)
+    await page.wait_for_function(HAS_FINISHED_ENCOUNTER_WITH_NOTE, polling=POLL_MS)
     await doctor.turn_to("drafts")
     await expect(page.get_by_role("row").filter(has_text="Ada Byron")).to_contain_text(
         re.compile("Video consultation.*M25.562", re.S)
