@@ -2,6 +2,7 @@
 //
 // Times appear in the reader's zone, and a date without a time never shifts. Only appointments, doses and results keep their offset.
 
+import { dateFormat } from "./date-formats.ts";
 import { text } from "./elements.ts";
 import type { Language } from "./language.ts";
 import type { ClinicalDate, DisplayOptions } from "./types.ts";
@@ -29,7 +30,7 @@ export class Calendar {
 
   /** With `keepsOffsets`, a time that was recorded in another zone than the reader's or UTC stays in that zone, and names it. */
   constructor(language: Language, { timeZone, nowMs = Date.now() }: DisplayOptions, keepsOffsets = false) {
-    const format = (options: Intl.DateTimeFormatOptions) => new Intl.DateTimeFormat(language.locale, { timeZone: "UTC", ...options });
+    const format = (options: Intl.DateTimeFormatOptions) => dateFormat(language.locale, { timeZone: "UTC", ...options });
     const hour = format({ hour: "numeric" }).resolvedOptions().hour12 ? "numeric" : "2-digit";
     [this.#language, this.#keepsOffsets] = [language, keepsOffsets];
     this.#formats = {
@@ -37,7 +38,7 @@ export class Calendar {
       day: format({ dateStyle: "long" }),
       clock: format({ hour, minute: "2-digit" }),
       seconds: format({ hour, minute: "2-digit", second: "2-digit" }),
-      offset: new Intl.DateTimeFormat("en", { timeZoneName: "longOffset", timeZone }),
+      offset: dateFormat("en", { timeZoneName: "longOffset", timeZone }),
     };
     this.nowMs = nowMs;
     this.today = new Date(nowMs + this.#readerOffset(nowMs) * MINUTE_MS).toISOString().slice(0, 10);

@@ -1,11 +1,12 @@
 // The portal shows times in the reader's zone. An appointment in person is the exception, and appears in the clinic's zone.
 
+import { dateFormat } from "../../clinical/date-formats.ts";
 import { locale } from "./language.js";
 
 /** Returns the name of an IANA zone if the browser knows it. Otherwise it returns undefined, which stands for the reader's zone. */
 export function knownZone(timeZone: string | undefined): string | undefined {
   try {
-    return timeZone ? new Intl.DateTimeFormat("en", { timeZone }).resolvedOptions().timeZone : undefined;
+    return timeZone ? dateFormat("en", { timeZone }).resolvedOptions().timeZone : undefined;
   } catch {
     return undefined;
   }
@@ -14,8 +15,8 @@ export function knownZone(timeZone: string | undefined): string | undefined {
 /** Formats a time in a zone. If the reader's clock shows another time, it adds the zone: "14:30 (Chicago Time)". */
 export function formatInZone(ms: number, options: Intl.DateTimeFormatOptions, zone?: string): string {
   const timeZone = knownZone(zone);
-  const [text, readerText] = [timeZone, undefined].map((name) => new Intl.DateTimeFormat(locale(), { ...options, timeZone: name }).format(ms));
+  const [text, readerText] = [timeZone, undefined].map((name) => dateFormat(locale(), { ...options, timeZone: name }).format(ms));
   if (text === readerText) return text;
-  const parts = new Intl.DateTimeFormat(locale(), { timeZone, timeZoneName: "shortGeneric" }).formatToParts(ms);
+  const parts = dateFormat(locale(), { timeZone, timeZoneName: "shortGeneric" }).formatToParts(ms);
   return `${text} (${parts.find((part) => part.type === "timeZoneName")?.value})`;
 }
