@@ -32,7 +32,7 @@ V8_FLAGS = (
 )
 """A page lives for seconds, so V8's optimising compilers and frequent garbage collections cost more than they save."""
 NO_PIXELS = () if os.environ.get(PICTURES) else ("--force-gpu-mem-available-mb=1",)
-"""With so little memory for tiles, Chromium lays out each page but draws few of its pixels. Screenshots need them all."""
+"""With so little memory for tiles, Chromium lays out a page but draws few pixels. Screenshots need all of them."""
 QUIET = (
     *NO_PIXELS,
     "--disable-background-networking",
