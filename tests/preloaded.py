@@ -1,7 +1,7 @@
 """A pytest plugin that forks the nodes, gateways and commands of cluster tests from preloaded servers.
 
-A process spends most of its start on imports. Each worker has two servers, because Python orders sets by a secret of
-each process, and nodes must not agree only because they share that secret.
+A process spends most of its start on imports. All workers share the servers. There are two, because Python orders sets
+by a secret of each process, and nodes must not agree only because they share that secret.
 
 `scripts/test` loads the plugin with `-p tests.preloaded`. Without it, and outside Linux, every process starts normally.
 """
@@ -14,9 +14,10 @@ import socket
 import subprocess
 import sys
 import tempfile
-import threading
 from contextlib import ExitStack
 from pathlib import Path
+
+import pytest
 
 from tests.preloading import client
 from tests.preloading.spawning import Spawner
@@ -29,52 +30,44 @@ COMMAND_LINE_PADDING = "-" * 1_000
 
 
 class ForkServers:
-    """The servers of one worker. They start with the first process that needs them."""
+    """A client of the servers whose sockets are in a folder."""
 
-    def __init__(self, stack):
-        self._folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="fork")))
-        self._stack = stack
-        self._addresses = [str(self._folder / f"{index}.socket") for index in range(SERVER_COUNT)]
-        self._spawner = Spawner(self._addresses)
-        self._environment = dict(os.environ)
-        self._start_lock = threading.Lock()
+    def __init__(self, folder):
+        self.folder = folder
+        self.console_script = folder / CONSOLE_SCRIPT.name
         self.is_enabled = False
+        self._spawner = Spawner(_addresses(folder))
 
     def spawn(self, command, **options):
-        if not self.is_enabled or not self._spawner.can_fork([str(word) for word in command], options["env"]):
-            return subprocess.Popen(command, **options)
-        self._start()
-        return self._spawner(command, **options)
+        return (self._spawner if self.is_enabled else subprocess.Popen)(command, **options)
 
-    def console_script(self):
-        self._start()
-        return self._folder / CONSOLE_SCRIPT.name
 
-    def _start(self):
-        script = self._folder / CONSOLE_SCRIPT.name
-        with self._start_lock:
-            if script.exists():
-                return
-            for address in self._addresses:
-                self._start_server(address)
-            words = [sys.executable, "-I", "-S", client.__file__, self._addresses[0], sys.executable]
-            script.write_text(f'#!/bin/sh\nexec {shlex.join([*words, str(CONSOLE_SCRIPT)])} "$@"\n')
-            script.chmod(0o755)
+def _addresses(folder):
+    return [str(folder / f"{index}.socket") for index in range(SERVER_COUNT)]
 
-    def _start_server(self, address):
+
+def _start_servers(stack):
+    """Start the servers, and return their folder. A server imports the product when it gets its first request."""
+    folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="fork")))
+    addresses = _addresses(folder)
+    for address in addresses:
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
             listener.bind(address)
             listener.listen()
-            arguments = [str(listener.fileno()), COMMAND_LINE_PADDING, *self._addresses]
+            arguments = [str(listener.fileno()), COMMAND_LINE_PADDING, *addresses]
             server = subprocess.Popen(
                 [sys.executable, "-P", SERVER_PROGRAM, *arguments],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
-                env=self._environment,
                 pass_fds=[listener.fileno()],
                 process_group=0,
             )
-        self._stack.enter_context(server)  # On exit, this closes the server's input and waits for it.
+        stack.enter_context(server)  # On exit, this closes the server's input and waits for it.
+    words = [sys.executable, "-I", "-S", client.__file__, addresses[0], sys.executable, str(CONSOLE_SCRIPT)]
+    script = folder / CONSOLE_SCRIPT.name
+    script.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
+    script.chmod(0o755)
+    return folder
 
 
 _servers: ForkServers | None = None
@@ -85,12 +78,12 @@ def console_script() -> Path:
 
     SIGKILL ends only that program and not the command, so a test that kills a command must start it normally.
     """
-    return _servers.console_script() if _servers is not None and _servers.is_enabled else CONSOLE_SCRIPT
+    return _servers.console_script if _servers is not None and _servers.is_enabled else CONSOLE_SCRIPT
 
 
 def forking_script() -> Path:
     """Return the program that `console_script` gives a cluster test. It suits any test that runs several commands."""
-    return CONSOLE_SCRIPT if _servers is None else _servers.console_script()
+    return CONSOLE_SCRIPT if _servers is None else _servers.console_script
 
 
 def search_path() -> str:
@@ -111,7 +104,15 @@ def pytest_configure(config):
     from consilium.testkit.cluster import processes
 
     stack = ExitStack()
-    _servers = ForkServers(stack)
+    shared_folder = getattr(config, "workerinput", {}).get("fork_servers")
+    _servers = ForkServers(Path(shared_folder) if shared_folder else _start_servers(stack))
     processes.spawn = _servers.spawn
     stack.callback(setattr, processes, "spawn", subprocess.Popen)
     config.add_cleanup(stack.close)
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_configure_node(node):
+    """Tell an xdist worker where the controller's servers are."""
+    if _servers is not None:
+        node.workerinput["fork_servers"] = str(_servers.folder)

@@ -35,43 +35,35 @@ MODULES = (
     "appkit.contract_digests",
     "database.opening",
     "cli.context.nodes",
-    "cli.standalone",
+    "cli.doctor.examination",
+    "cli.records.import_run",
+    "gateway.app.connector_process",
+    "node.backup.create",
+    "node.backup.restore",
     "testkit.cluster.processes",
 )
 STRUCT_PACKAGES = tuple(
     f"consilium.{name}."
     for name in ("client", "config", "consensus", "contracts", "ledger", "node", "p2p", "storage")
 )
-COMMAND_GROUPS = (
-    "node",
-    "gateway",
-    "backup",
-    "records",
-    "keys",
-    "network",
-    "cluster",
-    "governance",
-    "access",
-)
 
 
 def _preload(addresses):
     """Import the product, and compute what every process would compute in the same way."""
+    gc.disable()
     sys.path.insert(0, str(PROJECT))
     spawner = import_module("tests.preloading.spawning").Spawner(addresses)
     sys.path.remove(str(PROJECT))
     for name in MODULES:
         import_module(f"consilium.{name}")
     import_module("encodings.idna")
+    with contextlib.suppress(ImportError):  # The PostgreSQL driver is optional.
+        import_module("psycopg")
     sys.modules["consilium.testkit.cluster.processes"].spawn = spawner
     sys.modules["consilium.appkit.contract_digests"].about()
     _fill_caches()
     _inspect_structs()
-    typer = import_module("typer.main")
-    typer.get_group = functools.cache(typer.get_group)
-    command_modules = import_module("consilium.cli.groups").MODULES
-    for name in COMMAND_GROUPS:
-        typer.get_group(import_module(f"consilium.cli.{command_modules[name]}").app)
+    _build_commands()
     loader = import_module("consilium.config.loader")
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder, "node.toml")
@@ -80,6 +72,18 @@ def _preload(addresses):
     sys.modules.pop("consilium.cli.main", None)
     gc.collect()
     gc.freeze()
+    gc.enable()
+
+
+def _build_commands():
+    """Import the module of every built-in command, and keep the parsers that typer builds from them."""
+    typer = import_module("typer.main")
+    typer.get_group = functools.cache(typer.get_group)
+    for group_module in import_module("consilium.cli.groups").MODULES.values():
+        app = import_module(f"consilium.cli.{group_module}").app
+        typer.get_group(app)
+        for name in sorted(set(getattr(app, "lazy_modules", {}).values())):
+            typer.get_group(import_module(name).app)
 
 
 def _fill_caches():
@@ -219,5 +223,7 @@ def _exit(status):
 
 
 if __name__ == "__main__":
-    _preload(sys.argv[3:])
-    _exit(_run(_serve(socket.socket(fileno=int(sys.argv[1])))))
+    server_socket = socket.socket(fileno=int(sys.argv[1]))
+    if sys.stdin not in select.select([sys.stdin, server_socket], [], [])[0]:  # Many runs need no server.
+        _preload(sys.argv[3:])
+        _exit(_run(_serve(server_socket)))
