@@ -23,6 +23,7 @@ from consilium.appkit.cli.help_pages import example
 from consilium.cli import help_index
 from consilium.cli.groups import ABOUT, APPLICATIONS, MODULES, SECTIONS, STANDALONE_COMMANDS, is_built_in
 from consilium.ledger.errors import Refused
+from consilium.runtime.garbage_collection import collect_less_often
 from consilium.runtime.hardening import disable_core_dumps, occupy_standard_streams
 
 if TYPE_CHECKING:
@@ -118,6 +119,7 @@ def run() -> None:
     """Run the console script. The process is hardened first, because any command may hold wallet secrets."""
     global _help_words
     occupy_standard_streams()
+    collect_less_often()
     try:
         disable_core_dumps()
         for stream in (sys.stdout, sys.stderr):  # do not fail on characters that the terminal cannot encode

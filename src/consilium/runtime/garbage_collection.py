@@ -1,4 +1,4 @@
-"""Garbage collector settings for the long-running processes."""
+"""Garbage collector settings for commands and servers."""
 
 from __future__ import annotations
 
@@ -8,6 +8,11 @@ from typing import Final
 GC_THRESHOLDS: Final = (50_000, 20, 50)
 
 
+def collect_less_often() -> None:
+    """Raise the collector's thresholds. With the defaults, it scans the objects that imports create many times."""
+    gc.set_threshold(*GC_THRESHOLDS)
+
+
 def tune_garbage_collector() -> None:
     """Run the garbage collector less often, and exclude the objects that imports created.
 
@@ -15,4 +20,4 @@ def tune_garbage_collector() -> None:
     """
     gc.collect()
     gc.freeze()
-    gc.set_threshold(*GC_THRESHOLDS)
+    collect_less_often()

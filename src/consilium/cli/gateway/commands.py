@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
+from consilium.appkit.cli.lazy_imports import fast_imports
 from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
@@ -72,8 +73,9 @@ def start(
     The hospital's systems and SMART apps can then read, over HTTP, the records that their users may access.
     `[gateway]` in the node's configuration sets the listening address.
     """
-    from consilium.gateway.app.endpoint_process import run_in_foreground
-    from consilium.gateway.app.sidecar import SidecarConfig
+    with fast_imports():
+        from consilium.gateway.app.endpoint_process import run_in_foreground
+        from consilium.gateway.app.sidecar import SidecarConfig
 
     node_target = target(str(node))
     if node_target.config is None:

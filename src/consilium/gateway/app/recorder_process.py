@@ -15,6 +15,11 @@ from typing import Final
 
 import structlog
 
+from consilium.runtime.garbage_collection import collect_less_often, tune_garbage_collector
+
+if __name__ == "__main__":
+    collect_less_often()  # This speeds up the imports below.
+
 from consilium.client.session import Session
 from consilium.client.wallet import HeldWallet, Wallet
 from consilium.gateway.app.pipeline_connection import PipelineConnection, connect_pipeline
@@ -29,7 +34,6 @@ from consilium.gateway.app.recorder_supervisor import (
 )
 from consilium.ingest.queue.pipeline import IngestionPipeline
 from consilium.ledger.errors import Refused
-from consilium.runtime.garbage_collection import tune_garbage_collector
 from consilium.runtime.hardening import disable_core_dumps
 from consilium.runtime.logging.setup import configure_logging, flush_log, log_uncaught, reopen_log
 

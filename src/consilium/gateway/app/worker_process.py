@@ -15,6 +15,11 @@ from typing import Final
 import msgspec
 import structlog
 
+from consilium.runtime.garbage_collection import collect_less_often, tune_garbage_collector
+
+if __name__ == "__main__":
+    collect_less_often()  # This speeds up the imports below.
+
 from consilium.client.wallet import Wallet
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.reload import ConfigReloader
@@ -25,7 +30,6 @@ from consilium.gateway.app.workers.messages import HEARTBEAT_S, WorkerSetup, Wor
 from consilium.gateway.app.workers.routing import WorkerRouter
 from consilium.ledger.errors import Refused
 from consilium.runtime import scheduling
-from consilium.runtime.garbage_collection import tune_garbage_collector
 from consilium.runtime.hardening import disable_core_dumps
 from consilium.runtime.logging.setup import configure_logging, flush_log, log_uncaught
 from consilium.runtime.periodic import periodically

@@ -92,14 +92,14 @@ class PatientFinder(Protocol):
 PATIENT_FINDER: Final = web.AppKey[PatientFinder]("patient finder")
 
 
-def _referring_parameters(target_type: str) -> list[str]:
-    """Return the search parameters, of any type, that can reference this type."""
-    return [
-        f"{resource_type}:{parameter.name}"
-        for resource_type in types()
-        for parameter in parameters(resource_type).values()
-        if target_type in parameter.leads_to
-    ]
+def _referring_parameters() -> dict[str, list[str]]:
+    """Return, for each resource type, the search parameters of any type that can reference it."""
+    names_by_target: dict[str, list[str]] = {}
+    for resource_type in types():
+        for parameter in parameters(resource_type).values():
+            for target_type in parameter.leads_to:
+                names_by_target.setdefault(target_type, []).append(f"{resource_type}:{parameter.name}")
+    return names_by_target
 
 
 def _declared(parameter: Parameter) -> dict[str, str]:
@@ -107,6 +107,7 @@ def _declared(parameter: Parameter) -> dict[str, str]:
     return {"name": parameter.name, **definition, "type": parameter.type}
 
 
+_REFERRING: Final = _referring_parameters()
 _SEARCHED: Final = sorted(definitions.resource_types() - {"Subscription"})
 """Subscriptions are not in charts, and have their own search."""
 SERVED: Final = DeclaredCapabilities(
@@ -119,7 +120,7 @@ SERVED: Final = DeclaredCapabilities(
             "searchInclude": [
                 f"{name}:{parameter.name}" for parameter in parameters(name).values() if parameter.leads_to
             ],
-            "searchRevInclude": _referring_parameters(name),
+            "searchRevInclude": _REFERRING.get(name, []),
         }
         for name in _SEARCHED
     },
