@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,11 +17,11 @@ COLUMNS = 80
 @pytest.fixture
 def home(tmp_path: Path) -> Iterator[Path]:
     yield tmp_path
-    run(tmp_path, f"{preloaded.console_script()} demo --stop")
+    run(tmp_path, "consilium demo --stop")
 
 
 def environment(home: Path) -> dict[str, str]:
-    programs = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    programs = preloaded.search_path()
     # A process is forked from a preloaded server only if it has the server's Python settings.
     python = {name: value for name, value in os.environ.items() if name.startswith("PYTHON")}
     return {**python, "HOME": str(home), "PATH": programs, "COLUMNS": str(COLUMNS), "LC_ALL": "C.UTF-8"}

@@ -16,7 +16,6 @@ import pytest
 
 from consilium.cli.demo.demo_folder import FOLDER, ROLES_PID_FILE
 from consilium.testkit.cluster import processes
-from tests import preloaded
 from tests.architecture.docs_fixtures import code_blocks
 from tests.cluster.demo_fixtures import COLUMNS, environment, home as home, run
 
@@ -51,11 +50,6 @@ def processes_below(home: Path) -> list[str]:
     return [line for line in listed.splitlines() if f"{home}/" in line and not line.startswith("Z")]
 
 
-def consilium(home: Path, command: str) -> subprocess.CompletedProcess[str]:
-    """Run a command line that begins with `consilium` in a shell, without paying for the program's imports."""
-    return run(home, f"{preloaded.console_script()}{command.removeprefix('consilium')}")
-
-
 def suggested_commands(output: str) -> list[str]:
     return re.findall(r"^ +(consilium (?:.*\\\n)*.*)$", output, flags=re.MULTILINE)
 
@@ -66,7 +60,7 @@ def run_story_and_reject_a_second_demo(home: Path) -> str:
         first_line = next(output)
         os.kill(demo.pid, signal.SIGSTOP)  # The second command may start slowly.
         for command in ("consilium demo", "consilium demo --stop"):
-            second = consilium(home, command)
+            second = run(home, command)
             assert second.returncode == 1
             assert "demo.busy" in second.stderr
         os.kill(demo.pid, signal.SIGCONT)
@@ -87,18 +81,18 @@ def test_the_demo_runs_alone_and_its_suggested_commands_work(home: Path) -> None
     commands = suggested_commands(story)
     assert len(commands) == 4
     for command in commands[:3]:
-        result = consilium(home, command)
+        result = run(home, command)
         assert result.returncode == 0, f"{command}\n{result.stderr}"
 
     _, start, stop = map(str.strip, code_blocks("docs/tutorials/evaluate.md", "sh"))
-    restart = consilium(home, start)
+    restart = run(home, start)
     assert restart.returncode == 0
     assert "already exists" in restart.stdout
     assert suggested_commands(restart.stdout) == commands
     assert len(processes_below(home)) >= 4
 
     assert commands[3] == stop
-    assert consilium(home, stop).returncode == 0
+    assert run(home, stop).returncode == 0
     assert processes_below(home) == []
     assert list(home.iterdir()) == []
 

@@ -16,6 +16,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -49,7 +50,10 @@ public class Validator {
         packages.addResource(context.newJsonParser().parseResource(Files.readString(file)));
       }
     }
+    // By default, HAPI discards its expanded value sets after ten minutes, and a test run takes longer.
+    var cache = ValidationSupportChain.CacheConfiguration.defaultValues().setCacheTimeout(Duration.ofDays(1));
     var module = new FhirInstanceValidator(new ValidationSupportChain(
+        cache,
         packages,
         new DefaultProfileValidationSupport(context),
         new CommonCodeSystemsTerminologyService(context),

@@ -26,6 +26,7 @@ BASE = "https://north.example/fhir"
 EXPORT = f"{BASE}/Group/ward/$export"
 ADA, BEN, STRANGER = (bytes([number]) * 16 for number in (1, 2, 3))
 KICK_OFF = {"Accept": "application/fhir+json", "Prefer": "respond-async"}
+POLL_S = 0.02
 LENIENT = {"Prefer": "respond-async, handling=lenient"}
 
 
@@ -78,10 +79,9 @@ class BulkClient:
         return (await self.send("GET", EXPORT + query, 202, headers)).headers["Content-Location"]
 
     async def complete(self, location):
-        while (
-            response := await self.send("GET", location, None, {"Accept": "application/json"})
-        ).status == 202:
-            pass
+        headers = {"Accept": "application/json"}
+        while (response := await self.send("GET", location, None, headers)).status == 202:  # noqa: ASYNC110
+            await asyncio.sleep(POLL_S)
         assert response.status == 200
         return response
 

@@ -42,8 +42,14 @@ EXAMPLE_PACKAGES = {
     ),
 }
 """The package of HL7's examples with its digest, and the examples that the tests of care plans apply."""
-JVM_FLAGS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xss4m", "-Xmx3g", "-Dfile.encoding=UTF-8")
-"""The programs are short-lived, so the optimising compiler would cost more than it saves."""
+JVM_FLAGS = (
+    *("-XX:TieredStopAtLevel=1", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"),
+    *("-XX:+UseSerialGC", "-Xms1500m", "-Xmn300m", "-Xmx3g", "-XX:MetaspaceSize=512m"),
+    *("-Xss4m", "-Dfile.encoding=UTF-8"),
+)
+"""The programs are short-lived, so the optimising compiler would cost more than it saves. Their libraries are pinned
+and need no verification. The heap starts large, because the JVM runs a full collection each time that it grows.
+"""
 
 
 class InstallationError(Exception):

@@ -15,6 +15,7 @@ from random import Random
 
 from hypothesis.internal.conjecture import providers
 
+from consilium.runtime.garbage_collection import tune_garbage_collector
 from tests.fuzzing import applications, gateway, mllp, rpc
 from tests.fuzzing.client import Client, Report
 
@@ -24,6 +25,7 @@ FUZZERS = {"applications": applications.fuzz, "gateway": gateway.fuzz, "mllp": m
 def main(hospitals_file: str, seed: str, count: str, *names: str) -> None:
     # Hypothesis would also draw constants from every imported module, including their URLs.
     providers._get_local_constants = lambda: providers._local_constants
+    tune_garbage_collector()
     report = Report()
     for index, hospital in enumerate(pickle.loads(Path(hospitals_file).read_bytes())):
         client = Client(hospital, Random(f"{seed} {index}"), report)
