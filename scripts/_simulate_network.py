@@ -12,7 +12,7 @@ import os
 import sys
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from itertools import count, islice, takewhile
 from pathlib import Path
@@ -34,7 +34,7 @@ STORIES = Path(__file__).resolve().parents[1] / "tests" / "simulation" / "storie
 DAY_S = 86_400
 
 
-def parse() -> argparse.Namespace:
+def parse(words: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/simulate --network", description=__doc__.splitlines()[0])
     option = parser.add_argument
     option("--network", action="store_true", help=argparse.SUPPRESS)
@@ -52,7 +52,7 @@ def parse() -> argparse.Namespace:
     option("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
     option("--json", action="store_true", help="print one JSON object")
     option("--verbose", action="store_true", help="print each step and warning, in one process")
-    return parser.parse_args()
+    return parser.parse_args(words)
 
 
 def run_seed(seed: int, arguments: argparse.Namespace) -> tuple[Outcome, Failure | None]:
@@ -134,9 +134,9 @@ def report_of(outcomes: list[Outcome], failures: list[Outcome], seconds: float) 
     }
 
 
-def main() -> int:
+def main(words: Sequence[str]) -> int:
     tune_garbage_collector()
-    arguments, started_s = parse(), time.monotonic()
+    arguments, started_s = parse(words), time.monotonic()
     outcomes: list[Outcome] = []
     failures: list[Outcome] = []
     for outcome, failure in run_all(arguments):
@@ -159,4 +159,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

@@ -1,8 +1,9 @@
-"""The simulator of the whole product. It replaces the process's clock, so each run has a process of its own."""
+"""The simulator of the whole product. It replaces the process's clock, so it runs in another process."""
 
 import ast
 import base64
 import secrets
+from contextlib import closing
 from pathlib import Path
 from random import Random
 
@@ -14,6 +15,7 @@ from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.replacements import REPLACED
 from consilium.testkit.simulation.runner import Outcome
 from consilium.testkit.simulation.shrinking import investigate
+from tests.simulation.network_process import NetworkSimulator
 from tests.suites import PROJECT, report_of
 
 STORIES = sorted(Path(__file__).with_name("stories").glob("*.json"))
@@ -26,15 +28,21 @@ FIXED_SEEDS = {
 }
 """The steps of each seed's story, the applications that it must reach, and the other groups that it may use.
 
-This file's integration tests together must take less than five minutes of processor time.
+This file's integration tests together must take less than three minutes of processor time.
 """
+
+
+@pytest.fixture(scope="module")
+def simulator():
+    with closing(NetworkSimulator()) as simulator:
+        yield simulator
 
 
 @pytest.mark.integration
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("story", STORIES, ids=lambda path: path.stem)
-def test_a_saved_story_breaks_no_invariant(story):
-    report = report_of(f"scripts/simulate --network --replay {story.relative_to(PROJECT)}")
+def test_a_saved_story_breaks_no_invariant(simulator, story):
+    report = simulator.report_of(f"--replay {story.relative_to(PROJECT)}")
     assert (report["actions"], report["violations"]) == (story.read_text().count('"action"'), 0)
 
 
@@ -49,10 +57,10 @@ def test_a_short_story_with_faults_breaks_no_invariant():
 @pytest.mark.integration
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", FIXED_SEEDS)
-def test_a_story_reaches_its_applications_and_breaks_no_invariant(seed):
+def test_a_story_reaches_its_applications_and_breaks_no_invariant(simulator, seed):
     steps, applications, other_groups = FIXED_SEEDS[seed]
     options = f"--seeds {seed} --steps {steps} --only {applications} {other_groups}"
-    report = report_of(f"scripts/simulate --network {options} --jobs 1 --shrink 0")
+    report = simulator.report_of(f"{options} --jobs 1 --shrink 0")
     assert report["violations"] == 0
     assert {action.partition(".")[0] for action in report["pairs"]} >= set(applications.split())
     assert [

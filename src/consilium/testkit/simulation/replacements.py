@@ -8,11 +8,17 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import cache
+from itertools import count
 from typing import Any, Final
 from unittest.mock import patch
 
+from joserfc.jwk import RSAKey
+from nacl.pwhash import argon2id
+
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.local_client import LocalClient
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.runtime.net.listener import PortListener
 from consilium.testkit.simulation.loop import SimulatedLoop, accept_connections, open_port, submit_inline
 
@@ -26,6 +32,7 @@ REPLACED: Final = {
     "Recorder and signature processes": "Turned off in the configuration, so their work runs inline",
     "Identity provider": "The gateway's demo login",
     "Python's random bytes": "A stream from the seed. OpenSSL and libsodium keep their own.",
+    "Key stretching and RSA keys": "A low cost, and reused keys",
     "Logging": "A list of warnings and errors, which the run checks",
 }
 """The replacement for each real component. A test compares this table with docs/internals/simulation.md."""
@@ -36,16 +43,32 @@ SETTINGS: Final[dict[str, dict[str, Any]]] = {
     "login": {"demo": True},
 }
 
+_derive_key: Final = argon2id.kdf
+_generate_rsa_key: Final = RSAKey.generate_key
+
+
+def _derive_key_cheaply(size: int, passphrase: bytes, salt: bytes, **cost: int) -> bytes:
+    return _derive_key(size, passphrase, salt, opslimit=LOCAL_COST.passes, memlimit=LOCAL_COST.memory_bytes)
+
+
+@cache
+def _rsa_key(number: int, bits: int, *, auto_kid: bool) -> RSAKey:
+    """Return a story's key with this number. The keys of one story differ, and the next story reuses them."""
+    return _generate_rsa_key(bits, auto_kid=auto_kid)
+
 
 @contextmanager
 def replaced(loop: SimulatedLoop, key_seed: str) -> Iterator[None]:
     """Replace the parts of this process that have no argument or setting. Keys made meanwhile are predictable."""
     random_bytes = random.Random(key_seed).randbytes
+    key_numbers = count()
     replacements: list[tuple[object, str, object]] = [
         (time, "time", loop.wall_s),
         (time, "time_ns", loop.wall_ns),
         (os, "urandom", random_bytes),
         (random, "_urandom", random_bytes),
+        (argon2id, "kdf", _derive_key_cheaply),
+        (RSAKey, "generate_key", lambda bits, auto_kid: _rsa_key(next(key_numbers), bits, auto_kid=auto_kid)),
         (ThreadPoolExecutor, "submit", submit_inline),
         (PortListener, "__init__", open_port),
         (PortListener, "run", accept_connections),
