@@ -19,6 +19,7 @@ import tempfile
 import time
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))
@@ -30,13 +31,14 @@ from consilium.ledger.crypto import SigningKey  # noqa: E402
 from consilium.p2p.mesh import Address  # noqa: E402
 from consilium.runtime.logging.setup import configure_logging  # noqa: E402
 from consilium.runtime.net.ports import Reservation  # noqa: E402
+from consilium.testkit.cluster import processes  # noqa: E402
 from consilium.testkit.local_cluster import LocalCluster  # noqa: E402
-from scripts.crash_matrix import overheard  # noqa: E402
 from scripts.crash_matrix.audit import audit  # noqa: E402
 from scripts.crash_matrix.fleet import Fleet  # noqa: E402
 from scripts.crash_matrix.load import Load  # noqa: E402
 from scripts.crash_matrix.matrix import KINDS, Matrix  # noqa: E402
 from scripts.crash_matrix.report import Report  # noqa: E402
+from scripts.crash_matrix.runner import ProductNode  # noqa: E402
 from scripts.crash_matrix.wiretap import Wiretap  # noqa: E402
 
 NODES = 4
@@ -73,8 +75,7 @@ async def run(arguments: argparse.Namespace) -> Report:
             "log": {"level": "warning"},
         }
         folder = arguments.folder or Path(tempfile.mkdtemp(prefix="consilium-crash-")) / "cluster"
-        program = (sys.executable, "-P", str(Path(overheard.__file__)))
-        cluster = LocalCluster(NODES, folder, keep=True, settings=settings, program=lambda node: program)
+        cluster = LocalCluster(NODES, folder, keep=True, settings=settings)
         async with cluster:
             fleet = Fleet(cluster)
             members = {
@@ -137,7 +138,8 @@ async def cycles(matrix: Matrix, arguments: argparse.Namespace, started_s: float
 def main() -> int:
     arguments = parse()
     configure_logging("error", "console")
-    report = asyncio.run(run(arguments))
+    with patch.object(processes, "spawn", ProductNode):
+        report = asyncio.run(run(arguments))
     if arguments.json:
         print(json.dumps(report.as_json(), indent=2))
     else:

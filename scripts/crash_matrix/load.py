@@ -26,6 +26,8 @@ COMMIT_TIMEOUT_S: Final = 10.0
 ENVELOPE_EVERY: Final = 6
 SHARES_EVERY: Final = 20
 PAYLOAD_BYTES: Final = 2_000
+EXPECTED_ERRORS: Final = (Refused, TimeoutError, aiohttp.ClientError, OSError)
+"""A node may be killed during a call, or the quorum may be lost."""
 
 
 @dataclass
@@ -52,10 +54,8 @@ class Load:
         self._compartment_public_key = make_compartment(threshold=1, custodian_count=1).commitments[0]
 
     async def __aenter__(self) -> Load:
-        for index, session in enumerate(self._sessions):
-            patient = Wallet.create(f"patient {index}")
-            await records.enrol(session, "patient", patient)
-            self._patients[index] = await self._open_compartments(index, patient)
+        for index in range(len(self._sessions)):
+            self._patients[index] = await self._add_patient(index)
         self._tasks = [asyncio.create_task(self._work()) for _ in range(WORKERS)]
         return self
 
@@ -75,6 +75,17 @@ class Load:
             committed = await session.submit([operation])
         self.acknowledged.commits[committed.id] = committed.height
 
+    async def provoke(self, index: int, disk_operation: str) -> None:
+        """Make a node write to its vault or to its key shares until cancelled. Other operations need no help.
+
+        The workers rarely write to one node's vault, and a node does not store their repeated key shares again.
+        """
+        write = {"vault.write": self._store_envelope, "shares.write": self._add_patient}.get(disk_operation)
+        while write is not None:
+            await asyncio.sleep(PAUSE_S)
+            with contextlib.suppress(*EXPECTED_ERRORS):
+                await write(index)
+
     def raise_if_failed(self) -> None:
         """Re-raise the exception of a failed worker, if there is one."""
         for task in self._tasks:
@@ -88,8 +99,7 @@ class Load:
             running_nodes = self._fleet.up()
             if running_nodes:
                 index = self._rng.choice(running_nodes)
-                # Errors are expected, because this node may be killed or the quorum may be lost.
-                with contextlib.suppress(Refused, TimeoutError, aiohttp.ClientError, OSError):
+                with contextlib.suppress(*EXPECTED_ERRORS):
                     await self.commit(index)
                     if turn % ENVELOPE_EVERY == 0:
                         await self._store_envelope(index)
@@ -111,6 +121,11 @@ class Load:
         async with asyncio.timeout(COMMIT_TIMEOUT_S):
             await session.rpc.put_envelopes([encrypted_record.envelope])
         self.acknowledged.envelopes.append((node_index, encrypted_record.digest))
+
+    async def _add_patient(self, node_index: int) -> Wallet:
+        patient = Wallet.create(f"patient {node_index}")
+        await records.enrol(self._sessions[node_index], "patient", patient)
+        return await self._open_compartments(node_index, patient)
 
     async def _open_compartments(self, node_index: int, patient: Wallet) -> Wallet:
         cluster, session = self._fleet.cluster, self._sessions[node_index]

@@ -130,7 +130,7 @@ class Matrix:
         disk_operation, action = self._remaining_faults.pop()
         nth = self._rng.randint(1, STRIKE_NTH_MAX if disk_operation.startswith(("chain", "promise")) else 2)
         await self._fleet.arm(victim_index, Strike(disk_operation, nth, action))
-        await self._await_strike(victim_index, f"{action} {disk_operation}")
+        await self._await_strike(victim_index, disk_operation, f"{action} {disk_operation}")
 
     async def _kill_during_catch_up(self, victim_index: int) -> None:
         """Kill the node, restart it, and kill it again while it catches up."""
@@ -138,10 +138,18 @@ class Matrix:
         nth = self._rng.randint(1, EARLY_NTH_MAX)
         action: Action = self._rng.choice(("kill-before", "kill-after"))
         self._fleet.launch(victim_index, Strike("any", nth, action))
-        await self._await_strike(victim_index, f"{action} while catching up")
+        await self._await_strike(victim_index, "any", f"{action} while catching up")
 
-    async def _await_strike(self, victim_index: int, fault_name: str) -> None:
-        status = await self._fleet.wait_death(victim_index, STRIKE_TIMEOUT_S)
+    async def _provoke_exit(self, victim_index: int, disk_operation: str, timeout_s: float) -> int | None:
+        """Cause the operation with the armed fault. Return the node's exit status, or None if it keeps running."""
+        async with asyncio.TaskGroup() as group:
+            writes = group.create_task(self._load.provoke(victim_index, disk_operation))
+            status = await self._fleet.wait_death(victim_index, timeout_s)
+            writes.cancel()
+        return status
+
+    async def _await_strike(self, victim_index: int, disk_operation: str, fault_name: str) -> None:
+        status = await self._provoke_exit(victim_index, disk_operation, STRIKE_TIMEOUT_S)
         if status is None:
             await self._fleet.kill(
                 victim_index
@@ -172,7 +180,7 @@ class Matrix:
         action: Action = "no-space" if cycle_kind == "no-space" else "no-sync"
         log_offset = self._fleet.log_size(victim_index)
         await self._fleet.arm(victim_index, Strike(disk_operation, self._rng.randint(1, 3), action))
-        status = await self._fleet.wait_death(victim_index, HALT_TIMEOUT_S)
+        status = await self._provoke_exit(victim_index, disk_operation, HALT_TIMEOUT_S)
         if status is None:
             await self._fleet.kill(victim_index)
             if LATE_TEXT in self._fleet.log_since(victim_index, log_offset):

@@ -1,20 +1,10 @@
-"""Run a node that sends its votes to all connected peers, not only to validators.
+"""A mesh that sends its node's votes to all connected peers, not only to validators.
 
-The vote monitor is not a validator, so it would otherwise receive no votes. Peers ignore duplicate votes. As a
-program, this module behaves like `consilium node start`.
+The vote monitor is not a validator, so it would otherwise receive no votes. Peers ignore duplicate votes.
 """
 
 from __future__ import annotations
 
-import sys
-from pathlib import Path
-
-import typer
-
-from consilium.appkit.cli.output import reporting
-from consilium.config.layout import CONFIG_FILE
-from consilium.config.loader import load_config
-from consilium.node.app.process import run_in_foreground
 from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
 from consilium.p2p.mesh import Mesh
@@ -34,13 +24,3 @@ class VoteBroadcastingMesh(Mesh):
                 if other_peer != peer_key:
                     super().send(other_peer, kind, body, lane)
         return was_sent
-
-
-if __name__ == "__main__":
-    # Like the real command, a node that halts reports the error and exits with that error's status.
-    try:
-        with reporting(as_json=False):
-            settings = load_config(Path(sys.argv[1]) / CONFIG_FILE, {})
-            run_in_foreground(settings, stop_on_eof="--stop-on-eof" in sys.argv, mesh=VoteBroadcastingMesh)
-    except typer.Exit as exit_request:
-        sys.exit(exit_request.exit_code)
