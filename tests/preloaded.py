@@ -23,6 +23,8 @@ from tests.preloading import client
 from tests.preloading.spawning import Spawner
 
 SERVER_COUNT = 2
+PARENT_BYTES_MAX = 80
+"""The longest temporary folder that can hold the sockets. The whole path of a socket has at most 107 bytes."""
 SERVER_PROGRAM = Path(client.__file__).with_name("server.py")
 CONSOLE_SCRIPT = Path(sys.executable).with_name("consilium")
 COMMAND_LINE_PADDING = "-" * 1_000
@@ -48,7 +50,8 @@ def _addresses(folder):
 
 def _start_servers(stack):
     """Start the servers, and return their folder. A server imports the product when it gets its first request."""
-    folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="fork")))
+    parent = None if len(os.fsencode(tempfile.gettempdir())) <= PARENT_BYTES_MAX else "/tmp"
+    folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="fork", dir=parent)))
     addresses = _addresses(folder)
     for address in addresses:
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
