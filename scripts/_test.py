@@ -38,7 +38,7 @@ def main(arguments: list[str]) -> int:
     arguments = [argument for argument in arguments if argument not in TIERS_OF_FLAG]
     if any(argument.partition("=")[0] == CHANGED for argument in arguments):
         return _run_changed(tiers, *_split_revision(arguments))
-    if all(argument.startswith("-") for argument in arguments):
+    if _has_only_options(arguments):
         _compile_tests()
         if "integration" in tiers:
             _install_conformance_tools()
@@ -128,11 +128,20 @@ def _pytest(tier: str | None, arguments: list[str]) -> int:
     """Run pytest in the project's root, and return its exit status as a shell reports it."""
     options = [*PLUGINS, *([f"--tier={tier}"] if tier else [])]
     if tier not in SERIAL_TIERS and "--pdb" not in arguments:
-        # Tests often wait for a disk or a block, so one more worker than cores keeps the cores busy.
-        options += ["-n", str(min((os.cpu_count() or 1) + 1, WORKERS_MAX)), "--dist", "worksteal"]
+        options += ["-n", str(_worker_count(tier, arguments)), "--dist", "worksteal"]
     command = [sys.executable, "-m", "pytest", *options, *arguments]
     status = subprocess.run(command, cwd=ROOT, check=False).returncode
     return 128 - status if status < 0 else status
+
+
+def _worker_count(tier: str | None, arguments: list[str]) -> int:
+    """Return one worker for each core, and a spare one for tests that wait. The default tier uses virtual time."""
+    is_default = tier == "default" or (tier is None and _has_only_options(arguments))
+    return min((os.cpu_count() or 1) + (0 if is_default else 1), WORKERS_MAX)
+
+
+def _has_only_options(arguments: list[str]) -> bool:
+    return all(argument.startswith("-") for argument in arguments)
 
 
 def _summary(reports: list[Path], seconds: float) -> str:

@@ -73,6 +73,15 @@ def test_only_the_default_and_integration_tiers_use_several_workers(run, argumen
     assert ("worksteal" in command) == is_parallel
 
 
+@pytest.mark.parametrize(
+    ("arguments", "count"), [([], "2"), (["--integration"], "3"), (["tests/cluster"], "3")]
+)
+def test_only_tests_that_can_wait_get_a_spare_worker(run, monkeypatch, arguments, count):
+    monkeypatch.setattr(_test.os, "cpu_count", lambda: 2)
+    _, (command,) = run(arguments, [0])
+    assert command[command.index("-n") + 1] == count
+
+
 def test_the_callers_arguments_override_those_of_the_runner(run):
     _, (command,) = run(["-n", "0", "tests/unit"], [0])
     assert command[-3:] == ["-n", "0", "tests/unit"]
