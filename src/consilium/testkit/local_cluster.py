@@ -364,8 +364,14 @@ class LocalCluster:
         for group in [active_indexes] if self._groups is None else self._groups:
             if reachable_indexes := sorted(group & active_indexes):
                 clients = [self.clients[index] for index in reachable_indexes]
-                height = await readiness.level_height(clients, await self._wait_connected(reachable_indexes))
-                await self.wait_height(height, reachable_indexes, timeout_s)
+                statuses = await self._wait_connected(reachable_indexes)
+                height = await readiness.level_height(clients, statuses)
+                lagging_indexes = [
+                    index
+                    for index, status in zip(reachable_indexes, statuses, strict=True)
+                    if status["height"] < height
+                ]
+                await self.wait_height(height, lagging_indexes, timeout_s)
 
     async def commit(self, index: int = 0, timeout_s: float = WAIT_TIMEOUT_S) -> Committed:
         """Commit a harmless transaction through a node: its institution enrols an unused application identity.
@@ -380,9 +386,10 @@ class LocalCluster:
     # --- Internals ----------------------------------------------------------------------------------------------------
 
     async def _client(self, node: NodeFolder) -> RpcClient:
-        if is_loopback(node.url()):
-            return await LocalClient(node.url(), node.token()).__aenter__()
-        return await RpcClient(node.url(), node.token(), tls=own_tls(node.config())).__aenter__()
+        url, token = node.url(), node.token()
+        if is_loopback(url):
+            return await LocalClient(url, token).__aenter__()
+        return await RpcClient(url, token, tls=own_tls(node.config())).__aenter__()
 
     async def _link(self, p2p_ports: Sequence[int]) -> None:
         """Route all peer connections through proxies, including those of observers that have not started."""
@@ -391,9 +398,9 @@ class LocalCluster:
         dial_through([*self.nodes, *self.observers], self._network.ports)
 
     def _start(self, node: NodeFolder) -> None:
-        cluster.forget_ports(node.config())
-        program = self._program(node)
-        environment = clock_environment(self.folder, node.config())
+        program, config = self._program(node), node.config()
+        cluster.forget_ports(config)
+        environment = clock_environment(self.folder, config)
         self._children[node.index] = processes.start_node(
             node.path, owned=True, program=program, environment=environment
         )

@@ -42,9 +42,12 @@ async def level_height(clients: Sequence[RpcClient], statuses: Sequence[Status])
     voter_count = sum(
         status["healthy"] and bytes.fromhex(status["node_id"]) in validators for status in statuses
     )
-    if height and voter_count >= validators.quorum and (await client.block(height)).transactions:
-        return height + 1
-    return height
+    if not height or voter_count < validators.quorum:
+        return height
+    is_empty = newest_status.get("tip_is_empty")
+    if is_empty is None:  # Earlier releases lack the field.
+        is_empty = not (await client.block(height)).transactions
+    return height if is_empty else height + 1
 
 
 def _are_connected(statuses: Sequence[Status]) -> bool:

@@ -53,3 +53,9 @@ async def test_the_sync_target_height_includes_the_block_that_certifies_the_newe
 ):
     ahead = SimpleNamespace(block=AsyncMock(return_value=SimpleNamespace(transactions=transactions)))
     assert await readiness.level_height([None, None, ahead], [*others, status(0, height=7)]) == expected
+
+
+@pytest.mark.parametrize(("is_empty", "expected"), [(False, 8), (True, 7)])
+async def test_no_block_is_fetched_if_the_status_says_whether_it_is_empty(is_empty, expected):
+    statuses = [status(1), status(2), status(0, height=7) | {"tip_is_empty": is_empty}]
+    assert await readiness.level_height([None] * 3, statuses) == expected
