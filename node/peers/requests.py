@@ -93,9 +93,11 @@ class PeerRequests(Generic[_Ask]):
 
     async def run(self) -> None:
         """Answer peers, until cancelled."""
+        free_slots = asyncio.Semaphore(self._total_max)
         async with asyncio.TaskGroup() as group:
-            for _ in range(self._total_max):
-                group.create_task(self._serve())
+            while await free_slots.acquire():
+                task = group.create_task(self._serve(*await self._incoming.get()))
+                task.add_done_callback(lambda _: free_slots.release())
 
     def handle(self, peer: bytes, kind: int, body: bytes) -> None:
         """Handle a peer's request or response. Raises Refused if it is malformed."""
@@ -110,17 +112,12 @@ class PeerRequests(Generic[_Ask]):
         if reply_future is not None and recipient == peer and not reply_future.done():
             reply_future.set_result(response.sealed)
 
-    async def _serve(self) -> None:
-        while True:
-            peer, request = await self._incoming.get()
-            try:
-                response_body = await self._handler(peer, request)
-            except Refused:
-                response_body = None
-            finally:
-                self._incoming_counts[peer] -= 1
-            self._peers.send(
-                peer,
-                self._format.response_kind,
-                codec.encode(self._format.response(request.nonce, response_body)),
-            )
+    async def _serve(self, peer: bytes, request: _Ask) -> None:
+        try:
+            response_body = await self._handler(peer, request)
+        except Refused:
+            response_body = None
+        finally:
+            self._incoming_counts[peer] -= 1
+        response = codec.encode(self._format.response(request.nonce, response_body))
+        self._peers.send(peer, self._format.response_kind, response)
