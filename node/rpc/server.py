@@ -16,6 +16,7 @@ import asyncio
 import hmac
 import ipaddress
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import nullcontext
 from functools import lru_cache
 from typing import Any, Final
 
@@ -55,6 +56,8 @@ PATH: Final = "/rpc"
 KEEPALIVE_TIMEOUT_S: Final = 60.0
 BODY_TIMEOUT_S: Final = 60.0
 WRITE_TIMEOUT_S: Final = 60.0
+SMALL_RESPONSE_BYTES_MAX: Final = 16 * 1024
+"""A response of this size stays far below the limit at which a transport makes its writer wait."""
 SHUTDOWN_TIMEOUT_S: Final = 5.0
 BUSY_RETRY_MS: Final = 1_000
 PREFLIGHT_AGE_S: Final = 600
@@ -270,7 +273,7 @@ class RpcServer:
         if isinstance(response, web.WebSocketResponse):
             return response
         try:
-            async with asyncio.timeout(WRITE_TIMEOUT_S):
+            async with nullcontext() if _fits_buffer(request, response) else asyncio.timeout(WRITE_TIMEOUT_S):
                 await response.prepare(request)
                 await response.write_eof()
         except TimeoutError:
@@ -326,7 +329,7 @@ class RpcServer:
         if request.content_type != "application/json" or hdrs.CONTENT_ENCODING in request.headers:
             return _refusal(Refused("rpc.unsupported_media", f"Content-Type: {request.content_type}"), 415)
         try:
-            async with asyncio.timeout(BODY_TIMEOUT_S):
+            async with nullcontext() if request.content.is_eof() else asyncio.timeout(BODY_TIMEOUT_S):
                 raw = await request.read()
         except web.HTTPRequestEntityTooLarge:
             detail = f"at most {self._section.body_bytes_max} bytes"
@@ -416,6 +419,13 @@ class RpcServer:
 
     async def _exposition(self, request: web.Request) -> web.StreamResponse:
         return web.Response(body=self._metrics.exposition(), headers={hdrs.CONTENT_TYPE: CONTENT_TYPE})
+
+
+def _fits_buffer(request: web.Request, response: web.StreamResponse) -> bool:
+    """Return whether a response can be written without waiting for the client, so that it needs no timer."""
+    body, transport = response.body if isinstance(response, web.Response) else None, request.transport
+    is_small = isinstance(body, bytes) and len(body) <= SMALL_RESPONSE_BYTES_MAX
+    return is_small and transport is not None and not transport.get_write_buffer_size()
 
 
 def _too_many_connections() -> web.Response:
