@@ -21,7 +21,6 @@ from pathlib import Path
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.testkit.cluster.folder import NodeFolder
-from consilium.testkit.cluster.processes import PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
@@ -93,7 +92,7 @@ def place(index: int) -> NodeEndpoints:
 
 
 def program(node: NodeFolder) -> tuple[str, ...]:
-    return ("ip", "netns", "exec", node.name, *PROGRAM)
+    return (sys.executable, str(Path(__file__).with_name("in_namespace.py")), node.name, "node", "start")
 
 
 async def play(switch: Switch) -> dict[str, float]:
