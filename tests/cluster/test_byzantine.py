@@ -21,7 +21,7 @@ from tests.cluster.byzantine_fixtures import key_of, lies, sides, with_liar
 from tests.cluster.chains import common_chain
 from tests.cluster.load import RESUME_S_MAX, Load, stands
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 STANDSTILL_S = 4.0
 """Several view changes long."""
@@ -58,8 +58,9 @@ async def proved_faults(cluster: LocalCluster, asked: int) -> list[ballot.FaultP
 
 
 async def until_proved(
-    cluster: LocalCluster, asked: int, timeout_s: float = 60.0
+    cluster: LocalCluster, asked: int, timeout_s: float = 240.0
 ) -> list[ballot.FaultProved]:
+    """Wait for evidence. The liar can be deposed without leaving any, and its next turn is 256 blocks later."""
     async with asyncio.timeout(timeout_s):
         while not (found := await proved_faults(cluster, asked)):  # noqa: ASYNC110
             await asyncio.sleep(0.1)
