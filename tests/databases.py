@@ -120,6 +120,13 @@ class PostgresqlServer:
         self._recycled_databases[url].empty()
         self._spare_urls.append(url)
 
+    def connect(self, connect, connector, **options):
+        """Act as `connect`, which is `Connector.connect`, but reuse the sessions of earlier tests on this server."""
+        is_plain = connector._parameters.keys() == {"user", "host", "port", "dbname"}
+        if is_plain and (database := self._recycled_databases.get(connector.name)):
+            return database.connect(connect, connector, **options)
+        return connect(connector, **options)
+
     def create_tables(self, create, connection, metadata, schema=None) -> None:
         """Act as `create`, which is `catalog.create_tables`, but reuse the tables of earlier tests on this server."""
         if connection.dialect.name == "postgresql":
@@ -203,9 +210,14 @@ def running_postgresql(settings: tuple[str, ...] = (), *, standby_of: Postgresql
 def postgresql():
     """Provide the server that a worker's tests share. A test that stops a server uses `running_postgresql`."""
     from consilium.database import catalog
+    from consilium.database.postgresql.connections import Connector
 
+    connect = Connector.connect
     with running_postgresql() as server, pytest.MonkeyPatch.context() as patch:
         patch.setattr(catalog, "create_tables", partial(server.create_tables, catalog.create_tables))
+        patch.setattr(
+            Connector, "connect", lambda connector, **options: server.connect(connect, connector, **options)
+        )
         yield server
 
 

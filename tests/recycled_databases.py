@@ -1,18 +1,27 @@
-"""Empty a PostgreSQL database for the next test, and keep its tables for reuse.
+"""Empty a PostgreSQL database for the next test, and keep its tables and sessions for reuse.
 
 Creating and dropping a table costs PostgreSQL far more than moving it to another schema. After a test, each table that
 `catalog.create_tables` has created and that nobody has altered is therefore truncated and moved to the schema `spare`,
 where the product does not see it. If a later test creates a table with the same definition, it gets that one.
+
+A new session is slow until it has read the catalog. A session that the product's pool closes is therefore reset with
+DISCARD ALL, and serves the next connection.
 """
 
 from __future__ import annotations
+
+import os
+from contextlib import suppress
+from functools import partial
 
 import psycopg
 
 from consilium.database import catalog
 
+SPARE_SESSIONS_MAX = 4
 END_SESSIONS = """
-SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE datname = current_database() AND pid <> pg_backend_pid() AND pid <> ALL(%s::int[])
 """
 CREATE_SPARE_SCHEMA = "CREATE SCHEMA IF NOT EXISTS spare; GRANT USAGE ON SCHEMA spare TO PUBLIC"
 EMPTY_DATABASE = "DROP SCHEMA IF EXISTS public, consilium_keys CASCADE; CREATE SCHEMA public"
@@ -31,10 +40,28 @@ class RecycledDatabase:
 
     def __init__(self, url: str) -> None:
         self._url = url
+        self._process_id = os.getpid()
         self._connection = None
+        self._spare_sessions = []
         self._names: set[str] = set()
         self._definitions_by_fingerprint: dict[str, tuple[str, ...]] = {}
         self._spare_definitions: dict[str, tuple[str, ...]] = {}
+
+    def connect(self, connect, connector, **options):
+        """Return a spare session, or else the one that the function `connect` opens."""
+        if os.getpid() != self._process_id:
+            return connect(connector, **options)
+        while (connection := self._take_spare_session()) is not None:
+            try:
+                connection.execute("SELECT 1")
+            except psycopg.Error:  # A test has ended the session.
+                psycopg.Connection.close(connection)
+            else:
+                connection.connector = connector
+                return connection
+        connection = connect(connector, **options)
+        connection.close = partial(self._keep_session, connection)
+        return connection
 
     def create_tables(self, create, connection, metadata, schema) -> None:
         """Move the missing tables out of the schema `spare`, and let the function `create` create the others."""
@@ -81,18 +108,45 @@ class RecycledDatabase:
         self._spare_definitions |= definitions
 
     def close(self) -> None:
+        self._process_id = None
+        while (connection := self._take_spare_session()) is not None:
+            psycopg.Connection.close(connection)
         if self._connection is not None:
             self._connection.close()
 
+    def _take_spare_session(self):
+        with suppress(IndexError):
+            return self._spare_sessions.pop()
+        return None
+
+    def _keep_session(self, connection) -> None:
+        """Keep a connection instead of closing it. One that holds a named lock has no `session`, and really ends."""
+        if connection in self._spare_sessions:
+            return
+        if (
+            os.getpid() == self._process_id
+            and connection.session is not None
+            and connection.pgconn.transaction_status == psycopg.pq.TransactionStatus.IDLE
+            and len(self._spare_sessions) < SPARE_SESSIONS_MAX
+        ):
+            with suppress(psycopg.Error):
+                connection._prepared.clear()
+                connection.execute("DISCARD ALL", prepare=False)
+                self._spare_sessions.append(connection)
+                return
+        psycopg.Connection.close(connection)
+
     def _end_other_sessions(self):
-        """Return a connection that outlasts the tests, because a new session is slow until it has read the catalog."""
+        """End all sessions except the spare ones and this object's own, and return the connection of its own."""
+        spare_ids = [connection.session.process_id for connection in list(self._spare_sessions)]
         if self._connection is not None:
             try:
-                self._connection.execute(END_SESSIONS)
+                self._connection.execute(END_SESSIONS, (spare_ids,))
             except psycopg.OperationalError:  # The test has ended this session.
                 self._connection.close()
             else:
                 return self._connection
         self._connection = psycopg.connect(self._url, autocommit=True)
-        self._connection.execute(f"{END_SESSIONS}; {CREATE_SPARE_SCHEMA}")
+        self._connection.execute(END_SESSIONS, (spare_ids,))
+        self._connection.execute(CREATE_SPARE_SCHEMA)
         return self._connection

@@ -23,7 +23,7 @@ def test_tables_can_share_an_enumerated_type(database):
 
 
 @pytest.mark.integration
-def test_a_recycled_database_keeps_no_row_and_no_alteration(postgresql, tmp_path):
+def test_a_recycled_database_keeps_no_row_alteration_or_setting(postgresql, tmp_path):
     schema = StoreSchema("shelves")
     table = schema.table("books", sa.Column("number", sa.Integer, primary_key=True), patient_column())
     alterations = [
@@ -46,7 +46,8 @@ def test_a_recycled_database_keeps_no_row_and_no_alteration(postgresql, tmp_path
                 assert len(inspector.get_indexes(table.name)) == 1
                 assert transaction.insert_new(table, {"number": 1, "patient": b"a"}) == 1
                 table_ids.append(connection.exec_driver_sql("SELECT 'shelves_books'::regclass::oid").scalar())
-                connection.exec_driver_sql(alteration)
+                assert connection.exec_driver_sql("SHOW work_mem").scalar() != "77kB"
+                connection.exec_driver_sql(f"SET work_mem = '77kB'; {alteration}")
         postgresql.recycle_database(url)
     assert table_ids[0] == table_ids[1]
     assert len(set(table_ids)) == 4
