@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 import sqlalchemy as sa
+from sqlalchemy.engine.interfaces import ReflectedColumn, ReflectedIndex, ReflectedUniqueConstraint
 
 from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema
 from consilium.database.keys import Key
@@ -30,6 +31,9 @@ Row: TypeAlias = tuple[str, list[Any]]
 
 _NATIVE_TYPES: Final = (sa.LargeBinary, sa.String, sa.Integer, sa.Boolean, sa.Float, sa.JSON)
 _LITERAL: Final = re.compile(r"(-?[0-9.]+|'[^']*'|true|false)(::[a-z ]+)?")
+_SQLITE_STATEMENTS: Final = """
+SELECT tbl_name, sql FROM sqlite_master WHERE type IN ('table', 'index') AND sql IS NOT NULL ORDER BY name
+"""
 
 
 class ColumnDefinition(msgspec.Struct, frozen=True):
@@ -68,17 +72,23 @@ class StoreDefinition(msgspec.Struct, frozen=True):
     tables: list[TableDefinition]
 
 
+_sqlite_definitions: Final[dict[str, tuple[object, TableDefinition]]] = {}
+"""The last definition of each SQLite table, with what it was derived from. There is one entry for each table name."""
+
+
 def save_tables(
     writer: PackWriter, snapshot: DatabaseTransaction, schemas: Sequence[StoreSchema]
 ) -> list[StoreDefinition]:
     """Add the rows of all stores in the database, and return the stores' definitions."""
     writer.begin(Section.DATABASE)
     stores = []
-    for store, tables in _stored_tables(snapshot, schemas):
-        definitions = [_define(snapshot.connection, table) for table in tables]
-        stores.append(StoreDefinition(store.name, store.version, store.written_by, definitions))
+    stored_tables = _stored_tables(snapshot, schemas)
+    definitions = _define_all(snapshot.connection, [table for _, tables in stored_tables for table in tables])
+    for store, tables in stored_tables:
+        store_definitions = [definitions[table.name] for table in tables]
+        stores.append(StoreDefinition(store.name, store.version, store.written_by, store_definitions))
         for table in tables:
-            if table.info.get("backed_up", True):
+            if table.info.get("backed_up", True) and _has_rows(snapshot.connection, table):
                 _save_rows(writer, snapshot, table, store.version)
     return stores
 
@@ -142,6 +152,12 @@ def key_of_rows(database: Database, table: sa.Table, patient: PatientRef) -> Key
         return None if row is None else database.keys.require(owner)
 
 
+def _has_rows(connection: sa.Connection, table: sa.Table) -> bool:
+    """Most tables are empty, and this query is much cheaper than compiling the one that reads a table."""
+    name = connection.dialect.identifier_preparer.format_table(table)
+    return connection.exec_driver_sql(f"SELECT 1 FROM {name} LIMIT 1").first() is not None
+
+
 def _save_rows(writer: PackWriter, snapshot: DatabaseTransaction, table: sa.Table, version: int) -> None:
     @lru_cache(CACHED_KEYS_MAX)
     def key_of(patient: PatientRef) -> Key | None:
@@ -185,23 +201,65 @@ def _stored_tables(
     return [(row, tables.get(name, [])) for name, row in stores.items()]
 
 
-def _define(connection: sa.Connection, table: sa.Table) -> TableDefinition:
+def _define_all(connection: sa.Connection, tables: Sequence[sa.Table]) -> dict[str, TableDefinition]:
+    """Return the definitions that the tables have in the database, by name."""
     inspector = sa.inspect(connection)
-    stored_columns = {column["name"]: column for column in inspector.get_columns(table.name)}
+    if connection.dialect.name == "sqlite":
+        statements: dict[str, list[str]] = defaultdict(list)
+        for name, statement in connection.exec_driver_sql(_SQLITE_STATEMENTS):
+            statements[name].append(statement)
+        return {table.name: _define_in_sqlite(inspector, table, statements[table.name]) for table in tables}
+    names = [table.name for table in tables]
+    columns = inspector.get_multi_columns(filter_names=names)
+    constraints = inspector.get_multi_unique_constraints(filter_names=names)
+    indexes = inspector.get_multi_indexes(filter_names=names)
+    return {
+        table.name: _define(
+            table, columns[None, table.name], constraints[None, table.name], indexes[None, table.name]
+        )
+        for table in tables
+    }
+
+
+def _define_in_sqlite(inspector: sa.Inspector, table: sa.Table, statements: Sequence[str]) -> TableDefinition:
+    """Define a table from the statements that created it and its indexes.
+
+    SQLite needs several queries for each table, so a definition is reused for as long as those statements are the same.
+    """
+    source = (statements, table.c.keys(), [column.name for column in table.primary_key])
+    last_source, definition = _sqlite_definitions.get(table.name, (None, None))
+    if definition is None or source != last_source:
+        has_constraints = any("UNIQUE" in statement.upper() for statement in statements)
+        definition = _define(
+            table,
+            inspector.get_columns(table.name),
+            inspector.get_unique_constraints(table.name) if has_constraints else [],
+            inspector.get_indexes(table.name) if len(statements) > 1 else [],
+        )
+        _sqlite_definitions[table.name] = source, definition
+    return definition
+
+
+def _define(
+    table: sa.Table,
+    stored_columns: Sequence[ReflectedColumn],
+    constraints: Sequence[ReflectedUniqueConstraint],
+    stored_indexes: Sequence[ReflectedIndex],
+) -> TableDefinition:
+    columns_by_name = {column["name"]: column for column in stored_columns}
     columns = []
     for name in table.c.keys():  # noqa: SIM118 (iterating over `table.c` yields the columns)
-        default = _LITERAL.fullmatch(stored_columns[name].get("default") or "")
-        type_name = type(stored_columns[name]["type"].as_generic()).__name__
+        stored_column = columns_by_name[name]
+        default = _LITERAL.fullmatch(stored_column.get("default") or "")
+        type_name = type(stored_column["type"].as_generic()).__name__
         columns.append(
-            ColumnDefinition(
-                name, type_name, stored_columns[name]["nullable"], default[1] if default else None
-            )
+            ColumnDefinition(name, type_name, stored_column["nullable"], default[1] if default else None)
         )
     indexes = [
         IndexDefinition(constraint["name"] or "", constraint["column_names"], unique=True)
-        for constraint in inspector.get_unique_constraints(table.name)
+        for constraint in constraints
     ]
-    for index in inspector.get_indexes(table.name):
+    for index in stored_indexes:
         if "duplicates_constraint" not in index:
             options = index.get("dialect_options", {})
             condition = next((str(value) for key, value in options.items() if key.endswith("_where")), None)

@@ -481,6 +481,18 @@ def test_a_restore_adds_no_table_to_a_declared_store(institution):
         assert "ward_retired" in sa.inspect(transaction.connection).get_table_names()
 
 
+def test_a_backup_records_an_index_that_was_added_since_the_last_backup(institution):
+    institution.insert("clients", name="ehr", edition=1)
+    institution.schemas.remove(institution.ward)
+    institution.back_up()
+    with institution.database.write() as transaction:
+        transaction.connection.exec_driver_sql("CREATE UNIQUE INDEX ward_editions ON ward_clients (edition)")
+    institution.back_up()
+    institution.lose_and_restore()
+    with pytest.raises(sa.exc.IntegrityError):
+        institution.insert("clients", name="other", edition=1)
+
+
 def test_the_tables_of_a_removed_application_are_kept_and_migrated_later(institution):
     institution.admit(ADA, "Ada")
     institution.insert("clients", name="ehr", edition=1, alias="lab", since=datetime.date(2026, 1, 2))
