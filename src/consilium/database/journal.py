@@ -105,7 +105,8 @@ def create_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]
     for table in tables:
         if existing_triggers.issuperset(_trigger_names(table.name)):
             continue
-        drop_triggers(transaction, [table])
+        if not existing_triggers.isdisjoint(_trigger_names(table.name)):
+            drop_triggers(transaction, [table])
         note_old, note_new = (_change_statement(connection, table, row_alias) for row_alias in ("OLD", "NEW"))
         bodies = (note_new, note_old + note_new, note_old)
         for trigger_name, event, body in zip(_trigger_names(table.name), _EVENTS, bodies, strict=True):
@@ -120,11 +121,12 @@ def create_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]
             else:
                 # The operator *<> compares the stored bytes, so it also works for types without equality, such as JSON.
                 condition = "OLD *<> NEW" if event == "update" else "true"
+                # The function of a dropped table's trigger still exists.
                 connection.exec_driver_sql(
-                    f"CREATE FUNCTION {trigger_name}() RETURNS trigger AS "
-                    f"$$ BEGIN IF {condition} THEN {body} END IF; RETURN NULL; END $$ LANGUAGE plpgsql"
+                    f"CREATE OR REPLACE FUNCTION {trigger_name}() RETURNS trigger AS "
+                    f"$$ BEGIN IF {condition} THEN {body} END IF; RETURN NULL; END $$ LANGUAGE plpgsql; "
+                    f"{trigger} EXECUTE FUNCTION {trigger_name}()"
                 )
-                connection.exec_driver_sql(f"{trigger} EXECUTE FUNCTION {trigger_name}()")
 
 
 def drop_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> None:
