@@ -73,11 +73,12 @@ def load_config(path: Path, environment: Mapping[str, str] = os.environ) -> Conf
                 f"{file.place(section_name)}: {section_name}: expected a table, [{section_name}]",
             )
         values_by_section[section_name] = dict(section)
+    overrides = {name: environment[name] for name in list(environment) if name.startswith(ENVIRONMENT_PREFIX)}
     sections = {
-        section_name: _section(file, section_name, section_type, values_by_section[section_name], environment)
+        section_name: _section(file, section_name, section_type, values_by_section[section_name], overrides)
         for section_name, section_type in SECTIONS.items()
     }
-    _reject_unknown_variables(environment)
+    _reject_unknown_variables(overrides)
     config = Config(folder=path.resolve().parent, **sections)
     _check_constraints(file, config)
     file_peers = read_peers(config.peers_path) if config.peers_path.exists() else []
@@ -175,7 +176,7 @@ def _section(
     source.
     """
     section = _convert(file.place, section_name, values, section_type) if values else section_type()
-    if not any(variable_of(section_name, key) in environment for key in section_type.__struct_fields__):
+    if not any(variable.startswith(variable_of(section_name, "")) for variable in environment):
         return section  # Inspecting the fields' types takes a millisecond for each section.
     for field in fields_of(section_type):
         variable = variable_of(section_name, field.name)
@@ -233,16 +234,20 @@ def variable_of(section: str, key: str) -> str:
 
 def _reject_unknown_variables(environment: Mapping[str, str]) -> None:
     """Reject environment variables that start with a section's prefix but match none of its keys."""
-    known_variables = {
+    prefixes = tuple(variable_of(section_name, "") for section_name in SECTIONS)
+    for variable in sorted(environment):
+        if variable.startswith(prefixes) and variable not in _known_variables():
+            raise Refused("config.unknown_key", f"environment: {variable}: no such key")
+
+
+@cache
+def _known_variables() -> frozenset[str]:
+    return frozenset(
         variable_of(section_name, field)
         for section_name, section_type in SECTIONS.items()
         for field in section_type.__struct_fields__
         if field not in TABLE_LISTS
-    }
-    prefixes = tuple(f"{ENVIRONMENT_PREFIX}{section_name}_".upper() for section_name in SECTIONS)
-    for variable in sorted(environment):
-        if variable.startswith(prefixes) and variable not in known_variables:
-            raise Refused("config.unknown_key", f"environment: {variable}: no such key")
+    )
 
 
 def _check_constraints(file: TomlFile, config: Config) -> None:

@@ -21,6 +21,7 @@ from consilium.runtime.files import read_bounded
 
 _HEADER: Final = re.compile(r"\s*(\[\[?)([^\[\]]+)\]")
 _KEY: Final = re.compile(r"""\s*([\w."' -]+?)\s*=""")
+_COMMENT_LINE: Final = re.compile(r"^#[^\x00-\x08\n-\x1f\x7f]*\n", re.MULTILINE)
 
 
 def read_edited(path: Path, bytes_max: int) -> bytes:
@@ -50,13 +51,19 @@ def read_toml(path: Path, bytes_max: int) -> TomlFile:
     raw = read_edited(path, bytes_max)
     try:
         text = raw.decode("utf-8")
-        return TomlFile(path, text, tomllib.loads(text))
+        return TomlFile(path, text, tomllib.loads(_without_comment_lines(text)))
     except UnicodeDecodeError as error:
         line_number = raw.count(b"\n", 0, error.start) + 1
         reason = f"the byte at offset {error.start} is not UTF-8. Save the file as UTF-8"
         raise Refused("config.malformed", f"{path}: line {line_number}: {reason}") from None
     except (tomllib.TOMLDecodeError, RecursionError) as error:
         raise Refused("config.malformed", f"{path}: {error}") from None
+
+
+def _without_comment_lines(text: str) -> str:
+    """Blank the lines that are valid comments. A configuration has hundreds, and the parser skips them slowly."""
+    has_multiline_strings = '"""' in text or "'''" in text
+    return text if has_multiline_strings else _COMMENT_LINE.sub("\n", text)
 
 
 def _line_of(text: str, key: str) -> int | None:

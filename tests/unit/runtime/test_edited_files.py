@@ -65,6 +65,16 @@ def test_a_toml_key_is_located_by_its_line_number(tmp_path: Path) -> None:
     assert file.place("nowhere") == str(path)
 
 
+def test_comments_change_neither_strings_nor_the_lines_of_errors(tmp_path: Path) -> None:
+    path = tmp_path / "x.toml"
+    path.write_text('# A comment\ntext = """\n# Not a comment\n"""\n')
+    assert read_toml(path, 1_000).document == {"text": "# Not a comment\n"}
+    for third_line in ("a = ", "# \x07"):
+        path.write_text(f"# A comment\n#\n{third_line}\n")
+        with pytest.raises(Refused, match="at line 3"):
+            read_toml(path, 1_000)
+
+
 def test_a_passphrase_file_saved_by_notepad_gives_the_same_passphrase(tmp_path: Path) -> None:
     path = tmp_path / "passphrase"
     for encoding in ("utf-8-sig", "utf-16"):
