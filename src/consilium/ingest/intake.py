@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import string
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
@@ -25,7 +24,7 @@ from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
-from consilium.client.wallet.file import LOCAL_COST
+from consilium.client.wallet.file import LOCAL_COST, looks_generated
 from consilium.client.wallet.managed import ManagedWallet
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.people import identity
@@ -184,7 +183,7 @@ class FolderAccounts:
             files.create_secret(path, secrets.token_hex(PASSPHRASE_BYTES))
         stored_passphrase = files.read_secret(path)
         return cls(
-            folder, stored_passphrase, LOCAL_COST if _is_random(stored_passphrase) else wallets.STANDARD
+            folder, stored_passphrase, LOCAL_COST if looks_generated(stored_passphrase) else wallets.STANDARD
         )
 
     def patient(self, key: PatientKey) -> Wallet:
@@ -215,11 +214,6 @@ class FolderAccounts:
         path = wallet_path(self._folder, key)  # This lists the whole folder.
         self._names[key] = path.name
         return path
-
-
-def _is_random(passphrase: str) -> bool:
-    """Return whether a passphrase looks generated. An operator may have put their own into the file."""
-    return len(passphrase) == 2 * PASSPHRASE_BYTES and not passphrase.strip(string.hexdigits)
 
 
 def wallet_path(folder: Path, key: PatientKey) -> Path:

@@ -15,6 +15,7 @@ RFC 8265 section 4.2 (passphrases are compared in normalisation form C).
 from __future__ import annotations
 
 import os
+import re
 import stat
 import tempfile
 import unicodedata
@@ -90,6 +91,7 @@ class Cost(NamedTuple):
 STANDARD: Final = Cost(passes=3, memory_bytes=64 * 1024 * 1024)
 LOCAL_COST: Final = Cost(passes=1, memory_bytes=64 * 1024)
 """Cheap parameters for a passphrase of 32 random bytes, which cannot be guessed."""
+_GENERATED_PASSPHRASE: Final = re.compile(r"[0-9a-fA-F]{64}")
 
 
 class _File(codec.Wire, frozen=True):
@@ -604,13 +606,27 @@ def save(
 def save_change(before: Wallet, after: Wallet, path: Path, passphrase: str, cost: Cost = STANDARD) -> Wallet:
     """Merge the changes from `before` to `after` into a wallet file, and return the saved wallet.
 
-    Changes by other commands are preserved, because a lost secret cannot be recovered. Raises Refused as `load`,
-    `save` and `Wallet.with_change`.
+    Changes by other commands are preserved, because a lost secret cannot be recovered. A file that has LOCAL_COST
+    and a generated passphrase keeps that cost. Raises Refused as `load`, `save` and `Wallet.with_change`.
     """
     with exclusive_folder_lock(path.parent):
         merged_wallet = load(path, passphrase).with_change(before, after)
-        save(merged_wallet, path, passphrase, cost, replace=True)
+        keeps_cost = looks_generated(passphrase) and _has_local_cost(path)
+        save(merged_wallet, path, passphrase, LOCAL_COST if keeps_cost else cost, replace=True)
     return merged_wallet
+
+
+def looks_generated(passphrase: str) -> bool:
+    """Return whether a passphrase has the form of 32 random bytes. An operator may have replaced a generated one."""
+    return _GENERATED_PASSPHRASE.fullmatch(passphrase) is not None
+
+
+def _has_local_cost(path: Path) -> bool:
+    try:
+        _, file = _parse(path.read_bytes())
+    except OSError:  # A managed wallet has no file.
+        return False
+    return Cost(file.passes, file.memory_bytes) == LOCAL_COST
 
 
 def change_passphrase(path: Path, old_passphrase: str, new_passphrase: str, cost: Cost = STANDARD) -> None:

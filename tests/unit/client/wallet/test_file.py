@@ -184,6 +184,24 @@ def test_an_existing_file_is_not_overwritten_unless_asked(mine: Wallet, tmp_path
     assert os.listdir(tmp_path) == ["wallet"]
 
 
+@pytest.mark.parametrize(
+    ("passphrase", "cost", "expected_cost"),
+    [
+        ("5f" * 32, wallet.LOCAL_COST, wallet.LOCAL_COST),
+        (PASSPHRASE, wallet.LOCAL_COST, wallet.STANDARD),
+        ("5f" * 32, CHEAP, wallet.STANDARD),
+    ],
+)
+def test_saving_a_change_keeps_the_low_cost_only_for_a_generated_passphrase(
+    mine: Wallet, tmp_path: Path, passphrase: str, cost: Cost, expected_cost: Cost
+) -> None:
+    path = tmp_path / "mine.wallet"
+    wallet.save(mine, path, passphrase, cost)
+    wallet.save_change(mine, mine.keeping(kept(3)), path, passphrase)
+    _, file = wallet._parse(path.read_bytes())
+    assert Cost(file.passes, file.memory_bytes) == expected_cost
+
+
 def test_saving_a_change_preserves_another_commands_concurrent_change(mine: Wallet, tmp_path: Path) -> None:
     """Two commands open the wallet, and each keeps the secret of another compartment; the second takes its own back."""
     path = tmp_path / "mine.wallet"
