@@ -133,8 +133,8 @@ class CertifiedState:
 class _GuessedState:
     """The entries that `judge_in_rounds` has fetched. It presents any other key as absent, and records that key."""
 
-    def __init__(self) -> None:
-        self.entries: dict[bytes, bytes | None] = {}
+    def __init__(self, entries: dict[bytes, bytes | None]) -> None:
+        self.entries = entries
         self.guessed_keys: set[bytes] = set()
 
     def get(self, key: bytes) -> bytes | None:
@@ -144,21 +144,25 @@ class _GuessedState:
 
 
 async def judge_in_rounds(
-    fetch: Callable[[Sequence[bytes]], Awaitable[list[bytes | None]]], rule: Callable[[StateReader], _T]
+    fetch: Callable[[Sequence[bytes]], Awaitable[list[bytes | None]]],
+    rule: Callable[[StateReader], _T],
+    entries: dict[bytes, bytes | None] | None = None,
 ) -> _T:
     """Run a contract function like `CertifiedState.judge`, but with one request for all independent keys.
 
     For example, an access decision reads twenty keys, and most of them are absent. Each round assumes that the unknown
     keys are absent, and then fetches those that the function has read. Only a round without any assumption counts.
+
+    `entries` holds the entries that need no fetching. The function adds those that it fetches, for later calls.
     """
-    state = _GuessedState()
+    state = _GuessedState({} if entries is None else entries)
     while True:  # Each round fetches at least one new key.
         try:
             result = rule(state)
         except InvariantBroken as error:
             if not state.guessed_keys:
                 raise Refused("codec.newer_version", str(error)) from None
-        except Refused:
+        except Exception:  # A false assumption can cause any error.
             if not state.guessed_keys:
                 raise
         else:

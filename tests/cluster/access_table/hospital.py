@@ -15,7 +15,7 @@ from authlib.oauth2.rfc7636 import create_s256_code_challenge
 
 from consilium import sdk
 from consilium.applications.prescription import client as prescription
-from consilium.client.rpc import RpcClient
+from consilium.client.rpc.local_client import LocalClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
@@ -279,7 +279,7 @@ async def running_hospital():
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
         cluster = await enter(LocalCluster(2, decided={"recovery_wait_ms": 1}, begins_ms=begins_ms))
-        hospital = Hospital(cluster, [await enter(RpcClient(node.url())) for node in cluster.nodes])
+        hospital = Hospital(cluster, [await enter(LocalClient(node.url())) for node in cluster.nodes])
         await hospital.admit_everybody()
         for institution in (hospital.institution, hospital.other_institution):
             await cluster.wait_level()

@@ -10,7 +10,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Protocol
 
-from consilium.client.certified_state import CertifiedState
+from consilium.client.certified_state import CertifiedState, judge_in_rounds
 from consilium.client.operations.network import credentials
 from consilium.client.operations.network.history import records_of
 from consilium.client.rpc import RpcClient
@@ -69,7 +69,7 @@ class LedgerAccessPredictor:
         institution = (await session.identity_of(reader)).sponsor or reader
         time_ms = await session.tip_ms()
         keys = [records.RECORDS.key(record_id) for record_id in record_ids]
-        state = CertifiedState(self._rpc, dict(zip(keys, await self._rpc.states(keys), strict=True)))
+        entries = dict(zip(keys, await self._rpc.states(keys), strict=True))
 
         def is_readable(record_id: bytes, view: StateReader) -> bool:
             record_state = records.visible_record(view, record_id)
@@ -89,7 +89,7 @@ class LedgerAccessPredictor:
 
         readable_ids = set()
         for record_id in record_ids:
-            if await state.judge(partial(is_readable, record_id)):
+            if await judge_in_rounds(self._rpc.states, partial(is_readable, record_id), entries):
                 readable_ids.add(record_id)
         return readable_ids
 

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from consilium.appkit.policy.access import DENIED
 from consilium.appkit.policy.licences import Licence, licence_of
-from consilium.client.certified_state import CertifiedState, judge_all
+from consilium.client.certified_state import CertifiedState, judge_all, judge_in_rounds
 from consilium.client.events import wait_until_visible
 from consilium.client.linking.document import VerifiedLink, is_active
 from consilium.client.session import Session
@@ -174,18 +174,17 @@ class LedgerLimits:
             )
         ]
         state_values = await self._rpc.states(keys)
-        state, time_ms = (
-            CertifiedState(self._rpc, dict(zip(keys, state_values, strict=True))),
-            self._institution.clock_ms,
-        )
+        entries, time_ms = dict(zip(keys, state_values, strict=True)), self._institution.clock_ms
         if any(state_values) or any(map(self._links.of, patients)):
             time_ms = max(time_ms, await self._institution.tip_ms())
         limits = []
         for patient in patients:
-            limit = await state.judge(partial(_patient_limit, requester, patient, time_ms))
+            rule = partial(_patient_limit, requester, patient, time_ms)
+            limit = await judge_in_rounds(self._rpc.states, rule, entries)
             if not limit.hides_patient and (links := self._links.of(patient)):
                 is_blocked = partial(is_blocked_through, links, requester, patient, time_ms)
-                limit = Limit("gateway.denied") if await state.judge(is_blocked) else limit
+                if await judge_in_rounds(self._rpc.states, is_blocked, entries):
+                    limit = Limit("gateway.denied")
             limits.append(limit)
         return limits
 
