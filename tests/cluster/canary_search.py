@@ -5,7 +5,7 @@ import zlib
 from collections import defaultdict
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cache, lru_cache
 from itertools import islice, product
 from pathlib import Path
 
@@ -70,9 +70,7 @@ class Canaries:
         found = {name for name, forms in self.secrets.items() if any(form in raw for form in forms)}
         if excerpts := _around_stems(raw):
             words = self.words.items()
-            found |= {
-                name for name, word in words if any(form in excerpts for form in forms_of(word).values())
-            }
+            found |= {name for name, word in words if any(form in excerpts for form in _forms(word))}
         return found
 
 
@@ -156,23 +154,21 @@ class Recovery:
         """
         found = defaultdict(set)
         for institution in self._institutions:
-            self._expanded, self._keys = {}, self._database_keys(institution)
+            self._revealed, self._keys = {}, self._database_keys(institution)
             self._recovery = load_recovery_key(institution.recovery_key)
             for path, raw in institution.files():
                 if below is not None and not path.is_relative_to(below):
                     continue
                 if raw.startswith(MAGIC):
-                    parts = [raw[BACKUP_HEADER_BYTES:]]
+                    plaintexts = self._reveal(raw[BACKUP_HEADER_BYTES:])
                 elif path.parent == institution.folder / TABLES:
-                    parts = [raw]
+                    plaintexts = self._reveal(raw)
                 elif path.is_relative_to(institution.folder / BUCKET):
-                    parts = self._vault_contents(
-                        digest_in(str(path.relative_to(institution.folder / BUCKET))), raw
-                    )
+                    digest = digest_in(str(path.relative_to(institution.folder / BUCKET)))
+                    plaintexts = self._with_contents(self._vault_contents(digest, raw))
                 else:
-                    parts = [*_decompressed(raw), *self._remnants(raw)]
-                plaintexts = {raw}.union(*map(self._expand, parts))
-                for name in self._canaries.found_in(b"\n".join(plaintexts)):
+                    plaintexts = self._with_contents([*_decompressed(raw), *self._remnants(raw)])
+                for name in self._canaries.found_in(b"\n".join([raw, *plaintexts])):
                     found[name].add(path)
         return dict(found)
 
@@ -196,22 +192,29 @@ class Recovery:
                 if locked.count(0, 0, boxes.CIPHER_NONCE_BYTES) < 6:  # A nonce is random, and padding is not.
                     yield _without_authentication(key.secret, locked)
 
-    def _expand(self, raw):
-        """Return the bytes and everything that they contain."""
-        if raw not in self._expanded:
-            self._expanded[raw] = {raw}.union(*map(self._expand, self._contents(raw)))
-        return self._expanded[raw]
+    def _with_contents(self, plaintexts):
+        """Return the plaintexts and everything that they reveal."""
+        plaintexts = set(plaintexts)
+        return plaintexts.union(*map(self._reveal, plaintexts))
 
-    def _contents(self, raw):
-        try:
-            value = msgspec.msgpack.decode(raw)
-        except (msgspec.DecodeError, UnicodeDecodeError, TypeError):
-            pass
-        else:
-            yield from _leaves(value)
-            for digest, stored in _vault_rows(value):
-                yield from self._vault_contents(digest, stored)
-            return
+    def _reveal(self, raw):
+        """Return everything that can be decrypted or decompressed from the bytes, at any depth.
+
+        The fields of a MessagePack value are left out, because a search of the whole value covers them.
+        """
+        if raw not in self._revealed:
+            try:
+                value = msgspec.msgpack.decode(raw)
+            except (msgspec.DecodeError, UnicodeDecodeError, TypeError):
+                plaintexts = self._with_contents(self._open(raw))
+            else:
+                plaintexts = set().union(*map(self._reveal, _leaves(value)))
+                for digest, stored in _vault_rows(value):
+                    plaintexts |= self._with_contents(self._vault_contents(digest, stored))
+            self._revealed[raw] = plaintexts
+        return self._revealed[raw]
+
+    def _open(self, raw):
         if raw.startswith(COMPRESSED_MAGICS):
             yield from _decompressed(raw)
         if (key := self._keys.get(raw[1:HEADER_BYTES])) is not None:
@@ -231,13 +234,14 @@ class Recovery:
                 self._canaries.secret(ENCRYPTED_RECORD, windows_of(stored)[-1])
 
 
+@cache
+def _forms(word):
+    return frozenset(forms_of(word).values())
+
+
 def _around_stems(raw):
     """Return the parts of the bytes that can hold a word. Each form of a word contains a form of the stem."""
-    starts = {
-        max(0, at - FORM_BYTES_MAX)
-        for form in set(forms_of(CANARY_PREFIX).values())
-        for at in _offsets(raw, form)
-    }
+    starts = {max(0, at - FORM_BYTES_MAX) for form in _forms(CANARY_PREFIX) for at in _offsets(raw, form)}
     return b"\n".join({raw[start : start + 2 * FORM_BYTES_MAX] for start in starts})
 
 
