@@ -16,7 +16,7 @@ import msgspec
 import sqlalchemy as sa
 from sqlalchemy.engine.interfaces import ReflectedColumn, ReflectedIndex, ReflectedUniqueConstraint
 
-from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema
+from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema, catalog
 from consilium.database.keys import Key
 from consilium.database.schema import COMMITS_TABLE, PATIENT, STORES
 from consilium.database.store_keys import store_of
@@ -106,7 +106,7 @@ def create_tables(
             if definition.name not in declared.tables:
                 _declare(undeclared, definition)
         for metadata in (declared, undeclared):
-            metadata.create_all(connection)
+            catalog.create_tables(connection, metadata)
             tables |= metadata.tables
     versions = [
         {"name": store.name, "version": store.version, "written_by": store.written_by} for store in stores

@@ -18,7 +18,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
-from typing import Annotated, Any, Final, TypeVar, get_type_hints
+from typing import Annotated, Any, Final, TypeVar
 
 import msgspec
 from msgspec import Meta
@@ -302,13 +302,12 @@ def _peer_lines(peer: Peer) -> list[str]:
 
 
 def _section_lines(section_type: type[Section], values: Mapping[str, Any]) -> list[str]:
-    type_hints = get_type_hints(section_type, include_extras=True)
     lines: list[str] = []
     for field in fields_of(section_type):
         if field.name in TABLE_LISTS:
             continue
         default = field.default_factory() if callable(field.default_factory) else field.default
-        lines.append(f"# {_description(type_hints[field.name])}")
+        lines.append(f"# {_description(field.type)}")
         if field.name in values:
             lines.append(f"{field.name} = {toml_of(values[field.name])}")
         else:
