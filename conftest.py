@@ -6,6 +6,7 @@ depend on the test order and on unrelated files.
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import json
 import os
@@ -27,6 +28,8 @@ from hypothesis.internal.conjecture import providers  # noqa: E402
 from joserfc.jwk import RSAKey  # noqa: E402
 from nacl.pwhash import argon2id  # noqa: E402
 from typer import testing  # noqa: E402
+
+from consilium.client.wallet import file as wallet_file  # noqa: E402
 
 if TYPE_CHECKING:
     from consilium.testkit.shared_cluster import SharedCluster
@@ -57,6 +60,9 @@ testing._get_command = cache(testing._get_command)
 
 # Key stretching is slow by design, and tests reuse one passphrase, so cache the result.
 argon2id.kdf = cache(argon2id.kdf)
+# A new salt would never find a cached result, so the wallets that a test process saves share one. Their nonces differ.
+_salt = wallet_file.random(argon2id.SALTBYTES)
+wallet_file.random = lambda size, draw=wallet_file.random: _salt if size == len(_salt) else draw(size)
 
 # OpenSSL tests the primes of an imported RSA key, and hundreds of tests load the same signing key, so cache that too.
 _import_rsa_key = cache(lambda members, load=RSAKey.binding.import_private_key: load(json.loads(members)))
@@ -82,6 +88,14 @@ async def browsers() -> AsyncIterator[Browsers]:
         shared_browsers = Browsers(playwright)
         yield shared_browsers
         await shared_browsers.end()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _admit_petra_once() -> None:
+    """Thousands of tests start an in-memory network with the same patient, so enrol her only once."""
+    if memory_network := sys.modules.get("consilium.testkit.memory.network"):
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            runner.run(memory_network.admit_petra_once())
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

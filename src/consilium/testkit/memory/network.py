@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator, Awaitable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -26,9 +26,10 @@ from consilium.storage.kv import MemoryKV
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault
-from consilium.testkit.memory.chain import ORDINARY_ROLES, ChainHarness, HostedNode, until, wallet_of
+from consilium.testkit.memory.chain import ORDINARY_ROLES, ChainHarness, HostedNode, kv_of, until, wallet_of
 from consilium.testkit.memory.rpc import LAG_S, LaggingRpcClient, MemoryRpcClient, NodeView
 from consilium.testkit.memory.service import FakeDisclosureLog, running, service_of
+from consilium.testkit.memory.threads import node_calls_on_the_loop
 from consilium.testkit.virtual_time import VirtualTimeLoop
 
 HEADER = HeaderFields("Observation", "o", "application/fhir+json")
@@ -36,6 +37,9 @@ STALENESS_MS = 60_000
 EVERY_ROLE: Roles = ["author", "authority", "custodian", "issuer", "manager"]
 DAY_MS = 86_400_000
 HOUR_MS = 3_600_000
+STEP_MS = 240_000
+"""The longest step of block time that a pending transaction survives."""
+STORE_NAMES = ("chain", "vault", "custodian", "letters")
 
 
 @dataclass
@@ -55,6 +59,7 @@ class MemoryNetwork:
     journal: ReleaseJournal
     disclosures: FakeDisclosureLog
     petra: Wallet = field(default_factory=lambda: wallet_of("petra"))
+    stores: Mapping[str, MemoryKV] = field(default_factory=dict)
 
     @property
     def north(self) -> Session:
@@ -94,14 +99,14 @@ class MemoryNetwork:
     async def pass_time(self, ms: int) -> None:
         """Advance block time in steps that are shorter than a transaction's validity.
 
-        For a day or more, pending transactions commit first, and then all but the last hour passes in one block.
+        For a longer period, pending transactions commit first, and then all but the last two steps pass in one block.
         """
-        if ms >= DAY_MS:
+        if ms > 5 * STEP_MS:
             await self.tick()
-            await self._skip_time(ms - HOUR_MS)
-            ms = HOUR_MS
+            await self._skip_time(ms - 2 * STEP_MS)
+            ms = 2 * STEP_MS
         while ms > 0:
-            step_ms = min(ms, 240_000)
+            step_ms = min(ms, STEP_MS)
             ms -= step_ms
             self.node.clock.wall_ms += step_ms
             await self.tick()
@@ -135,23 +140,42 @@ class MemoryNetwork:
         for client in (self.rpc, self.lagging_rpc):
             await client.view.reach(target_height)
 
+    async def snapshot(self) -> Snapshot:
+        """Wait until every committed transaction is certified, and return the state for `restored_network`."""
+        await self.catch_up()
+        stores = {name: dict(store.iterate(b"")) for name, store in self.stores.items()}
+        return Snapshot(self.harness._counter, self.petra, self.node.clock.wall_ms, stores)
+
 
 def note(label: str, index: int) -> bytes:
     """Return deterministic content for a test record."""
     return hashlib.sha256(f"{label}/{index}".encode()).hexdigest().encode() * (1 + index % 3)
 
 
+@dataclass(frozen=True)
+class Snapshot:
+    """The state of an idle network, from which any number of independent networks can start."""
+
+    nonce_count: int
+    petra: Wallet
+    wall_ms: int
+    stores: Mapping[str, Mapping[bytes, bytes]]
+
+
+_admission_snapshots: dict[bytes, Snapshot] = {}
+"""By chain id, because a test may found its network with other rules."""
+
+
 @asynccontextmanager
-async def empty_network(
-    roles: Roles = ORDINARY_ROLES, *, by_first_release: bool = False
+async def _running_network(
+    harness: ChainHarness, snapshot: Snapshot | None = None
 ) -> AsyncIterator[MemoryNetwork]:
-    """Run a node with a custodian. Its founders are institutions 0, 1 and 2, all with these roles."""
-    harness = ChainHarness(1, non_validators=2, roles=roles, by_first_release=by_first_release)
-    node = HostedNode(harness)
-    vault = Vault(MemoryKV(), envelope_digest, create=True)
-    store = MemoryKV()
-    shares = ShareVault(store, create=True)
-    journal = ReleaseJournal(store)
+    stores = {name: MemoryKV(dict(snapshot.stores[name]) if snapshot else None) for name in STORE_NAMES}
+    node = HostedNode(harness, kv=stores["chain"] if snapshot else None)
+    stores["chain"] = kv_of(node.executor)
+    vault = Vault(stores["vault"], envelope_digest, create=snapshot is None)
+    shares = ShareVault(stores["custodian"], create=snapshot is None)
+    journal = ReleaseJournal(stores["custodian"])
     custodian = Custodian(
         wallet=harness.wallets[0],
         chain_id=harness.chain_id,
@@ -163,21 +187,55 @@ async def empty_network(
         clock_ms=node.clock.now_ms,
     )
     disclosures = FakeDisclosureLog()
-    service = service_of(node, vault, custodian, disclosures)
-    async with running(node):
-        client = MemoryRpcClient(service, NodeView(node))
-        is_virtual = isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
-        lagging_client = LaggingRpcClient(client, NodeView(node, LAG_S)) if is_virtual else client
-        yield MemoryNetwork(harness, node, service, custodian, client, lagging_client, journal, disclosures)
+    service = service_of(node, vault, custodian, disclosures, stores["letters"])
+    client = MemoryRpcClient(service, NodeView(node))
+    is_virtual = isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
+    lagging_client = LaggingRpcClient(client, NodeView(node, LAG_S)) if is_virtual else client
+    memory_network = MemoryNetwork(
+        harness, node, service, custodian, client, lagging_client, journal, disclosures, stores=stores
+    )
+    if snapshot is not None:
+        memory_network.petra, node.clock.wall_ms = snapshot.petra, snapshot.wall_ms
+        harness._counter = snapshot.nonce_count
+    with node_calls_on_the_loop():
+        async with running(node):
+            yield memory_network
+
+
+@asynccontextmanager
+async def empty_network(
+    roles: Roles = ORDINARY_ROLES, *, by_first_release: bool = False
+) -> AsyncIterator[MemoryNetwork]:
+    """Run a node with a custodian. Its founders are institutions 0, 1 and 2, all with these roles."""
+    harness = ChainHarness(1, non_validators=2, roles=roles, by_first_release=by_first_release)
+    async with _running_network(harness) as memory_network:
+        yield memory_network
+
+
+def restored_network(snapshot: Snapshot) -> AbstractAsyncContextManager[MemoryNetwork]:
+    """Run a network that continues from a snapshot of `network()`, as a restarted node would.
+
+    Its disclosure log is empty.
+    """
+    return _running_network(ChainHarness(1, non_validators=2, roles=EVERY_ROLE), snapshot)
 
 
 @asynccontextmanager
 async def network(*, by_first_release: bool = False) -> AsyncIterator[MemoryNetwork]:
     """Run a network in which `north` has enrolled the patient `petra` and opened her compartments."""
-    async with empty_network(EVERY_ROLE, by_first_release=by_first_release) as memory_network:
-        await memory_network.admit_petra()
-        await memory_network.tick()
+    harness = ChainHarness(1, non_validators=2, roles=EVERY_ROLE, by_first_release=by_first_release)
+    snapshot = _admission_snapshots.get(harness.chain_id)
+    async with _running_network(harness, snapshot) as memory_network:
+        if snapshot is None:
+            await memory_network.admit_petra()
+            await memory_network.tick()
         yield memory_network
+
+
+async def admit_petra_once() -> None:
+    """Make `network` start from a snapshot, which is ten times faster. Call this before a test patches anything."""
+    async with network() as memory_network:
+        _admission_snapshots[memory_network.harness.chain_id] = await memory_network.snapshot()
 
 
 async def staff(session: Session, name: str, kind: Any = "practitioner") -> Wallet:

@@ -107,6 +107,7 @@ def service_of(
     vault: Vault | None = None,
     custodian: Custodian | None = None,
     disclosures: FakeDisclosureLog | None = None,
+    letter_index: MemoryKV | None = None,
 ) -> Service:
     """Build the RPC service of an in-memory node."""
     custody: Any = FakeCustody(vault or Vault(MemoryKV(), envelope_digest, create=True), custodian)
@@ -122,7 +123,7 @@ def service_of(
         desk=SimpleNamespace(),
         patients=SimpleNamespace(),
         patient_data=disclosures,  # type: ignore[arg-type]
-        letters=_letters(node, custody.vault),
+        letters=_letters(node, custody.vault, letter_index or MemoryKV()),
         calls=calls,
         carrying=carrying_of(node, node.harness.wallets[0]),
         rooms=rooms_of(node, node.harness.wallets[0].identity),
@@ -214,7 +215,7 @@ def _break(error: InvariantBroken) -> None:
     raise error
 
 
-def _letters(node: HostedNode, vault: EnvelopeStore) -> PrivateDataService:
+def _letters(node: HostedNode, vault: EnvelopeStore, index: MemoryKV) -> PrivateDataService:
     async def confirm() -> None:
         """Return immediately, because a single validator is always up to date."""
 
@@ -223,7 +224,7 @@ def _letters(node: HostedNode, vault: EnvelopeStore) -> PrivateDataService:
         ledger=LedgerReader(node.executor.store),
         kinds=lambda: letter_kinds(node.executor.store),
         vault=vault,
-        index=PrivateDataIndex(MemoryKV()),
+        index=PrivateDataIndex(index),
         clock=NodeClock(node.clock.now_ms),
         confirm=confirm,
         next_block=lambda: node.waiters.next_block,
