@@ -33,11 +33,16 @@ class MemoryNode:
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[tuple[Any, Genesis]]:
+        async with self._prepared_network() as memory_network:
+            yield memory_network.rpc, memory_network.harness.genesis
+
+    @asynccontextmanager
+    async def _prepared_network(self) -> AsyncIterator[MemoryNetwork]:
         async with network() as memory_network:
             memory_network.share_writes()
             await self.prepare(memory_network)
             await memory_network.catch_up()
-            yield memory_network.rpc, memory_network.harness.genesis
+            yield memory_network
 
     def run(self, app: Typer, *arguments: str, status: int = 0) -> Any:
         """Run a command with `--json` as this node's institution, and return the parsed output."""

@@ -25,6 +25,7 @@ from consilium.client import wallet as wallets
 from consilium.client.wallet import Cost
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
+from consilium.testkit.memory.cached_node import CachedNode
 from consilium.testkit.memory.chain import START_MS, wallet_of
 from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork, later
@@ -58,7 +59,7 @@ def node(*acts: Any) -> MemoryNode:
         for act in acts:
             await act(care)
 
-    return MemoryNode(prepare)
+    return CachedNode(prepare, None if acts else "accounts")
 
 
 def usd(care: MemoryNetwork) -> bytes:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-import shutil
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -18,8 +18,8 @@ from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.tests.resources import Json, raw
 from consilium.applications.claims.tests.town import BOOKS, Town, town
+from consilium.testkit.memory.cached_node import CachedNode
 from consilium.testkit.memory.chain import START_MS, wallet_of
-from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork
 
 IDS = tuple(wallet_of(f"institution {place}").identity for place in range(3))
@@ -45,26 +45,28 @@ def files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def begin_anew() -> None:
-    """Books are of one network, and each command has another."""
-    for old in Path().glob("*.sqlite*"):
-        shutil.rmtree(old)
+class Institution(CachedNode):
+    """The node of one of them. Each command finds the town as these acts leave it.
 
-
-class Institution(MemoryNode):
-    """The node of one of them. Each command finds the town as these acts leave it."""
+    Acts that are defined at module level run only once in a process, so they must not depend on a test.
+    """
 
     def __init__(self, place: int, *acts: Act) -> None:
         self.place = place
 
         async def prepare(care: MemoryNetwork) -> None:
-            begin_anew()
             async with town(Path(), care) as there:
                 for act in acts:
                     await act(there)
-            NOW[0] = care.node.clock.now_ms()
 
-        super().__init__(prepare)
+        is_shared = all("<locals>" not in act.__qualname__ for act in acts)
+        super().__init__(prepare, ("claims", *acts) if is_shared else None, "*.sqlite*")
+
+    @asynccontextmanager
+    async def _prepared_network(self) -> AsyncIterator[MemoryNetwork]:
+        async with super()._prepared_network() as memory_network:
+            NOW[0] = memory_network.node.clock.now_ms()
+            yield memory_network
 
     def institution(self) -> Any:
         return wallet_of(f"institution {self.place}")

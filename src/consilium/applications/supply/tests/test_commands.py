@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 from pathlib import Path
 from typing import Any
 
@@ -17,8 +16,8 @@ from consilium.applications.supply.model.events import Commissioning, Shipping
 from consilium.applications.supply.tests import papers
 from consilium.applications.supply.tests.traders import GTIN, LOT, Trade, code, trade
 from consilium.applications.supply.workflows.typed_events import gln_of
+from consilium.testkit.memory.cached_node import CachedNode
 from consilium.testkit.memory.chain import START_MS, wallet_of
-from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork
 
 pytestmark = pytest.mark.integration
@@ -34,29 +33,26 @@ def files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def begin_anew() -> None:
-    """Books are of one network, and each command has another."""
-    for old in Path().glob("*.sqlite*"):
-        shutil.rmtree(old)
-
-
 def write(path: str, text: str) -> None:
     Path(path).write_text(text)
 
 
-class Institution(MemoryNode):
-    """The node of one of them. Each command finds trade as these acts leave it."""
+class Institution(CachedNode):
+    """The node of one of them. Each command finds trade as these acts leave it.
+
+    Acts that are defined at module level run only once in a process, so they must not depend on a test.
+    """
 
     def __init__(self, number: int, *acts: Any) -> None:
         self.number = number
 
         async def prepare(care: MemoryNetwork) -> None:
-            begin_anew()
             async with trade(Path(), care) as there:
                 for act in acts:
                     await act(there)
 
-        super().__init__(prepare)
+        is_shared = all("<locals>" not in act.__qualname__ for act in acts)
+        super().__init__(prepare, ("supply", *acts) if is_shared else None, "*.sqlite*")
 
     def institution(self) -> Any:
         return wallet_of(f"institution {self.number}")

@@ -24,6 +24,7 @@ from consilium.client.operations.network import credentials
 from consilium.client.wallet import Cost, Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
+from consilium.testkit.memory.cached_node import CachedNode
 from consilium.testkit.memory.chain import START_MS, wallet_of
 from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork, later, staff
@@ -74,7 +75,8 @@ class Day:
 
 
 def node(*acts: Any, fee: int = clinic.FEE) -> MemoryNode:
-    return MemoryNode(Day(*acts, fee=fee))
+    is_shared = {*acts} <= {booked, joined, ended}
+    return CachedNode(Day(*acts, fee=fee), ("visit", fee, *acts) if is_shared else None, "dora.wallet")
 
 
 async def booked(here: clinic.Clinic) -> None:
