@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.suites import PROJECT
-from tests.tiers import ALL_FILES, TIERS
+from tests.tiers import ALL_FILES, INTEGRATION_MODULE, TIERS
 
 pytestmark = pytest.mark.integration
 
@@ -37,7 +37,7 @@ class Lister:
         from tests.tiers import ALL_FILES
         print("", *(f"tier {tier} {name}" for tier, name in session.config.stash[ALL_FILES]), sep="\\n")
 
-sys.exit(pytest.main(["--collect-only", "-qq"], plugins=[Lister()]))
+sys.exit(pytest.main(["--collect-only", "-qq", "--tier=integration"], plugins=[Lister()]))
 """
 
 
@@ -89,8 +89,11 @@ def test_every_test_file_is_collected_and_the_default_tier_covers_every_package(
     assert files - {name for _, name in found} == set()
 
     for tier, name in found:
+        source = (PROJECT / name).read_text("utf-8")
         if tier in ("safety", "soak"):
-            assert f"mark.{tier}" in (PROJECT / name).read_text("utf-8"), f"the {tier} tier ignores {name}"
+            assert f"mark.{tier}" in source, f"the {tier} tier ignores {name}"
+        elif tier == "default" and INTEGRATION_MODULE.search(source):
+            assert "mark.smoke" in source, f"the default tier ignores {name}"
 
     folders = {folder.name for tier, name in found if tier == "default" for folder in Path(name).parents}
     packages = [

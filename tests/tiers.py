@@ -32,6 +32,7 @@ INTEGRATION_FIXTURES = {
     "web_packages",
 }
 """A test that uses one of these fixtures is an integration test without a marker."""
+INTEGRATION_MODULE = re.compile(r"^pytestmark = (\[\s*)?pytest\.mark\.(cluster|integration)\b", re.MULTILINE)
 PERMITTED_SKIP = re.compile(r"CONSILIUM_TEST_DATA|^(Skipped: )?(this (machine|system|Python)|only root) ")
 """The reasons that `--strict-skips` accepts: third-party data is absent, or the machine lacks a capability."""
 SEED = pytest.StashKey[int | None]()
@@ -87,11 +88,23 @@ def pytest_configure_node(node) -> None:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Do not import thousands of tests to find the few of the safety or soak tier, which need a marker."""
-    tier = config.getoption("tier")
-    if tier in (SAFETY, SOAK) and collection_path.match("test_*.py"):
-        return f"mark.{tier}" not in collection_path.read_text("utf-8") or None
-    return None
+    """Do not import a module whose text shows that it has no test of the selected tier.
+
+    A test of the safety or soak tier needs a marker. So does a test of the default tier in a module of another tier.
+    """
+    tier = _selected_tier(config)
+    if tier in (None, INTEGRATION) or not collection_path.match("test_*.py"):
+        return None
+    source = collection_path.read_text("utf-8")
+    if tier == DEFAULT:
+        return bool(INTEGRATION_MODULE.search(source) and "mark.smoke" not in source) or None
+    return f"mark.{tier}" not in source or None
+
+
+def _selected_tier(config: pytest.Config) -> str | None:
+    """Return the tier to run, or None if the command line names tests and no tier."""
+    has_paths = config.args_source is pytest.Config.ArgsSource.ARGS
+    return config.getoption("tier") or (None if has_paths else DEFAULT)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -102,8 +115,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     tiers = {item: tier_of(item) for item in collected}
     if _collects_everything(config):
         config.stash[ALL_FILES] = {(tier, item.nodeid.partition("::")[0]) for item, tier in tiers.items()}
-    has_paths = config.args_source is pytest.Config.ArgsSource.ARGS
-    if selected := config.getoption("tier") or (None if has_paths else DEFAULT):
+    if selected := _selected_tier(config):
         config.hook.pytest_deselected(items=[item for item in items if tiers[item] != selected])
         items[:] = [item for item in items if tiers[item] == selected]
     if config.stash[SEED] is not None:
@@ -113,7 +125,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def _collects_everything(config: pytest.Config) -> bool:
     return (
         config.args_source is pytest.Config.ArgsSource.TESTPATHS
-        and config.getoption("tier") not in (SAFETY, SOAK)
+        and _selected_tier(config) == INTEGRATION
         and not any(config.getoption(name, None) for name in ("ignore", "ignore_glob", "lf"))
     )
 
