@@ -106,4 +106,4 @@ def parse_format_version(format_name: object, name: str) -> int | None:
 
 def _type_name(value_type: Any) -> str:
     """Return a type's name for error messages. Unions have no `__name__`."""
-    return getattr(value_type, "__name__", str(value_type))
+    return getattr(value_type, "__name__", None) or str(value_type)

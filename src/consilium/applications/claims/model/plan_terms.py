@@ -289,7 +289,7 @@ class _File:
         """Check that an object has only known keys, and convert its amounts to minor units."""
         if not isinstance(value, dict):
             return value
-        known_keys = [struct_field.encode_name for struct_field in msgspec.structs.fields(struct_type)]
+        known_keys = struct_type.__struct_encode_fields__
         converted: dict[str, Any] = {}
         for key, member in value.items():
             key_path = f"{path}.{key}"
