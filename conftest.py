@@ -29,8 +29,6 @@ from joserfc.jwk import RSAKey  # noqa: E402
 from nacl.pwhash import argon2id  # noqa: E402
 from typer import testing  # noqa: E402
 
-from consilium.client.wallet import file as wallet_file  # noqa: E402
-
 if TYPE_CHECKING:
     from consilium.testkit.shared_cluster import SharedCluster
     from tests.portal.browsers import Browsers
@@ -60,9 +58,6 @@ testing._get_command = cache(testing._get_command)
 
 # Key stretching is slow by design, and tests reuse one passphrase, so cache the result.
 argon2id.kdf = cache(argon2id.kdf)
-# A new salt would never find a cached result, so the wallets that a test process saves share one. Their nonces differ.
-_salt = wallet_file.random(argon2id.SALTBYTES)
-wallet_file.random = lambda size, draw=wallet_file.random: _salt if size == len(_salt) else draw(size)
 
 # OpenSSL tests the primes of an imported RSA key, and hundreds of tests load the same signing key, so cache that too.
 _import_rsa_key = cache(lambda members, load=RSAKey.binding.import_private_key: load(json.loads(members)))
@@ -88,6 +83,14 @@ async def browsers() -> AsyncIterator[Browsers]:
         shared_browsers = Browsers(playwright)
         yield shared_browsers
         await shared_browsers.end()
+
+
+def pytest_configure() -> None:
+    """Give one salt to all wallets that this process saves, because a new salt never finds a cached stretched key."""
+    from consilium.client.wallet import file as wallet_file
+
+    salt, random_bytes = os.urandom(argon2id.SALTBYTES), wallet_file.random
+    wallet_file.random = lambda size: salt if size == len(salt) else random_bytes(size)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -38,7 +38,7 @@ def node_calls_on_the_loop() -> Iterator[None]:
     run_in_thread = loop.run_in_executor
 
     def run_in_executor(
-        executor: Executor | None, function: Callable[[], Any], *args: Any
+        executor: Executor | None, function: Callable[..., Any], *args: Any
     ) -> asyncio.Future[Any]:
         call = partial(function, *args)
         if not _module_of(call).startswith(NODE_MODULES):
