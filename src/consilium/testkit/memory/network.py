@@ -39,7 +39,7 @@ DAY_MS = 86_400_000
 HOUR_MS = 3_600_000
 STEP_MS = 240_000
 """The longest step of block time that a pending transaction survives."""
-STORE_NAMES = ("chain", "vault", "custodian", "letters")
+STORE_NAMES = ("chain", "vault", "custodian", "private_data")
 
 
 @dataclass
@@ -187,7 +187,7 @@ async def _running_network(
         clock_ms=node.clock.now_ms,
     )
     disclosures = FakeDisclosureLog()
-    service = service_of(node, vault, custodian, disclosures, stores["letters"])
+    service = service_of(node, vault, custodian, disclosures, stores["private_data"])
     client = MemoryRpcClient(service, NodeView(node))
     is_virtual = isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
     lagging_client = LaggingRpcClient(client, NodeView(node, LAG_S)) if is_virtual else client

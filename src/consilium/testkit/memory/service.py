@@ -107,7 +107,7 @@ def service_of(
     vault: Vault | None = None,
     custodian: Custodian | None = None,
     disclosures: FakeDisclosureLog | None = None,
-    letter_index: MemoryKV | None = None,
+    private_data: MemoryKV | None = None,
 ) -> Service:
     """Build the RPC service of an in-memory node."""
     custody: Any = FakeCustody(vault or Vault(MemoryKV(), envelope_digest, create=True), custodian)
@@ -123,7 +123,7 @@ def service_of(
         desk=SimpleNamespace(),
         patients=SimpleNamespace(),
         patient_data=disclosures,  # type: ignore[arg-type]
-        letters=_letters(node, custody.vault, letter_index or MemoryKV()),
+        letters=_letters(node, custody.vault, private_data or MemoryKV()),
         calls=calls,
         carrying=carrying_of(node, node.harness.wallets[0]),
         rooms=rooms_of(node, node.harness.wallets[0].identity),
