@@ -32,6 +32,11 @@ const acts = {
     const rpc = new Rpc(nodes);
     return Promise.all(methods.map((method) => rpc.gathered(method, {}).catch((error) => error.code)));
   },
+  async statuses({ nodes }) {
+    const { Rpc } = await client("rpc");
+    const rpc = new Rpc(nodes);
+    return [...await Promise.all([rpc.call("node.status"), rpc.call("node.status")]), await rpc.call("node.status")];
+  },
   async follow({ nodes, count }) {
     const [{ Rpc }, { follow }] = [await client("rpc"), await client("events")];
     const found = [];

@@ -96,6 +96,19 @@ async def test_concurrent_calls_are_sent_in_batches(client: Client) -> None:
     assert sorted(sizes) == [10, 50]
 
 
+async def test_equal_calls_at_the_same_time_share_one_request(client: Client) -> None:
+    methods: list[str] = []
+
+    async def count(call: dict[str, Any]) -> int:
+        methods.append(call["method"])
+        return methods.count(call["method"])
+
+    async with served(node(count)) as url:
+        assert await asyncio.to_thread(client, "gathered", nodes=[url], methods=["a", "b", "a"]) == [1, 1, 1]
+        assert await asyncio.to_thread(client, "statuses", nodes=[url]) == [1, 1, 2]
+    assert sorted(methods) == ["a", "b", "node.status", "node.status"]
+
+
 async def test_an_event_subscription_resumes_after_a_lost_connection(client: Client) -> None:
     begun: list[str | None] = []
 

@@ -44,7 +44,10 @@ export class Rpc {
   token = null;
   #current = 0;
   #number = 0;
-  #gathered = [];
+  /** The calls that wait for the next batch, by their method and parameters. */
+  #gathered = new Map();
+  /** The answer to a `node.status` request that has not been sent yet. @type {Promise<any> | null} */
+  #nextStatus = null;
 
   /** @param {string | string[]} addresses @param {{timeoutMs?: number}} [options] */
   constructor(addresses, { timeoutMs = CALL_MS } = {}) {
@@ -77,7 +80,20 @@ export class Rpc {
    * @param {{timeoutMs?: number, opened?: (result: any) => any}} [options]
    * @returns {Promise<any>}
    */
-  call(method, params = {}, { timeoutMs = this.timeoutMs, opened = (result) => result } = {}) {
+  call(method, params, options) {
+    return method === "node.status" && !params && !options ? this.#status() : this.#call(method, params, options);
+  }
+
+  // Callers that ask at the same time share a request. It leaves after all of them have asked, so no answer is stale.
+  async #status() {
+    this.#nextStatus ??= pause(0).then(() => {
+      this.#nextStatus = null;
+      return this.#call("node.status");
+    });
+    return structuredClone(await this.#nextStatus);
+  }
+
+  #call(method, params = {}, { timeoutMs = this.timeoutMs, opened = (result) => result } = {}) {
     return authenticated(this, params, (given) => {
       const one = this.#request(method, given);
       return this.#ask(one, (answer, url) => opened(resultOf(answer, one.id, url)), timeoutMs, ONCE.has(method));
@@ -85,7 +101,8 @@ export class Rpc {
   }
 
   /**
-   * The same, for a method that changes nothing: calls that are made at the same time go in one message.
+   * The same, for a method that changes nothing: calls that are made at the same time go in one message, and equal calls
+   * go only once.
    * @param {string} method @param {Record<string, any>} params @returns {Promise<any>}
    */
   gathered(method, params) {
@@ -93,10 +110,11 @@ export class Rpc {
   }
 
   #gather(method, params) {
-    const { promise, resolve, reject } = Promise.withResolvers();
-    if (!this.#gathered.length) setTimeout(() => this.#sendGathered());
-    this.#gathered.push({ one: this.#request(method, params), resolve, reject });
-    return promise;
+    const key = JSON.stringify([method, params]);
+    if (!this.#gathered.size) setTimeout(() => this.#sendGathered());
+    if (this.#gathered.has(key)) return this.#gathered.get(key).promise.then((result) => structuredClone(result));
+    this.#gathered.set(key, { one: this.#request(method, params), ...Promise.withResolvers() });
+    return this.#gathered.get(key).promise;
   }
 
   #request(method, params) {
@@ -104,7 +122,8 @@ export class Rpc {
   }
 
   #sendGathered() {
-    const all = this.#gathered.splice(0);
+    const all = [...this.#gathered.values()];
+    this.#gathered.clear();
     for (let at = 0; at < all.length; at += BATCH_MAX) {
       const part = all.slice(at, at + BATCH_MAX);
       const read = (answers, url) => {

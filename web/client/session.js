@@ -41,6 +41,8 @@ export class Session {
   #genesis;
   #height = 0;
   #sealed = new Set();
+  /** @type {Promise<unknown>} */
+  #lastVerification = Promise.resolve();
 
   /** Use `open`. */
   constructor(rpc, wallet, genesis, ageMsMax) {
@@ -181,8 +183,11 @@ export class Session {
 
   async #proved(params) {
     const { receipt } = await this.rpc.gathered("receipt.get", params);
+    // The receipts of a batch usually share a header. If they are verified in turn, only the first must check its seals.
+    const verification = this.#lastVerification.then(() => verifyReceipt(fromBase64(receipt), this.#genesis, null, this.#sealed));
+    this.#lastVerification = verification.then(() => {}, () => {});
     try {
-      return await verifyReceipt(fromBase64(receipt), this.#genesis, null, this.#sealed);
+      return await verification;
     } catch (error) {
       throw error instanceof Refused ? error : new Refused("receipt.invalid", error.message);
     }
