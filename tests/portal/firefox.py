@@ -27,10 +27,27 @@ ELEMENT = "element-6066-11e4-a52e-4f735466cecf"
 FIND_POLL = Retry(first_s=0.1, max_s=0.5, within_s=PATIENCE_MS / 1000)
 PREFERENCES = {
     "intl.accept_languages": "en-GB",
-    # The rest save CPU time: Firefox starts no spare processes, and draws few frames.
+    # The rest save CPU time: Firefox uses one process for all pages, draws few frames, and does no unneeded work.
+    "fission.autostart": False,
+    "dom.ipc.processCount": 1,
+    "dom.ipc.keepProcessesAlive.web": 1,
     "dom.ipc.processPrelaunch.enabled": False,
+    "browser.tabs.remote.separatePrivilegedContentProcess": False,
+    "extensions.webextensions.remote": False,
+    "network.process.enabled": False,
+    "media.rdd-process.enabled": False,
     "browser.newtab.preload": False,
-    "layout.frame_rate": 10,
+    "browser.newtabpage.enabled": False,
+    "browser.cache.disk.enable": False,
+    "browser.ml.enable": False,
+    "browser.translations.enable": False,
+    "extensions.formautofill.addresses.enabled": False,
+    "extensions.formautofill.creditCards.enabled": False,
+    "places.history.enabled": False,
+    "reader.parse-on-load.enabled": False,
+    "javascript.options.ion": False,
+    "javascript.options.wasm_optimizingjit": False,
+    "layout.frame_rate": 4,
     "ui.prefersReducedMotion": 1,
     "ui.caretBlinkTime": 0,
 }
