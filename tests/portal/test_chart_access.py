@@ -6,6 +6,7 @@ import asyncio
 import time
 from base64 import b64encode
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any
 from uuid import uuid4
 
@@ -23,6 +24,7 @@ from consilium.contracts.access import accounting
 from consilium.contracts.network import ballot
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.runtime.retry import Retry
 from tests.cluster.guests import admit_guest, two_hospitals as two_hospitals
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.charts import allergy, document, import_chart, medication, open_document, write_record
@@ -31,6 +33,8 @@ from tests.portal.visitor import Visitor
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
 DAY_MS = 86_400_000
+RETRY_PAUSE_S = 0.5
+STATE_POLL = Retry(first_s=0.1, max_s=0.5, within_s=120)
 HOSPITAL, CLINIC = 0, 1
 LETTER = document("Discharge letter", "text/plain", b"Broken wrist. Cast for four weeks.", released=False)
 
@@ -343,6 +347,7 @@ async def read_decision_support(visitor: Visitor, cluster: Any) -> None:
             await panel.get_by_role("heading", name="Alerts, adherence and risks").wait_for()
             if await panel.get_by_text("Dispenses of statins cover only 60 of").count():
                 break
+            await asyncio.sleep(RETRY_PAUSE_S)
             await panel.get_by_role("button", name="Check again").click()
     await panel.get_by_role("heading", name="Drug allergies in the chart").wait_for()
     await visitor.look("chart-decision-support")
@@ -353,8 +358,9 @@ async def set_replication(cluster, factor: int) -> None:
     for node in range(1, len(cluster.clients)):
         if counted.outcome == "open":
             counted = await governance.vote(cluster.session(node), proposal)
-    while await cluster.session(0).state(ballot.REPLICATION) != ballot.ChangeReplication(factor):
-        await cluster.wait_level()
+    expected, read = ballot.ChangeReplication(factor), partial(cluster.session(0).state, ballot.REPLICATION)
+    assert await STATE_POLL.poll(read, lambda replication: replication == expected) == expected
+    await cluster.wait_level()
 
 
 async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, visitor, monkeypatch) -> None:
@@ -381,6 +387,7 @@ async def test_a_chart_says_if_a_custodian_is_unreachable(consilium_cluster, vis
             not await loaded.is_visible()
         ):  # The restarted custodian releases nothing until it has caught up.
             await retry.evaluate_all("(buttons) => buttons.forEach((button) => button.click())")
+            await asyncio.sleep(RETRY_PAUSE_S)
             await retry.or_(loaded).first.wait_for()
         await section(page, "immunizations.current").get_by_text("sensitive entries are withheld").wait_for()
 

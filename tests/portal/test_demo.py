@@ -31,7 +31,7 @@ from tests.portal.demo import reopen, wait_for_login
 from tests.portal.every_page import ALL_VIEWS, TWO_VIEWS, PageSurvey, View, check_phone_menu
 from tests.portal.firefox import firefox, needs_firefox
 from tests.portal.guided_path import Browser, Chromium, GuidedPath
-from tests.portal.visitor import SAVE_DATA, Visitor
+from tests.portal.visitor import POLL_MS, SAVE_DATA, Visitor
 
 # Tests are sorted by their timeouts. With two timeouts, this module would run in two parts and start the demo twice.
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1200)]
@@ -39,8 +39,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1200)]
 READ = re.compile(r"Riverside read \d+ records for treatment\.")
 """The log merges the story's read with the check for reminders, if that follows within ten minutes."""
 SEEDING_POLL = Retry(first_s=0.5, max_s=2.0, within_s=400)
-BACKGROUND_WAIT_S = 120
-"""The gateway checks reminders and goals in the background."""
+BACKGROUND_POLL = Retry(first_s=1.0, max_s=3.0, within_s=120)
+"""The gateway checks goals in the background."""
 WORKLIST_ROW = "tbody th[scope=row]"
 GROUPS = [
     "Patients and families",
@@ -259,7 +259,8 @@ async def check_every_record_has_a_title_and_a_date(tab: Visitor) -> None:
           return entries.some(({ title }) => title === "Genetic report") && entries
             .filter(({ nested, category }) => !nested && category !== "directory")
             .map(({ typeLabel, title, date }) => ({ typeLabel, title, date: date?.iso }));
-        }"""
+        }""",
+        polling=POLL_MS,
     )
     entries = await loaded_entries.json_value()
     assert [entry for entry in entries if not entry["date"]] == []
@@ -309,9 +310,12 @@ async def check_paid_claim(visitor: Visitor) -> None:
 async def claim_reward(visitor: Visitor) -> None:
     """Claim the reward that Riverside's gateway has found in Ada's dispenses, and opt in to the other goal."""
     page = visitor.page
-    async with asyncio.timeout(BACKGROUND_WAIT_S):
-        while not await page.get_by_text("You met this goal.").count():
-            await reopen(visitor, "earnings")
+
+    async def has_met_goal() -> bool:
+        await reopen(visitor, "earnings")
+        return await page.get_by_text("You met this goal.").count() > 0
+
+    assert await BACKGROUND_POLL.poll(has_met_goal)
     await visitor.take_picture("demo-reward")
     await page.get_by_role("button", name="Claim the reward").click()
     await page.get_by_role("heading", name="You earned a voucher").wait_for()
@@ -344,7 +348,7 @@ async def check_care_plan(visitor: Visitor) -> None:
     await visitor.loaded()
     await visitor.turn_to("home")
     reminder = page.get_by_role("heading", name="Reminder: Shingles vaccination")
-    await reminder.wait_for(timeout=BACKGROUND_WAIT_S * 1000)
+    await reminder.wait_for()
     await visitor.take_picture("demo-plan-home")
     for activity, text in (
         ("Kidney function", "by St. Anna"),

@@ -122,3 +122,15 @@ async def test_a_text_style_that_passed_is_measured_again_on_another_background(
         await visitor.page.set_content(page.format(style))
         (violation,) = await visitor.violations()
         assert violation.startswith("color-contrast")
+
+
+async def test_axe_reports_the_faulty_elements_among_those_that_pass(visitor: Visitor) -> None:
+    await visitor.page.set_content(
+        '<!doctype html><html lang="en"><title>Faults</title><style>button { margin: 30px; }</style>'
+        '<main><h1>Faults</h1><button>Save</button><button id="faulty"></button>'
+        '<p aria-live="polite">Saved</p><p id="faulty-value" aria-live="loud">Saved</p>'
+        '<h4 id="faulty-level">Details</h4></main><p id="faulty-place">Outside</p>'
+    )
+    violations = dict(violation.split(": ", 1) for violation in await visitor.violations())
+    assert set(violations) == {"aria-valid-attr-value", "button-name", "heading-order", "region"}
+    assert all('id="faulty' in elements for elements in violations.values())
