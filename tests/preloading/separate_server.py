@@ -6,6 +6,7 @@
 The server costs about as much as two new interpreters. A forked program also forks its nodes from it.
 """
 
+import os
 import socket
 import subprocess
 import sys
@@ -13,7 +14,7 @@ import tempfile
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.preloaded import COMMAND_LINE_PADDING, SERVER_PROGRAM
+from tests.preloaded import COMMAND_LINE_PADDING, PARENT_BYTES_MAX, SERVER_PROGRAM
 from tests.preloading import client
 
 
@@ -26,7 +27,8 @@ def separate_server(environment, launcher=()):
     if sys.platform != "linux":
         yield []
         return
-    with tempfile.TemporaryDirectory(prefix="fork") as folder:
+    parent = None if len(os.fsencode(tempfile.gettempdir())) <= PARENT_BYTES_MAX else "/tmp"
+    with tempfile.TemporaryDirectory(prefix="fork", dir=parent) as folder:
         address = str(Path(folder, "0.socket"))
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
             listener.bind(address)
