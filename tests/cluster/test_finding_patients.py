@@ -121,3 +121,4 @@ async def test_patient_discovery_finds_a_patient_of_another_institution(tmp_path
         async with asyncio.timeout(30):
             while directory.numbers(bytes.fromhex(ada)):
                 await cluster.commit(NORTH)
+                await asyncio.sleep(0.5)

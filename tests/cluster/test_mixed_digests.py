@@ -62,6 +62,7 @@ async def test_mixed_releases_commit_and_activate_an_application(monkeypatch: py
         async with asyncio.timeout(WAIT_S):  # The proposal lapses unless a quorum of nodes reports support.
             while not (await rules.overview(cluster.clients[1])).waiting[0].is_due:
                 await cluster.commit(1, WAIT_S)
+                await asyncio.sleep(0.5)
         await cluster.pass_time(seconds=SILENT_BEFORE_MS / 1000, nodes=voters, timeout_s=WAIT_S)
 
         batch = sdk.timestamps.Batch([hashlib.sha256(b"policy").digest()])

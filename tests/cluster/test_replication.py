@@ -27,7 +27,7 @@ from tests.cluster.desk import Desk
 pytestmark = pytest.mark.cluster
 
 HEADER = HeaderFields("Observation", "o", "application/fhir+json")
-POLL = Retry(first_s=0.05, within_s=60)
+POLL = Retry(first_s=0.05, max_s=0.5, within_s=60)
 
 
 async def enrolled(cluster: LocalCluster) -> tuple[Wallet, list[int]]:
