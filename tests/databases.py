@@ -57,7 +57,7 @@ class PostgresqlServer:
             os.chown(folder, nobody.pw_uid, nobody.pw_gid)
             self.process_options = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
         self.port = 0
-        self._recycled_databases = {}
+        self._recycled_databases, self._reserved_url = {}, None
 
     def initialise(self) -> None:
         self._run(
@@ -108,6 +108,14 @@ class PostgresqlServer:
         self.execute(f"CREATE DATABASE {name}")
         self._recycled_databases[self.url(name)] = RecycledDatabase(self.url(name))
         return self.url(name)
+
+    @contextmanager
+    def borrowed_database(self):
+        """Yield the URL of an empty database. `new_database` never returns this one, so it keeps its spare tables."""
+        url, self._reserved_url = self._reserved_url or self.new_database(), None
+        yield url
+        self._recycled_databases[url].empty()
+        self._reserved_url = url
 
     def drop_database(self, url: str) -> None:
         """Destroy a database, and disconnect its users."""
@@ -255,14 +263,14 @@ def database_url(request):
         yield ""
         return
     server = request.getfixturevalue("postgresql")
-    url = server.new_database()
-    yield url
-    if request.node.get_closest_marker(
-        "cluster"
-    ):  # Such a test may destroy the database, or leave a node running.
+    if request.node.get_closest_marker("cluster"):
+        # Such a test may destroy the database, or leave a node running.
+        url = server.new_database()
+        yield url
         server.drop_database(url)
     else:
-        server.recycle_database(url)
+        with server.borrowed_database() as url:
+            yield url
 
 
 def institution_config(folder: Path, url: str = ""):

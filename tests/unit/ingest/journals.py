@@ -18,9 +18,14 @@ def rows_of(database):
     schemas = plugins.schemas()
     for schema in schemas:
         database.prepare(schema)
+    tables = [table for schema in schemas for table in schema.tables]
     with database.read() as transaction:
+        # Most tables are empty, and one query finds the others.
+        tests = ", ".join(f'EXISTS (SELECT 1 FROM "{table.name}")' for table in tables)
+        has_rows = transaction.connection.exec_driver_sql(f"SELECT {tests}").one()
         return {
-            table.name: transaction.execute(table.select()).all() for one in schemas for table in one.tables
+            table.name: transaction.execute(table.select()).all() if is_used else []
+            for table, is_used in zip(tables, has_rows, strict=True)
         }
 
 

@@ -23,8 +23,10 @@ def lost() -> Refused:
 @pytest.fixture(params=["folder", *ENGINES])
 def database_url(request):
     if request.param != "postgresql":
-        return ""
-    return request.getfixturevalue("postgresql").new_database()
+        yield ""
+        return
+    with request.getfixturevalue("postgresql").borrowed_database() as url:
+        yield url
 
 
 @pytest.fixture
