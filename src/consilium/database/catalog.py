@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Final
+from typing import Any, Final
 
 import sqlalchemy as sa
 
@@ -67,5 +67,7 @@ def definition(table: sa.Table, dialect_name: str, schema: str | None) -> tuple[
     table.metadata.create_all(engine, [table], checkfirst=False)
     if not all(isinstance(element, sa.schema.CreateTable | sa.schema.CreateIndex) for element in elements):
         return None
-    options = {"schema_translate_map": {None: schema}, "render_schema_translate": True} if schema else {}
+    options: dict[str, Any] = (
+        {"schema_translate_map": {None: schema}, "render_schema_translate": True} if schema else {}
+    )
     return tuple(str(element.compile(dialect=engine.dialect, **options)) for element in elements)
