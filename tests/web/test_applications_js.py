@@ -15,8 +15,9 @@ INDEX = 'export default { patient: () => import("./patient.js") };'
 PATIENT = """
 import { t } from "consilium-web/portal/parts/language.js";
 import { html } from "lit";
-export const pages = [{ name: "visits", element: "cs-visits", load: async () => html`${t("visits.none")}` }];
+export const pages = [{ name: "visits", element: "cs-notary-visits", load: async () => html`${t("visits.none")}` }];
 """
+STYLE = ".notary-visits { color: var(--good); }"
 WORKER = """
 import { serve } from "consilium-web/portal/parts/work.js";
 serve(async () => "counted visits");
@@ -36,18 +37,6 @@ def _with_packages(web_packages: None) -> None:
     """The build's own packages."""
 
 
-def test_the_portal_build_includes_an_applications_pages_styles_and_workers(tmp_path: Path) -> None:
-    styles = {"style_css": ".visits { color: var(--good); }"}
-    brought = bring(tmp_path / "a", index_js=INDEX, patient_js=PATIENT, workers__count_js=WORKER, **styles)
-    _portal.build(tmp_path / "built", brought)
-    scripts = "".join(path.read_text("utf-8") for path in (tmp_path / "built" / "parts").glob("*.js"))
-    assert "cs-visits" in scripts
-    assert ".visits" in (tmp_path / "built" / "style.css").read_text("utf-8")
-    assert "counted visits" in (tmp_path / "built" / "workers" / "visits-count.js").read_text("utf-8")
-    whole = (tmp_path / "built" / "portal.html").read_text("utf-8")
-    assert all(one in whole for one in ("cs-visits", ".visits", 'id="worker-visits-count"'))
-
-
 @pytest.mark.parametrize(
     "files",
     [
@@ -64,15 +53,21 @@ def test_the_build_error_names_the_broken_application(files: dict[str, str], tmp
     assert (tmp_path / "built").is_dir()  # what was there stays
 
 
-def test_an_installed_plugin_brings_its_pages_types_and_error_texts(site, tmp_path):  # noqa: F811
+def test_an_installed_plugin_brings_its_pages_styles_workers_types_and_error_texts(site, tmp_path):  # noqa: F811
+    built = tmp_path / "built"
     install_scaffold(site, "notary")
     edit(site / "consilium_notary/manifest.py", 'commands="cli",', 'commands="cli", portal="pages",')
     with pytest.raises(_portal.CannotBuild, match="notary"):
-        _portal.build_installed(tmp_path / "built")
-    (bring(tmp_path, index_js=INDEX, patient_js=PATIENT) / "visits/portal").rename(
-        site / "consilium_notary/pages"
+        _portal.build_installed(built)
+    bring(tmp_path, index_js=INDEX, patient_js=PATIENT, workers__count_js=WORKER, style_css=STYLE)
+    (tmp_path / "visits/portal").rename(site / "consilium_notary/pages")
+    _portal.build_installed(built)
+    assert "cs-notary-visits" in "".join(path.read_text("utf-8") for path in (built / "parts").glob("*.js"))
+    assert ".notary-visits" in (built / "style.css").read_text("utf-8")
+    assert "counted visits" in (built / "workers" / "notary-count.js").read_text("utf-8")
+    whole = (built / "portal.html").read_text("utf-8")
+    expected = (
+        *("cs-notary-visits", ".notary-visits", 'id="worker-notary-count"'),
+        *('"notary.register"', "This document is already registered.", "prescription.fill"),
     )
-    _portal.build_installed(tmp_path / "built")
-    whole = (tmp_path / "built" / "portal.html").read_text("utf-8")
-    expected = ("cs-visits", '"notary.register"', "This document is already registered.", "prescription.fill")
     assert [text for text in expected if text not in whole] == []

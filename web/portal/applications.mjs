@@ -7,7 +7,7 @@
 // Scripts import the portal's own as `consilium-web/portal/parts/page.js`, and the packages of web/package.json.
 
 import { existsSync } from "node:fs";
-import { readFile, readdir } from "node:fs/promises";
+import { readFile, readdir, realpath } from "node:fs/promises";
 import { basename, join } from "node:path";
 
 const FILES = { areas: "index.js", styles: "style.css" };
@@ -23,7 +23,8 @@ export async function applicationsIn(root) {
   const workers = [];
   for (const name of found.filter((one) => existsSync(path(one, "workers")))) {
     for (const file of (await readdir(path(name, "workers"))).sort()) {
-      workers.push({ in: path(name, join("workers", file)), out: `workers/${name}-${file.slice(0, -3)}` });
+      // An installed application's folder is a symbolic link, and esbuild knows a module by its real path.
+      workers.push({ in: await realpath(path(name, join("workers", file))), out: `workers/${name}-${file.slice(0, -3)}` });
     }
   }
   const areas = found.map((name, at) => `import a${at} from ${JSON.stringify(path(name, FILES.areas))};`);
