@@ -6,7 +6,7 @@
     scripts/mutants --list                  list the mutants and their locations
     scripts/mutants --network               earlier faults of the product, which the network simulator must find
 
-The exit status is 1 if a mutant survives, and 2 if a suite that killed a mutant also fails without it.
+The exit status is 1 if a mutant survives, and 2 if a test or suite that killed a mutant also fails without it.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import argparse
 import json
 import os
 import queue
+import re
 import sys
 import time
 from collections import Counter
@@ -31,6 +32,9 @@ from tests.mutants import network  # noqa: E402
 from tests.mutants.catalogue import Drawn, Mutant, at_random, by_hand, chosen  # noqa: E402
 from tests.mutants.ground import Ground, Suite, all_of, suites_for, tests  # noqa: E402
 from tests.mutants.operators import lot  # noqa: E402
+
+TEST_ID = re.compile(r"tests/[\w/]+\.py(::\w+)+")
+"""A test's id without its parameters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,15 +95,20 @@ def run_mutant(project_copy: Ground, mutant: Mutant) -> MutantResult:
 
 
 def baseline_failures(project_copy: Ground, mutant_results: list[MutantResult]) -> list[str]:
-    """Run the suites that killed a mutant on the original code, and return their failures."""
-    named_tests = sorted({result.mutant.test for result in mutant_results if result.mutant.test})
-    suites = all_of(
-        [result.suite for result in mutant_results if result.suite is not None and not result.mutant.test]
-    )
-    runs = [
-        project_copy.run(suite)
-        for suite in [*([tests("named tests", *named_tests)] if named_tests else []), *suites]
-    ]
+    """Run whatever killed a mutant on the original code, and return the failures.
+
+    That is a single test if the report names one, and otherwise the whole suite.
+    """
+    killing_tests: set[str] = set()
+    suites: list[Suite] = []
+    for result in mutant_results:
+        if test_id := TEST_ID.match(result.killer):
+            killing_tests.add(test_id[0])
+        elif result.suite is not None:
+            suites.append(result.suite)
+    if killing_tests:
+        suites.append(tests("killing tests", *sorted(killing_tests)))
+    runs = [project_copy.run(suite) for suite in all_of(suites)]
     return [f"{run.killer}\n{run.output}" for run in runs if run.failed]
 
 

@@ -50,7 +50,8 @@ def schedules(first: int, last: int) -> Suite:
     return Suite("simulator", ("simulate", *names))
 
 
-CONSENSUS: Final = tests("unit/consensus", "tests/unit/consensus")
+CONSENSUS: Final = tests("unit/consensus", "tests/unit/consensus", "--tier=default")
+SLOW_CONSENSUS: Final = tests("unit/consensus, slow tests", "tests/unit/consensus", "--tier=integration")
 SCENARIOS: Final = tests("scenarios", "tests/scenarios")
 LIMITS: Final = "tests/unit/consensus/test_limits.py"
 PROMISE: Final = tests(
@@ -73,7 +74,7 @@ def suites_for(file: str) -> tuple[Suite, ...]:
         return (PROMISE, DRIVER)
     if file.startswith("node/"):
         return (DRIVER, *SIMULATOR)
-    return (CONSENSUS, SCENARIOS, *SIMULATOR, DRIVER)
+    return (CONSENSUS, SCENARIOS, SLOW_CONSENSUS, *SIMULATOR, DRIVER)
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +162,7 @@ def _killer(output: str) -> str:
     for line in output.splitlines():
         for mark in ("FAILED ", "ERROR ", "VIOLATION "):
             if line.startswith(mark):
-                return line.removeprefix(mark).split(" - ")[0][:160]
+                return line.removeprefix(mark).split(" - ")[0]
     return ""
 
 
