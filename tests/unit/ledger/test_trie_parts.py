@@ -58,9 +58,9 @@ def test_the_node_at_every_prefix_matches_its_rebuilt_subtree(count: int, crowde
     assert root is not None
     stored = Nodes(update)
 
-    def walk(prefix: bytes) -> trie_nodes.NodeRef | None:
+    def walk(prefix: bytes, parent_pairs: list[tuple[bytes, bytes]]) -> trie_nodes.NodeRef | None:
         """Check the subtree at a prefix; returns how its parent refers to it."""
-        below = [pair for pair in pairs if starts_with(pair[0], prefix)]
+        below = [pair for pair in parent_pairs if starts_with(pair[0], prefix)]
         ref = find(stored, root, prefix)
         if not below:
             assert ref is None
@@ -74,7 +74,7 @@ def test_the_node_at_every_prefix_matches_its_rebuilt_subtree(count: int, crowde
             return subtree
         children = []
         for slot in range(16):
-            child = walk(prefix + bytes((slot,)))
+            child = walk(prefix + bytes((slot,)), below)
             if child is not None:
                 children.append((slot, child))
         joined, (key, again) = join(children, prefix)
@@ -82,7 +82,7 @@ def test_the_node_at_every_prefix_matches_its_rebuilt_subtree(count: int, crowde
         assert update.branches[key] == again
         return subtree
 
-    assert walk(b"") == update.root
+    assert walk(b"", pairs) == update.root
 
 
 @given(st.binary(min_size=32, max_size=32), st.lists(st.integers(0, 15), max_size=64))
