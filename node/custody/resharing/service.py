@@ -251,6 +251,10 @@ class Repair:
                 target_placement = placement.target(
                     epoch, view.network, [skipped_member] if skipped_member else []
                 )
+                if wait_s := self._repeat_wait_s(epoch_id, epoch, target_placement, view):
+                    # The newest block may be old, so the real wait can be shorter.
+                    backlog.epochs[epoch_id].due_s = monotonic_s() + min(wait_s, IDLE_PAUSE_S)
+                    continue
                 step = Step(*epoch_id, sharings.generation(view.state, *epoch_id) + 1)
                 groups.setdefault((target_placement, skipped_member, tuple(epoch.custodians)), []).append(
                     (step, epoch)
@@ -275,6 +279,17 @@ class Repair:
             else:
                 backlog.header_keys[record_id].postpone(monotonic_s(), None)
         return batches, HandoverRequest(ready_record_ids, _due_keys(backlog.conditions, CONSENTS_MAX))
+
+    def _repeat_wait_s(
+        self, epoch_id: Place, epoch: records.Epoch, target: Placement, view: LedgerView
+    ) -> float:
+        """Return how long the ledger will refuse this node's next re-sharing of an epoch.
+
+        Each refused attempt would leave a staged share with the other custodians, who accept only a few of those.
+        """
+        last_sharing = sharings.history(view.state, *epoch_id)
+        earliest_ms = resharing.earliest_ms(last_sharing, epoch, self.holder.institution, target.custodians)
+        return max(0, earliest_ms - view.time_ms) / 1000
 
     def _passed_over(
         self, epoch_id: Place, epoch: records.Epoch, reachable: frozenset[bytes]

@@ -177,6 +177,15 @@ def _count_confirmations(body: Reshare, context: OperationContext) -> int:
     return len({confirmation.custodian for confirmation in body.confirmations})
 
 
+def earliest_ms(
+    last_sharing: sharings.Sharing | None, epoch: records.Epoch, sender: bytes, custodians: Sequence[bytes]
+) -> int:
+    """Return the earliest ledger time at which `sender` may re-share an epoch among these custodians."""
+    if last_sharing is None or last_sharing.sender != sender or list(custodians) != epoch.custodians:
+        return 0
+    return last_sharing.shared_ms + REPEAT_PAUSE_MS
+
+
 def _is_due(
     new_sharing: NewSharing,
     epoch: records.Epoch,
@@ -190,16 +199,7 @@ def _is_due(
         or new_sharing.generation != (0 if last_sharing is None else last_sharing.generation) + 1
     ):
         return False
-    is_repeated = (
-        last_sharing is not None
-        and last_sharing.sender == context.sender
-        and terms.custodians == epoch.custodians
-    )
-    if (
-        last_sharing is not None
-        and is_repeated
-        and context.time_ms < last_sharing.shared_ms + REPEAT_PAUSE_MS
-    ):
+    if context.time_ms < earliest_ms(last_sharing, epoch, context.sender, terms.custodians):
         return False
     return is_prescribed(epoch, terms, len(new_sharing.commitments), network)
 

@@ -6,6 +6,7 @@ import itertools
 import os
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import msgspec
 import pytest
@@ -40,6 +41,7 @@ from consilium.node.custody.resharing.messages import (
     Step,
 )
 from consilium.node.custody.resharing.report import report
+from consilium.node.custody.resharing.service import Repair, RepairPolicy
 from consilium.runtime.clock import monotonic_s
 from consilium.storage import schema
 from consilium.storage.kv import MemoryKV
@@ -382,6 +384,43 @@ async def test_staged_shares_are_limited_per_sender_and_do_not_block_other_coord
     assert len(net.vaults[1].staged()) == STAGED_PER_SENDER_MAX
     net.commits = True
     assert await net.reshare(1) is None
+
+
+async def test_a_custodian_plans_no_resharing_that_the_ledger_would_refuse_as_repeated() -> None:
+    net = Network(2, 3)
+    assert await net.reshare(0) is None
+    net.finish()
+
+    def planned_count(member: int) -> int:
+        parts = (
+            "chain",
+            "shares",
+            "vault",
+            "peers",
+            "validators",
+            "submitter",
+            "confirm",
+            "cache",
+            "is_lost",
+        )
+        repair = Repair(
+            wallet=net.wallets[member],
+            is_current=lambda: True,
+            policy=RepairPolicy(),
+            **dict.fromkeys(parts, MagicMock()),
+        )
+        repair.holder, repair._survey = (
+            net.holder(member),
+            SimpleNamespace(examine_epoch=lambda *_: net.epoch),
+        )
+        repair._backlog.epochs[PLACE] = Task(0, 0, is_missing=True)
+        batches, _ = repair._plan_due_work(net.reachable())
+        return len(batches)
+
+    assert (planned_count(0), planned_count(1)) == (0, 1)
+    net.world.time_ms += resharing.REPEAT_PAUSE_MS
+    assert planned_count(0) == 1
+    assert await net.reshare(0) is None
 
 
 async def test_a_confirmation_signed_with_the_wrong_key_does_not_fail_the_resharing() -> None:
