@@ -5,8 +5,9 @@ const formats = new Map<string, Intl.DateTimeFormat>();
 
 /** Returns what `new Intl.DateTimeFormat(locale, options)` would create. */
 export function dateFormat(locale: string, options: Intl.DateTimeFormatOptions): Intl.DateTimeFormat {
-  // A format keeps the reader's zone, so a device that has moved to another zone needs new ones.
-  const key = JSON.stringify([locale, options, new Date().getTimezoneOffset()]);
+  // A format without a zone keeps the device's zone, which can change.
+  if (options.timeZone === undefined) return new Intl.DateTimeFormat(locale, options);
+  const key = JSON.stringify([locale, options]);
   const format = formats.get(key) ?? new Intl.DateTimeFormat(locale, options);
   if (formats.size >= FORMATS_MAX) formats.clear();
   formats.set(key, format);
