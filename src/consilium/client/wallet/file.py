@@ -603,16 +603,18 @@ def save(
         raise Refused("wallet.unwritable", f"{path}: {error.strerror}") from None
 
 
-def save_change(before: Wallet, after: Wallet, path: Path, passphrase: str, cost: Cost = STANDARD) -> Wallet:
+def save_change(before: Wallet, after: Wallet, path: Path, passphrase: str, cost: Cost | None = None) -> Wallet:
     """Merge the changes from `before` to `after` into a wallet file, and return the saved wallet.
 
-    Changes by other commands are preserved, because a lost secret cannot be recovered. A file that has LOCAL_COST
-    and a generated passphrase keeps that cost. Raises Refused as `load`, `save` and `Wallet.with_change`.
+    Changes by other commands are preserved, because a lost secret cannot be recovered. The default `cost` is STANDARD,
+    but a file that has LOCAL_COST and a generated passphrase keeps that cost. Raises Refused as `load`, `save` and
+    `Wallet.with_change`.
     """
     with exclusive_folder_lock(path.parent):
         merged_wallet = load(path, passphrase).with_change(before, after)
-        keeps_cost = looks_generated(passphrase) and _has_local_cost(path)
-        save(merged_wallet, path, passphrase, LOCAL_COST if keeps_cost else cost, replace=True)
+        if cost is None:
+            cost = LOCAL_COST if looks_generated(passphrase) and _has_local_cost(path) else STANDARD
+        save(merged_wallet, path, passphrase, cost, replace=True)
     return merged_wallet
 
 
