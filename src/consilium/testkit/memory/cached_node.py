@@ -1,8 +1,8 @@
 """A `MemoryNode` that prepares its network only once in a process.
 
-node = CachedNode(open_clinic, key="clinic", files="*.wallet")
+node = CachedNode(open_clinic, key="clinic", files="dora.wallet")
 node.run(app, "offers")  # This runs `open_clinic`.
-node.run(app, "offers")  # This starts from a copy of the network and the wallets that `open_clinic` left.
+node.run(app, "offers")  # This starts from a copy of the network and the wallet that `open_clinic` left.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ class CachedNode(MemoryNode):
     """Nodes with the same key share the result of one preparation, and a node without a key shares nothing.
 
     A shared preparation must not depend on the test. It may change only the network's stores and clock, and the files
-    and folders in the working folder that match the pattern `files`.
+    and folders in the working folder that match the pattern `files`. **Each preparation first deletes whatever matches
+    that pattern**, so a test must change to a temporary folder.
     """
 
     def __init__(

@@ -99,12 +99,12 @@ class MemoryNetwork:
     async def pass_time(self, ms: int) -> None:
         """Advance block time in steps that are shorter than a transaction's validity.
 
-        For a longer period, pending transactions commit first, and then all but the last two steps pass in one block.
+        For a day or more, pending transactions commit first, and then all but the last hour passes in one block.
         """
-        if ms > 5 * STEP_MS:
+        if ms >= DAY_MS:
             await self.tick()
-            await self._skip_time(ms - 2 * STEP_MS)
-            ms = 2 * STEP_MS
+            await self._skip_time(ms - HOUR_MS)
+            ms = HOUR_MS
         while ms > 0:
             step_ms = min(ms, STEP_MS)
             ms -= step_ms
@@ -144,7 +144,7 @@ class MemoryNetwork:
         """Wait until every committed transaction is certified, and return the state for `restored_network`."""
         await self.catch_up()
         stores = {name: dict(store.iterate(b"")) for name, store in self.stores.items()}
-        return Snapshot(self.harness._counter, self.petra, self.node.clock.wall_ms, stores)
+        return Snapshot(self.harness.chain_id, self.harness._counter, self.petra, self.node.clock.wall_ms, stores)
 
 
 def note(label: str, index: int) -> bytes:
@@ -156,6 +156,7 @@ def note(label: str, index: int) -> bytes:
 class Snapshot:
     """The state of an idle network, from which any number of independent networks can start."""
 
+    chain_id: bytes
     nonce_count: int
     petra: Wallet
     wall_ms: int
@@ -215,9 +216,12 @@ async def empty_network(
 def restored_network(snapshot: Snapshot) -> AbstractAsyncContextManager[MemoryNetwork]:
     """Run a network that continues from a snapshot of `network()`, as a restarted node would.
 
-    Its disclosure log is empty.
+    Its disclosure log is empty. Raises ValueError if the snapshot's network was founded with other rules.
     """
-    return _running_network(ChainHarness(1, non_validators=2, roles=EVERY_ROLE), snapshot)
+    harness = ChainHarness(1, non_validators=2, roles=EVERY_ROLE)
+    if harness.chain_id != snapshot.chain_id:
+        raise ValueError("only a network with the default founding rules can be restored from a snapshot")
+    return _running_network(harness, snapshot)
 
 
 @asynccontextmanager
