@@ -17,6 +17,7 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
+from multiprocessing.context import ForkServerContext, SpawnContext
 from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import Final
@@ -46,17 +47,22 @@ _server.set_forkserver_preload([__name__, f"{__package__}.preload"])
 
 def fork_node(folder: Path, *, armed: bool) -> BaseProcess:
     """Start a node with fault injection."""
-    return _fork(folder, partial(_run_with_faults, armed=armed))
+    return _start(folder, partial(_run_with_faults, armed=armed), _server)
 
 
 class ProductNode:
-    """A node without fault injection. It takes the place of `subprocess.Popen` in `LocalCluster`."""
+    """A node without fault injection. It takes the place of `subprocess.Popen` in `LocalCluster`.
+
+    The first node gets a new interpreter. Forked nodes order their sets alike, and must not agree only for that reason.
+    """
 
     stdin = None
 
     def __init__(self, command: Sequence[str], **options: object) -> None:
         *_, folder_name, _stop_on_eof = command
-        self._process = _fork(Path(folder_name), _run_product)
+        folder = Path(folder_name)
+        context = multiprocessing.get_context("spawn") if folder.name == "node-0" else _server
+        self._process = _start(folder, _run_product, context)
         self.pid = self._process.pid
 
     def poll(self) -> int | None:
@@ -71,9 +77,11 @@ class ProductNode:
         return self._process.exitcode
 
 
-def _fork(folder: Path, run: Callable[[Path], None]) -> BaseProcess:
+def _start(
+    folder: Path, run: Callable[[Path], None], context: ForkServerContext | SpawnContext
+) -> BaseProcess:
     """Start a node in a child process, which exits when this program does, even after a crash."""
-    process = _server.Process(target=_node, args=(folder, run), daemon=True)
+    process = context.Process(target=_node, args=(folder, run), daemon=True)
     process.start()
     return process
 

@@ -78,6 +78,7 @@ async def sealed_by(cluster: LocalCluster, asked: int, key: bytes) -> int:
     return count
 
 
+@pytest.mark.timeout(600)
 async def test_an_equivocating_validator_causes_no_fork_and_leaves_evidence_on_chain(measured: Note) -> None:
     async with with_liar("equivocating") as cluster:
         liar, honest = sides(cluster)

@@ -8,7 +8,6 @@ import sys
 from pathlib import Path
 
 from tests.copying import PROJECT, program_with
-from tests.preloading.separate_server import separate_server
 
 SAMPLES = PROJECT / "tests" / "unit" / "contracts" / "samples"
 
@@ -24,18 +23,16 @@ def test_a_slip_reaches_its_pharmacy_and_a_patient_without_an_account_calls_the_
             "__init__.py": f'"""{application.title()}."""\n',
             "contract.py": (SAMPLES / f"{application}.py").read_text(encoding="utf-8"),
             "client.py": "",
-            "commands.py": "import typer\n\napp = typer.Typer()\n",
+            "commands.py": "",
         }.items():
             (folder / name).write_text(text, encoding="utf-8")
-    environment = {**os.environ, "PYTHONPATH": f"{source}{os.pathsep}{PROJECT}"}
-    with separate_server(environment) as fork:
-        done = subprocess.run(
-            [*fork, sys.executable, "-P", "-m", "tests.cluster.home_walk"],
-            cwd=PROJECT,
-            env=environment,
-            capture_output=True,
-            text=True,
-            timeout=200,
-            check=False,
-        )
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.cluster.home_walk"],
+        cwd=PROJECT,
+        env={**os.environ, "PYTHONPATH": f"{source}{os.pathsep}{PROJECT}"},
+        capture_output=True,
+        text=True,
+        timeout=200,
+        check=False,
+    )
     assert done.returncode == 0, done.stdout[-2_000:] + done.stderr[-4_000:]

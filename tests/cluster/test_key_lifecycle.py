@@ -14,9 +14,8 @@ from consilium.client.crypto import boxes
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
-from consilium.config.editor import change_config
 from consilium.config.institution_wallet import open_wallet
-from consilium.config.layout import CONFIG_FILE, node_config
+from consilium.config.layout import node_config
 from consilium.contracts.people import identity, representation
 from consilium.contracts.records import records
 from consilium.database import open_database
@@ -128,12 +127,7 @@ def proposal_in(output):
 
 
 async def test_an_old_copy_of_a_nodes_folder_cannot_decrypt_new_records(tmp_path):
-    def set_first_nodes_repair(cluster, is_enabled="false"):
-        change_config(cluster.nodes[0].path / CONFIG_FILE, {"custodian.repair": is_enabled})
-
-    # The first node repairs nothing before the theft, because the ledger would delay its second re-sharing of an epoch.
-    settings = {"custodian": {"repair": True}}
-    async with LocalCluster(4, names=NAMES, settings=settings, prepare=set_first_nodes_repair) as cluster:
+    async with LocalCluster(4, names=NAMES, settings={"custodian": {"repair": True}}) as cluster:
         network, operator = (one := Network(cluster, tmp_path)), one.operator
         managed, absent = await network.enrol(is_managed=True), await network.enrol(is_managed=False)
         stolen, token = network.wallet(0), (operator.node / "rpc.token").read_text()
@@ -157,7 +151,6 @@ async def test_an_old_copy_of_a_nodes_folder_cannot_decrypt_new_records(tmp_path
         with network.managed(0) as store:  # A recovery of the network has discarded this wallet's renewal.
             store.put(StoredWallet.of(NewKeys.generate([]).added_to(managed), managed.identity.hex() * 2))
 
-        set_first_nodes_repair(cluster, "true")  # It applies when the runbook restarts the node.
         await operator.types("Lost or stolen key")
         (said,) = await operator.types(RENEWAL)
         assert await network.is_revoked(managed), "managed patients do not wait for the vote"

@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.load import RESUME_S_MAX
-from tests.preloading.separate_server import separate_server
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
@@ -38,9 +37,13 @@ def apart() -> list[str]:
 def test_the_cluster_recovers_quickly_after_silent_packet_loss(
     measured: Callable[[str, object], None],
 ) -> None:
-    with separate_server(os.environ, apart()) as fork:
-        command = [*fork, sys.executable, str(PROCESS)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+    done = subprocess.run(
+        [*apart(), sys.executable, str(PROCESS)],
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=TIMEOUT_S,
+    )
     assert done.returncode == 0, done.stderr[-4_000:]
     figures = json.loads(done.stdout)
     for name, value in figures.items():

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import os
-import shlex
 import shutil
 import subprocess
 import sys
@@ -21,7 +20,6 @@ from tests.cluster.founded_network import run, wait_visible
 from tests.cluster.page_reader import PageReader
 from tests.plugin_packages import edit, site  # noqa: F401
 from tests.preloaded import CONSOLE_SCRIPT
-from tests.preloading.separate_server import separate_server
 
 PIP = ("-m", "pip", "--disable-pip-version-check", "--no-cache-dir")
 OFFLINE = ("--no-index", "--no-deps")
@@ -69,24 +67,15 @@ def installed(project):
     return project.with_name("site")
 
 
-@pytest.fixture(scope="module")
-def fork(installed):
-    """Provide a fork server that has the plugin, because the shared servers ignore PYTHONPATH."""
-    with separate_server({**os.environ, "PYTHONPATH": str(installed)}) as fork_command:
-        yield fork_command
-
-
 def test_the_generated_test_passes(project, installed, tmp_path):
     output = python("-m", "pytest", "--basetemp", tmp_path / "run", path=installed, cwd=project)
     assert "3 passed" in output
 
 
-def test_the_tutorials_commands_use_the_application(project, installed, fork, tmp_path):
+def test_the_tutorials_commands_use_the_application(project, installed, tmp_path):
     shutil.copy(project / "README.md", tmp_path)
-    script = tmp_path / CONSOLE_SCRIPT.name
-    script.write_text(f'#!/bin/sh\nexec {shlex.join([*fork, sys.executable, str(CONSOLE_SCRIPT)])} "$@"\n')
-    script.chmod(0o755)
-    programs = f"{tmp_path}:{CONSOLE_SCRIPT.parent}:{os.environ['PATH']}"
+    # A command that is forked from a preloaded server would ignore PYTHONPATH.
+    programs = f"{CONSOLE_SCRIPT.parent}:{os.environ['PATH']}"
     reader = PageReader(tmp_path, PATH=programs, PYTHONPATH=str(installed))
     create, start, register, show, note, stop = USE.splitlines()
     reader.run(create)
@@ -100,15 +89,13 @@ def test_the_tutorials_commands_use_the_application(project, installed, fork, tm
         reader.run(stop)
 
 
-async def test_a_running_network_activates_an_installed_plugin_by_vote(
-    project, installed, fork, tmp_path, request
-):
+async def test_a_running_network_activates_an_installed_plugin_by_vote(project, installed, tmp_path, request):
     target = tmp_path / "site"
     document = project / "README.md"
     path = ""
 
     def program(node):
-        return ("env", f"PYTHONPATH={path}", *fork, *PROGRAM) if path else PROGRAM
+        return ("env", f"PYTHONPATH={path}", *PROGRAM) if path else PROGRAM
 
     async with LocalCluster(2, program=program) as cluster:
 

@@ -6,15 +6,12 @@ The pinned `fhirclient` replaces `npm install`, and the web server uses a port t
 import asyncio
 import json
 import re
-import signal
 from pathlib import Path
 
 import pytest
 from aiohttp import web
 from playwright.async_api import expect
 
-from consilium.cli.demo.demo_folder import FOLDER, ROLES_PID_FILE
-from consilium.testkit.cluster import processes
 from tests.cluster.demo_fixtures import home as home, run
 from tests.portal.conftest import (
     QUIET,
@@ -45,8 +42,6 @@ async def test_the_tutorial_shows_another_hospitals_chart(home, node_tools, brow
     modules = Path(node_tools[1]["NODE_PATH"])
     assert f"fhirclient@{json.loads((modules / 'fhirclient/package.json').read_text())['version']}" in install
     patient = re.search(r"--patient ([0-9a-f]{32})", await shell(start))[1]
-    if roles_process := processes.running(home / FOLDER, ROLES_PID_FILE):
-        roles_process.send(signal.SIGKILL)  # The tutorial uses none of the sample data that it loads.
     show_log = show_log.replace(" ID", f" {patient}")
     # A reader needs longer to type the next command than the gateway needs to publish its address.
     await shell("until [ -e consilium-demo/node-1/data/gateway.json ]; do sleep 0.1; done")

@@ -603,7 +603,9 @@ def save(
         raise Refused("wallet.unwritable", f"{path}: {error.strerror}") from None
 
 
-def save_change(before: Wallet, after: Wallet, path: Path, passphrase: str, cost: Cost | None = None) -> Wallet:
+def save_change(
+    before: Wallet, after: Wallet, path: Path, passphrase: str, cost: Cost | None = None
+) -> Wallet:
     """Merge the changes from `before` to `after` into a wallet file, and return the saved wallet.
 
     Changes by other commands are preserved, because a lost secret cannot be recovered. The default `cost` is STANDARD,

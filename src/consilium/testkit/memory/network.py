@@ -144,7 +144,9 @@ class MemoryNetwork:
         """Wait until every committed transaction is certified, and return the state for `restored_network`."""
         await self.catch_up()
         stores = {name: dict(store.iterate(b"")) for name, store in self.stores.items()}
-        return Snapshot(self.harness.chain_id, self.harness._counter, self.petra, self.node.clock.wall_ms, stores)
+        return Snapshot(
+            self.harness.chain_id, self.harness._counter, self.petra, self.node.clock.wall_ms, stores
+        )
 
 
 def note(label: str, index: int) -> bytes:

@@ -216,12 +216,8 @@ class World:
         for member in self.network.members:
             if member.has_gateway and not self.network.faults:
                 async with self._http.get(f"{member.gateway_url}/metrics") as response:
-                    metrics = await response.text()
-                # The gauge includes the batched entries, so the database is opened only if the gauge is not zero.
-                if PENDING_WRITES.format(0) in metrics:
-                    continue
-                if PENDING_WRITES.format(member.batched_entry_count()) not in metrics:
-                    return f"{member.name}'s gateway has writes that do not reach the ledger"
+                    if PENDING_WRITES.format(member.batched_entry_count()) not in await response.text():
+                        return f"{member.name}'s gateway has writes that do not reach the ledger"
         return ""
 
     @asynccontextmanager
