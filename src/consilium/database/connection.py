@@ -19,9 +19,9 @@ from consilium.config.loader import Config
 from consilium.database import direct, legacy, retained_rows, versions
 from consilium.database.backends import LOCK_TIMEOUT_S, Backend
 from consilium.database.keys import KeyStore, PatientRef
-from consilium.database.schema import ERASURES, IDENTITY, PATIENT, RETIRED_KEYS, StoreSchema
+from consilium.database.schema import ERASURES, IDENTITY, PATIENT, RETIRED_KEYS, WRITTEN_ROWS, StoreSchema
 from consilium.database.store_keys import store_of
-from consilium.database.transaction import DatabaseTransaction
+from consilium.database.transaction import DatabaseTransaction, insert_or_add
 from consilium.ledger.errors import Refused
 from consilium.runtime import held_locks
 from consilium.runtime.batching import Batcher
@@ -82,6 +82,7 @@ class Database:
         self._thread = threading.local()
         self._patient_hash = lru_cache(PATIENT_REFS_CACHED_MAX)(partial(keys.lookup, PATIENT))
         self._calls = Bulkhead("database", "database.locked", timeout_s=CALL_TIMEOUT_S)
+        self.add_written_rows = insert_or_add(type(self.backend), WRITTEN_ROWS.c.rows)
         self._queries = Bulkhead("database readers", "database.locked", timeout_s=CALL_TIMEOUT_S)
 
     @property

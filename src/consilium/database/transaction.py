@@ -13,7 +13,7 @@ import sqlalchemy as sa
 
 from consilium.database import direct
 from consilium.database.keys import HASH_BYTES, Key, PatientRef, key_id_of, patient_of
-from consilium.database.schema import COUNTERS, PATIENT, RETIRED_KEYS, WRITTEN_ROWS
+from consilium.database.schema import COUNTERS, PATIENT, RETIRED_KEYS
 from consilium.database.store_keys import store_of, with_store_keys
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -81,7 +81,7 @@ class DatabaseTransaction:
         """
         if self._written_rows:
             rows = [{"source": source, "rows": count} for source, count in self._written_rows.items()]
-            direct.execute(self.connection, _addition(type(self.database.backend), WRITTEN_ROWS.c.rows), rows)
+            direct.execute(self.connection, self.database.add_written_rows, rows)
 
     def insert(self, table: sa.Table, values: Values) -> None:
         """Insert any number of rows. An existing primary key raises SQLAlchemy's IntegrityError."""
@@ -113,7 +113,7 @@ class DatabaseTransaction:
 
     def next_number(self, counter: str, count: int = 1) -> int:
         """Reserve `count` consecutive numbers of a named counter, and return the first. Counters start at 1."""
-        addition = _addition(type(self.database.backend), COUNTERS.c.value)
+        addition = insert_or_add(type(self.database.backend), COUNTERS.c.value)
         self.execute(addition, {"name": counter, "value": count})
         last_number: int = self.execute(_COUNTER, {"name": counter}).scalar_one()
         return last_number - count + 1
@@ -229,7 +229,7 @@ def _insert(
 
 
 @cache
-def _addition(backend: type[Backend], column: sa.Column[int]) -> sa.Executable:
+def insert_or_add(backend: type[Backend], column: sa.Column[int]) -> sa.Executable:
     """Return an INSERT statement that adds its value to the column of an existing row."""
     insert = backend.insert(column.table)
     return insert.on_conflict_do_update(
