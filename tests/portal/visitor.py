@@ -64,7 +64,7 @@ async def new_context(browser: Browser, **options: Any) -> BrowserContext:
 
 @cache
 def _axe_source() -> str:
-    return f"{AXE.read_text('utf-8')};\n{SET_UP_AXE.read_text('utf-8')}"
+    return f"{AXE.read_text('utf-8')};\n{SET_UP_AXE.read_text('utf-8')}\nundefined"
 
 
 class Visitor:
@@ -198,16 +198,9 @@ class Visitor:
         """Return the violations that axe finds on the page. `rules` lists either axe's tags or the ids of its rules."""
         options = {"runOnly": list(rules), "passedStyles": "\n".join(PASSED_STYLES)}
         while (result := await self.page.evaluate(RUN_AXE, options)) is None:
-            await self._load_axe()
+            await self.page.evaluate(_axe_source())
         PASSED_STYLES.update(result["passedStyles"])
         return list(result["violations"])
-
-    async def _load_axe(self) -> None:
-        """Load axe as a script. V8 reuses a compiled script after a navigation, but not what `evaluate` compiles."""
-        session = await self.page.context.new_cdp_session(self.page)
-        response = await session.send("Runtime.evaluate", {"expression": _axe_source()})
-        assert "exceptionDetails" not in response, response
-        await session.detach()
 
     async def check_width(self, name: str, width: int) -> None:
         """Resize the window, and fail if the page then scrolls sideways."""
