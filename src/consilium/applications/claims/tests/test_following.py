@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -30,6 +31,7 @@ from consilium.applications.claims.tests.town import (
 from consilium.applications.claims.workflows import payer
 from consilium.applications.claims.workflows.billing import finish
 from consilium.applications.claims.workflows.sync import catch_up
+from consilium.client import private_data
 from consilium.client.operations.network.history import certified_height
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network
@@ -56,6 +58,24 @@ async def test_synchronisation_reports_each_claim_response_and_payment_once(ther
     assert await there.books[CLINIC].paid(came.id) == 100_00
     assert (await there.news(CLINIC)).paid == []
     assert await desk.due() == []
+
+
+async def test_claims_keep_the_ledgers_order_if_the_first_is_slow_to_fetch(there, monkeypatch):
+    await insured(there)
+    claims = [await there.send(billed(str(number), visit(servicedDate=day(number)))) for number in (1, 2, 3)]
+    claim_ids, fetch = [claim.id for claim in claims], private_data.fetch
+    last_is_fetched = asyncio.Event()
+
+    async def fetch_in_reverse(session, nodes, kind, claim_id, **options):
+        if claim_id != claim_ids[-1]:
+            await last_is_fetched.wait()
+        document = await fetch(session, nodes, kind, claim_id, **options)
+        last_is_fetched.set()
+        return document
+
+    monkeypatch.setattr(private_data, "fetch", fetch_in_reverse)
+    assert [claim.id for claim in (await there.news(PLAN)).came] == claim_ids
+    assert await there.books[PLAN].ids("payer", there.sessions[PLAN].identity) == claim_ids
 
 
 async def test_a_claim_that_is_not_certified_yet_is_read_the_next_time(

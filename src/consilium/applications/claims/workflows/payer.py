@@ -196,6 +196,12 @@ class PayerService:
         (state,) = await client.look(self.session, [claim_id])
         if state is None:
             raise UNKNOWN(claim_id.hex())
+        known_claim = await self.fetch(claim_id, state)
+        await self.book.keep_claim(known_claim)
+        return known_claim
+
+    async def fetch(self, claim_id: bytes, state: contract.Claim) -> KnownClaim:
+        """Fetch and verify a claim like `read`, but do not store it."""
         if state.payer != self.session.identity:
             raise NOT_THE_PAYER(state.payer.hex())
         private_document = await private_data.fetch(
@@ -209,11 +215,7 @@ class PayerService:
             card_view = await client.view_of(self.session, cover.card, state.provider, claim_id)
             claim_content = unseal(card_view.claim_text_key(claim_id), ciphertext, BillText)
             await self._verify_claim(claim_id, cover, state, claim_content)
-        known_claim = KnownClaim(
-            claim_id, cover.view.look, state.provider, state.payer, 0, claim_content, None
-        )
-        await self.book.keep_claim(known_claim)
-        return known_claim
+        return KnownClaim(claim_id, cover.view.look, state.provider, state.payer, 0, claim_content, None)
 
     # --- adjudication -------------------------------------------------------------------------------------------------
 

@@ -11,8 +11,10 @@ does not cover.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from typing import Final
 
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import CHANGED, PAYMENTS, Changed, Claim
@@ -24,6 +26,9 @@ from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
 from consilium.client import Bookmark, EventCursor, Session, in_parts
 from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
+
+FETCHED_MAX: Final = 64
+"""The number of new claims that a run fetches before it stores them."""
 
 
 @dataclass(slots=True)
@@ -50,29 +55,28 @@ async def catch_up(session: Session, database: ClaimsDatabase) -> SyncResult:
         if change.payment is not None:
             claims_by_payment[change.payment].append(change.claim)
     sync_result, unread_before = SyncResult(), await database.unread()
+    unread_claims: dict[bytes, None] = {}
     for object_id in unread_before:
         claim_ids = await database.claims_of(object_id)
         if claim_ids:
             claims_by_payment[object_id] = list(claim_ids)
         else:
-            changed_claims[object_id] = None
+            unread_claims[object_id] = None
+    changed_claims = unread_claims | changed_claims  # The unread claims are the older ones.
     if not changed_claims and not claims_by_payment:
         return sync_result
     states = dict(zip(changed_claims, await client.look(session, list(changed_claims)), strict=True))
-    services = PayerService(session, database), Billing(session, database)
+    billing = Billing(session, database)
 
     async def read(object_id: bytes) -> None:
-        try:
+        with _recording_failure(object_id, sync_result):
             if object_id in claims_by_payment:
                 await _read_payment(session, database, object_id, claims_by_payment[object_id], sync_result)
             else:
-                await _read(*services, object_id, states[object_id], sync_result)
-        except Refused as refusal:
-            if refusal.code.startswith("rpc."):
-                raise
-            sync_result.unread[object_id] = refusal
+                await _read_response(billing, object_id, states[object_id], sync_result)
 
-    await in_parts(list(states), read)
+    await _receive_claims(PayerService(session, database), states, sync_result)
+    await in_parts([claim_id for claim_id in states if claim_id not in sync_result.unread], read)
     await in_parts(list(claims_by_payment), read)  # Payment lines are decrypted with their claims' keys.
     await database.save_sync_result(
         states,
@@ -84,21 +88,49 @@ async def catch_up(session: Session, database: ClaimsDatabase) -> SyncResult:
     return sync_result
 
 
-async def _read(
-    payer_service: PayerService,
-    billing: Billing,
-    claim_id: bytes,
-    state: Claim | None,
-    sync_result: SyncResult,
+@contextmanager
+def _recording_failure(object_id: bytes, sync_result: SyncResult) -> Iterator[None]:
+    """Record why a claim or payment is unreadable. An outage of the node ends the run instead."""
+    try:
+        yield
+    except Refused as refusal:
+        if refusal.code.startswith("rpc."):
+            raise
+        sync_result.unread[object_id] = refusal
+
+
+async def _receive_claims(
+    payer_service: PayerService, states: Mapping[bytes, Claim | None], sync_result: SyncResult
 ) -> None:
-    """Fetch a changed claim if this institution is its payer, and fetch any new response to it."""
+    """Fetch the new claims to this payer concurrently, and store them in the ledger's order.
+
+    Claims are decided in the stored order, which determines who bears the deductible and which claim is the duplicate.
+    """
+    database, payer_id = payer_service.book, payer_service.session.identity
+    own_states = {claim_id: state for claim_id, state in states.items() if state and state.payer == payer_id}
+    claim_ids = list(own_states)
+
+    async def fetch_new(claim_id: bytes) -> KnownClaim | None:
+        with _recording_failure(claim_id, sync_result):
+            if await database.claim(claim_id) is None:
+                return await payer_service.fetch(claim_id, own_states[claim_id])
+        return None
+
+    for start in range(0, len(claim_ids), FETCHED_MAX):
+        for claim in filter(None, await in_parts(claim_ids[start : start + FETCHED_MAX], fetch_new)):
+            with _recording_failure(claim.id, sync_result):
+                await database.keep_claim(claim)
+                sync_result.came.append(claim)
+
+
+async def _read_response(
+    billing: Billing, claim_id: bytes, state: Claim | None, sync_result: SyncResult
+) -> None:
+    """Fetch any new response to a changed claim."""
     if state is None:
         return
-    database = payer_service.book
+    database = billing.book
     known_claim = await database.claim(claim_id)
-    if known_claim is None and state.payer == payer_service.session.identity:
-        known_claim = await payer_service.read(claim_id)
-        sync_result.came.append(known_claim)
     if known_claim is None and state.reply is not None and await database.waiting(claim_id):
         raise UNKNOWN_CLAIM(f"the submission of {claim_id.hex()} has not finished")  # The next run reads it.
     is_provider = state.provider == billing.session.identity

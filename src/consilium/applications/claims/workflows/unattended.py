@@ -59,12 +59,7 @@ class UnattendedPayer:
         if not claim_ids:
             return
         states = await client.look(self._session, claim_ids)
-        submission_times = {
-            claim_id: state.submitted_ms
-            for claim_id, state in zip(claim_ids, states, strict=True)
-            if state is not None and _is_new(state)
-        }
-        new_ids = sorted(submission_times, key=submission_times.__getitem__)  # The ledger's order decides.
+        new_ids = [claim_id for claim_id, state in zip(claim_ids, states, strict=True) if _is_new(state)]
         claims_by_card: defaultdict[bytes, list[KnownClaim]] = defaultdict(list)
         for claim_id in new_ids[:ROUND_CLAIMS_MAX]:
             if (claim := await self._database.claim(claim_id)) is not None:
