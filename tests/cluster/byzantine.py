@@ -174,20 +174,27 @@ class Inventor(Liar):
     """Proposes what must not be: each peer gets another invalid block, and a good one with a bad signature first."""
 
     BENT: tuple[tuple[str, Callable[[Block], Block]], ...] = (
-        ("bad parent", _with(parent=bytes(32))),
-        # The next three are for height 1: the first turn may be the only one for a long time.
+        # The first proposal tells the first three lies, at any height, because the next turn is far away.
         ("bad state root", _with(state_root=bytes(32))),
         ("bad time", _an_hour_later),
         ("unknown batches", _with_unknown_batches),
         ("bad history", _with(history_root=bytes(32))),
+        ("bad parent", _with(parent=bytes(32))),
     )
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self._proposal_numbers: dict[tuple[int, int], int] = {}
 
     def bend(self, place: int, message: Message) -> list[Message]:
         if not isinstance(message, PrePrepare):
             return [message]
         forged = msgspec.structs.replace(message, signature=bytes(64))
         self.lied("bad signature")
-        what, bent = self.BENT[(place + message.height + message.view) % len(self.BENT)]
+        number = self._proposal_numbers.setdefault(
+            (message.height, message.view), len(self._proposal_numbers)
+        )
+        what, bent = self.BENT[(place + number) % len(self.BENT)]
         self.lied(what)
         block = bent(message.block)
         invented = sign_pre_prepare(self.signer, self.chain, message.view, block, message.justification)

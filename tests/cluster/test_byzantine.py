@@ -27,17 +27,16 @@ STANDSTILL_S = 4.0
 """Several view changes long."""
 LOAD = 12
 """Transactions, on three nodes. A liar that is primary makes each height pay a timeout as long as its turn lasts."""
+NEXT_TURN_S = 240.0
+"""The nodes decide height 1 while they are still connecting, so they can depose the liar before it has lied. Its next
+turn then begins at height 384, which takes about a minute on a busy machine."""
 
 Note = Callable[[str, object], None]
 
 
-async def until_told(cluster: LocalCluster, liar: int, told: set[str], timeout_s: float = 120.0) -> None:
-    """Wait, under load, until it told these lies.
-
-    A liar may have missed its turn at the start, or come late to the heights that were decided so far: it has another
-    one some hundred heights on.
-    """
-    async with asyncio.timeout(timeout_s):
+async def until_told(cluster: LocalCluster, liar: int, told: set[str]) -> None:
+    """Wait, under load, until the liar has told these lies."""
+    async with asyncio.timeout(NEXT_TURN_S):
         while not told <= lies(cluster, liar).keys():  # noqa: ASYNC110 - another process prints it
             await asyncio.sleep(0.1)
 
@@ -57,11 +56,9 @@ async def proved_faults(cluster: LocalCluster, asked: int) -> list[ballot.FaultP
     return found
 
 
-async def until_proved(
-    cluster: LocalCluster, asked: int, timeout_s: float = 240.0
-) -> list[ballot.FaultProved]:
-    """Wait for evidence. The liar can be deposed without leaving any, and its next turn is 256 blocks later."""
-    async with asyncio.timeout(timeout_s):
+async def until_proved(cluster: LocalCluster, asked: int) -> list[ballot.FaultProved]:
+    """Wait for evidence. Only a liar that is the primary leaves any."""
+    async with asyncio.timeout(NEXT_TURN_S):
         while not (found := await proved_faults(cluster, asked)):  # noqa: ASYNC110
             await asyncio.sleep(0.1)
     return found

@@ -29,6 +29,7 @@ PHONE: Final = 390
 NARROWEST: Final = 320
 """Of 1280 pixels at 400 %: WCAG 1.4.10."""
 AXE: Final = WEB / "node_modules" / "axe-core" / "axe.min.js"
+AXE_LOADS_MAX: Final = 5
 AXED: Final = ((LAPTOP, "light"), (PHONE, "dark"))
 """Each width and each scheme once: axe takes a second for a page."""
 PATIENCE_MS: Final = 120_000
@@ -197,10 +198,14 @@ class Visitor:
     async def violations(self, rules: Sequence[str] = RULES) -> list[str]:
         """Return the violations that axe finds on the page. `rules` lists either axe's tags or the ids of its rules."""
         options = {"runOnly": list(rules), "passedStyles": "\n".join(PASSED_STYLES)}
-        while (result := await self.page.evaluate(RUN_AXE, options)) is None:
+        for _ in range(AXE_LOADS_MAX):
+            if (result := await self.page.evaluate(RUN_AXE, options)) is not None:
+                PASSED_STYLES.update(result["passedStyles"])
+                return list(result["violations"])
             await self.page.evaluate(_axe_source())
-        PASSED_STYLES.update(result["passedStyles"])
-        return list(result["violations"])
+        raise AssertionError(
+            f"{self.page.url} lost axe {AXE_LOADS_MAX} times, so it probably keeps reloading"
+        )
 
     async def check_width(self, name: str, width: int) -> None:
         """Resize the window, and fail if the page then scrolls sideways."""
