@@ -202,6 +202,15 @@ def test_saving_a_change_keeps_the_low_cost_only_for_a_generated_passphrase(
     assert Cost(file.passes, file.memory_bytes) == expected_cost
 
 
+def test_saving_a_change_with_an_explicit_cost_replaces_the_low_cost(mine: Wallet, tmp_path: Path) -> None:
+    path, passphrase = tmp_path / "mine.wallet", "5f" * 32
+    higher_cost = Cost(2, wallet.MEMORY_BYTES_MIN)
+    wallet.save(mine, path, passphrase, wallet.LOCAL_COST)
+    wallet.save_change(mine, mine.keeping(kept(3)), path, passphrase, higher_cost)
+    _, file = wallet._parse(path.read_bytes())
+    assert Cost(file.passes, file.memory_bytes) == higher_cost
+
+
 def test_saving_a_change_preserves_another_commands_concurrent_change(mine: Wallet, tmp_path: Path) -> None:
     """Two commands open the wallet, and each keeps the secret of another compartment; the second takes its own back."""
     path = tmp_path / "mine.wallet"
