@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import pairwise
 
 import pytest
 
@@ -10,7 +11,7 @@ from consilium.client.events import wait_until_visible
 from consilium.client.session import Session
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.ledger.errors import Refused
-from consilium.testkit.memory.network import network, staff
+from consilium.testkit.memory.network import HOUR_MS, STEP_MS, network, restored_network, staff
 from consilium.testkit.memory.rpc import CERTIFY_S, LAG_S
 
 
@@ -54,3 +55,20 @@ async def test_the_lagging_node_lacks_the_newest_block_until_it_catches_up() -> 
         assert refused.value.code == "chain.unknown_height"
         await care.catch_up()
         assert await care.lagging_rpc.block(height) == await care.rpc.block(height)
+
+
+async def test_a_period_shorter_than_a_day_passes_without_a_jump_in_block_time() -> None:
+    async with network() as care:
+        first_height = care.node.height
+        await care.pass_time(2 * HOUR_MS)
+        heights = range(first_height, care.node.height + 1)
+        times_ms = [care.node.executor.store.block(height).header.time_ms for height in heights]
+    assert times_ms[-1] - times_ms[0] > 2 * HOUR_MS - STEP_MS
+    assert max(later_ms - earlier_ms for earlier_ms, later_ms in pairwise(times_ms)) <= STEP_MS
+
+
+async def test_a_snapshot_of_a_network_with_other_founding_rules_is_refused() -> None:
+    async with network(by_first_release=True) as care:
+        snapshot = await care.snapshot()
+    with pytest.raises(ValueError, match="default founding rules"):
+        restored_network(snapshot)
