@@ -22,7 +22,7 @@ from consilium.database import (
     read_sqlite,
 )
 from consilium.database.keys import PATIENT_KEYS
-from consilium.database.schema import ERASURES, STORES
+from consilium.database.schema import ERASURES, STORES, WRITTEN_ROWS
 from consilium.ledger.errors import Refused
 from tests.databases import institution_config, running_postgresql
 
@@ -84,6 +84,14 @@ def write_old_file(path):
         old.executescript(
             "PRAGMA journal_mode = WAL; CREATE TABLE note (text); INSERT INTO note VALUES ('asthma')"
         )
+
+
+def test_the_released_statement_add_written_rows_adds_to_the_stored_count(database):
+    with database.write() as transaction:
+        for count in (2, 3):
+            transaction.execute(database.add_written_rows, {"source": "notes", "rows": count})
+        query = sa.select(WRITTEN_ROWS.c.rows).where(WRITTEN_ROWS.c.source == "notes")
+        assert transaction.execute(query).scalar_one() == 5
 
 
 def test_a_failed_transaction_rolls_back_fully_and_a_failed_savepoint_only_itself(database):
