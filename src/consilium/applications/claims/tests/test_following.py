@@ -78,6 +78,23 @@ async def test_claims_keep_the_ledgers_order_if_the_first_is_slow_to_fetch(there
     assert await there.books[PLAN].ids("payer", there.sessions[PLAN].identity) == claim_ids
 
 
+async def test_claims_that_are_read_again_keep_the_ledgers_order(there, monkeypatch):
+    await insured(there)
+    claims = [await there.send(billed(str(number), visit(servicedDate=day(number)))) for number in (1, 2)]
+    claim_ids, last_has_failed = [claim.id for claim in claims], asyncio.Event()
+
+    async def fail_in_reverse(session, nodes, kind, claim_id, **options):
+        if claim_id != claim_ids[-1]:
+            await last_has_failed.wait()
+        last_has_failed.set()
+        raise Refused("letters.not_here")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(private_data, "fetch", fail_in_reverse)
+        assert (await there.news(PLAN)).came == []
+    assert [claim.id for claim in (await there.news(PLAN)).came] == claim_ids
+
+
 async def test_a_claim_that_is_not_certified_yet_is_read_the_next_time(
     there: Town, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -78,6 +78,12 @@ async def catch_up(session: Session, database: ClaimsDatabase) -> SyncResult:
     await _receive_claims(PayerService(session, database), states, sync_result)
     await in_parts([claim_id for claim_id in states if claim_id not in sync_result.unread], read)
     await in_parts(list(claims_by_payment), read)  # Payment lines are decrypted with their claims' keys.
+    # The next run retries in this order, so it must not depend on which request failed first.
+    sync_result.unread = {
+        object_id: sync_result.unread[object_id]
+        for object_id in (*states, *claims_by_payment)
+        if object_id in sync_result.unread
+    }
     await database.save_sync_result(
         states,
         claims_by_payment,
