@@ -35,7 +35,7 @@ from consilium.applications.claims.workflows import patient_payments
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
 from consilium.applications.claims.workflows.unattended import UnattendedPayer
-from consilium.client import Wallet, new_id
+from consilium.client import Wallet, new_id, private_data
 from consilium.client.operations.consent import death
 from consilium.client.operations.network import documents
 from consilium.client.operations.records import erasure, records
@@ -162,6 +162,24 @@ async def test_a_claim_needs_an_authorisation_that_the_ledger_has_deducted(insur
     quoted = await insurer.send("bea", billed("quoted", scan(servicedDate=day(0)), insurance=insurance))
     await insurer.run()
     assert await insurer.states(authorised, quoted) == ["granted", "pended"]
+
+
+async def test_a_request_that_was_stored_late_is_decided_before_its_repetition(insurer, monkeypatch):
+    first = await insurer.send("ada", request("first"))
+    await insurer.town.care.pass_time(1_000)
+    repeated = await insurer.send("ada", request("repeated"))
+    fetch = private_data.fetch
+
+    async def fetch_all_but_the_first(session, nodes, kind, object_id, *arguments, **options):
+        if object_id == first.id:
+            raise Refused("letters.not_here")
+        return await fetch(session, nodes, kind, object_id, *arguments, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(private_data, "fetch", fetch_all_but_the_first)
+        await ClaimsService(insurer.session, insurer.database).synchronise()
+    await insurer.run()
+    assert await insurer.states(first, repeated) == ["granted", "pended"]
 
 
 async def test_deciding_by_plan_applies_no_criterion_to_a_repeated_request_or_an_appeal(insurer):

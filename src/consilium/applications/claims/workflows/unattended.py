@@ -59,7 +59,13 @@ class UnattendedPayer:
         if not claim_ids:
             return
         states = await client.look(self._session, claim_ids)
-        new_ids = [claim_id for claim_id, state in zip(claim_ids, states, strict=True) if _is_new(state)]
+        submission_times = {
+            claim_id: state.submitted_ms
+            for claim_id, state in zip(claim_ids, states, strict=True)
+            if state is not None and _is_new(state)
+        }
+        # A claim that was unreadable at first is stored after newer ones. Claims of one block keep the stored order.
+        new_ids = sorted(submission_times, key=submission_times.__getitem__)
         claims_by_card: defaultdict[bytes, list[KnownClaim]] = defaultdict(list)
         for claim_id in new_ids[:ROUND_CLAIMS_MAX]:
             if (claim := await self._database.claim(claim_id)) is not None:
