@@ -33,7 +33,7 @@ from consilium.applications.claims.database.values import (
     QueuedClaim as QueuedClaim,
     Side as Side,
 )
-from consilium.applications.claims.errors import BOOK_UNUSABLE
+from consilium.applications.claims.errors import BOOK_UNUSABLE, UNKNOWN_CARD
 from consilium.applications.claims.model.documents import Bill, Names, is_replaced
 from consilium.applications.claims.model.outbox import Unfinished
 from consilium.client import Outcome
@@ -182,6 +182,22 @@ class ClaimsDatabase:
             tables.save_outbox_entry(known_claim.id, outbox_entry)
 
         await self._write(write)
+
+    async def keep_received_claim(self, known_claim: KnownClaim) -> None:
+        """Store a claim that a payer has fetched. Raises Refused `claims.unknown_card` if its coverage is gone.
+
+        An erasure may have deleted the coverage meanwhile. The claim would then have no patient, and never be erased.
+        """
+
+        def write(tables: ClaimsTables) -> bool:
+            has_cover = tables.cover(known_claim.look) is not None
+            if has_cover:
+                tables.keep_claim(known_claim, is_committed=True)
+                tables.save_outbox_entry(known_claim.id, None)
+            return has_cover
+
+        if not await self.change(write):  # An error inside `write` would also fail the rest of its batch.
+            raise UNKNOWN_CARD(f"the card for claim {known_claim.id.hex()}")
 
     async def claim(self, claim_id: bytes) -> KnownClaim | None:
         """Return the claim with this ledger id, or None."""

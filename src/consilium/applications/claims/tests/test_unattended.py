@@ -41,7 +41,7 @@ from consilium.client.operations.network import documents
 from consilium.client.operations.records import erasure, records
 from consilium.formats import dates
 from consilium.ledger.errors import Refused
-from consilium.testkit.memory.network import network
+from consilium.testkit.memory.network import code_of, network
 
 FUNDS = 10_000_00
 
@@ -311,6 +311,27 @@ async def test_a_reported_death_goes_to_a_reviewer_and_an_erased_patient_gets_no
     await erasure.request(insurer.town.care.session(wallets["dora"]), "consent-withdrawn")
     await insurer.run()
     assert await insurer.states(*claims) == ["pended", "open", "granted"]
+
+
+@pytest.mark.parametrize("is_synchronising", [True, False])
+async def test_a_claim_is_not_stored_if_its_patient_is_erased_while_it_is_fetched(
+    insurer, monkeypatch, is_synchronising
+):
+    claim, fetch = await insurer.bill("ada"), PayerService.fetch
+
+    async def fetch_and_erase(payer, claim_id, state):
+        fetched_claim = await fetch(payer, claim_id, state)
+        insurer.database.erase(b"ada".ljust(16), [SCHEMA])
+        return fetched_claim
+
+    monkeypatch.setattr(PayerService, "fetch", fetch_and_erase)
+    if is_synchronising:
+        await insurer.run()
+        code = getattr((await insurer.store.unread()).get(claim.id), "code", "ok")
+    else:
+        code = await code_of(PayerService(insurer.session, insurer.store).read(claim.id))
+    assert await insurer.store.claim(claim.id) is None
+    assert code == "claims.unknown_card"
 
 
 @pytest.mark.parametrize(

@@ -197,7 +197,7 @@ class PayerService:
         if state is None:
             raise UNKNOWN(claim_id.hex())
         known_claim = await self.fetch(claim_id, state)
-        await self.book.keep_claim(known_claim)
+        await self.book.keep_received_claim(known_claim)
         return known_claim
 
     async def fetch(self, claim_id: bytes, state: contract.Claim) -> KnownClaim:

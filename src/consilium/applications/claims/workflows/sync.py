@@ -125,7 +125,7 @@ async def _receive_claims(
     for start in range(0, len(claim_ids), FETCHED_MAX):
         for claim in filter(None, await in_parts(claim_ids[start : start + FETCHED_MAX], fetch_new)):
             with _recording_failure(claim.id, sync_result):
-                await database.keep_claim(claim)
+                await database.keep_received_claim(claim)
                 sync_result.came.append(claim)
 
 
