@@ -184,20 +184,23 @@ class ClaimsDatabase:
         await self._write(write)
 
     async def keep_received_claim(self, known_claim: KnownClaim) -> None:
-        """Store a claim that a payer has fetched. Raises Refused `claims.unknown_card` if its coverage is gone.
+        """Store a claim that a payer has fetched. Raises Refused `claims.unknown_card` if its coverage is gone."""
+        if not await self.keep_unless_erased(known_claim):
+            raise UNKNOWN_CARD(f"the card for claim {known_claim.id.hex()}")
+
+    async def keep_unless_erased(self, known_claim: KnownClaim) -> bool:
+        """Store a committed claim or its response after a wait for the network. Return whether it was stored.
 
         An erasure may have deleted the coverage meanwhile. The claim would then have no patient, and never be erased.
         """
 
         def write(tables: ClaimsTables) -> bool:
-            has_cover = tables.cover(known_claim.look) is not None
-            if has_cover:
+            has_patient = bool(tables.cover(known_claim.look) or tables.claim(known_claim.id))
+            if has_patient:
                 tables.keep_claim(known_claim, is_committed=True)
-                tables.save_outbox_entry(known_claim.id, None)
-            return has_cover
+            return has_patient
 
-        if not await self.change(write):  # An error inside `write` would also fail the rest of its batch.
-            raise UNKNOWN_CARD(f"the card for claim {known_claim.id.hex()}")
+        return await self.change(write)
 
     async def claim(self, claim_id: bytes) -> KnownClaim | None:
         """Return the claim with this ledger id, or None."""

@@ -334,6 +334,19 @@ async def test_a_claim_is_not_stored_if_its_patient_is_erased_while_it_is_fetche
     assert code == "claims.unknown_card"
 
 
+async def test_a_response_does_not_restore_a_claim_that_was_erased_meanwhile(insurer, monkeypatch):
+    claim, answer = await insurer.bill("ada"), client.answer
+
+    async def answer_and_erase(*arguments):
+        await answer(*arguments)
+        insurer.database.erase(b"ada".ljust(16), [SCHEMA])
+
+    monkeypatch.setattr(client, "answer", answer_and_erase)
+    await insurer.run(pay=False)
+    assert await insurer.states(claim) == ["granted"]
+    assert await insurer.store.claim(claim.id) is None
+
+
 @pytest.mark.parametrize(
     "changes",
     [{"claim_max": "2000"}, {"claim_max": "-1"}, {"daily_max": "lots"}, {"batch_min": 1}, {"limit": 1}],

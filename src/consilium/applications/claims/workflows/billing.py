@@ -247,7 +247,7 @@ class Billing:
         await client.require_signed(self.session, reply, claim.payer)
         answered_claim = claim._replace(reply=reply)
         if answered_claim != claim:
-            await self.book.keep_claim(answered_claim)
+            await self.book.keep_unless_erased(answered_claim)
         return answered_claim
 
     # --- a claim's prerequisites --------------------------------------------------------------------------------------

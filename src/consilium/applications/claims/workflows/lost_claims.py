@@ -65,8 +65,8 @@ async def recover(
                 raise
             continue
         claim = KnownClaim(claim_id, view.look, session.identity, view.payer, number, text, None)
-        await database.keep_claim(claim)
-        recovered_claims.append(claim)
+        if await database.keep_unless_erased(claim):
+            recovered_claims.append(claim)
     if cover is None:
         database.searched_ids |= lost_ids
     return recovered_claims

@@ -271,7 +271,7 @@ class PayerService:
             DatabaseOutbox(self.book, known_claim.id),
         )
         answered_claim = known_claim._replace(reply=signed_reply)
-        await self.book.keep_claim(answered_claim)
+        await self.book.keep_unless_erased(answered_claim)
         return answered_claim
 
     async def decide(self, claim: KnownClaim, *, reviewed: bool = False, is_distinct: bool = False) -> Reply:
